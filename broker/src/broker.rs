@@ -91,18 +91,24 @@ impl Broker {
             encrypted,
             "serving Kafka's protocol"
         );
-        let shared = Arc::new(Shared::new(log, security, audit, options, advertised));
+        let shared = Shared::new(log, security, audit, options, advertised);
+        Ok(Self::serve(Arc::new(shared), listener, local_addr))
+    }
+
+    /// Not `async`, and not inlined: every crate that starts a broker would compile all of it again, for minutes.
+    #[inline(never)]
+    fn serve(shared: Arc<Shared>, listener: TcpListener, local_addr: SocketAddr) -> Self {
         tokio::spawn(shared.groups.clone().keep_time(shared.stop.clone()));
         let connections = TaskTracker::new();
         // Tracked, for it holds the log.
         connections.spawn(group::offsets::expire(shared.clone()));
         let server = tokio::spawn(server::run(shared.clone(), listener, connections.clone()));
-        Ok(Self {
+        Self {
             shared,
             local_addr,
             server,
             connections,
-        })
+        }
     }
 
     /// Where it listens.
