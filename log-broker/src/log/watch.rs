@@ -20,7 +20,7 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Waits until something has become visible in one of the partitions, or a topic has changed,
+    /// Waits until something has become visible in one of the partitions, or the topic of one has changed,
     /// since the watch began or since this last returned. Look after it began, and then after each
     /// return, and nothing is missed.
     ///
@@ -79,10 +79,12 @@ impl Watchers {
         }
     }
 
-    /// Tells everybody.
-    pub fn ring_all(&self) {
+    /// Tells whoever watches any partition of a topic.
+    pub fn ring_topic(&self, topic: &Arc<str>) {
         let bells = self.bells();
-        bells.values().flatten().for_each(|bell| bell.notify_one());
+        let held = bells.range((topic.clone(), 0)..=(topic.clone(), u32::MAX));
+        held.flat_map(|(_, held)| held)
+            .for_each(|bell| bell.notify_one());
     }
 
     fn bells(&self) -> MutexGuard<'_, BTreeMap<Key, Vec<Arc<Notify>>>> {

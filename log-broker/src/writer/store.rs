@@ -39,13 +39,18 @@ impl Writer {
     /// Wakes those who wait for what has just become visible.
     fn tell(&self, group: &Group) {
         self.shared.version.send_modify(|n| *n += 1);
-        let concerns_all = |entry: &Entry| {
-            use Entry::{Topic, TopicDeleted, Trim};
-            matches!(entry, Topic { .. } | TopicDeleted { .. } | Trim { .. })
-        };
-        match group.entries.iter().any(concerns_all) {
-            true => self.shared.watchers.ring_all(),
-            false => self.shared.watchers.ring(group.ends.keys()),
+        let watchers = &self.shared.watchers;
+        watchers.ring(group.ends.keys());
+        for entry in &group.entries {
+            match entry {
+                Entry::Topic { name, .. } | Entry::TopicDeleted { name, .. } => {
+                    watchers.ring_topic(name);
+                }
+                Entry::Trim {
+                    topic, partition, ..
+                } => watchers.ring([(topic.clone(), *partition)].iter()),
+                _ => {}
+            }
         }
     }
 

@@ -51,10 +51,13 @@ fn the_end_of_a_transaction_is_news_in_each_of_its_partitions() {
 }
 
 #[test]
-fn a_change_of_topics_is_news_for_everybody() {
+fn a_change_of_topics_is_news_for_their_watchers_alone() {
     let log = open(&SimDisk::default()).expect("opens");
+    let watch = log.watch(vec![(TOPIC.into(), 7), ("later".into(), 7)]);
+    let other = log.watch(vec![("later".into(), 0)]);
     create_topic(&log, 1).expect("created");
-    let watch = log.watch(vec![(TOPIC.into(), 0), ("later".into(), 7)]);
+    assert!(is_told(&watch) && !is_told(&watch));
     run(log.delete_topic(TOPIC)).expect("deleted");
     assert!(is_told(&watch) && !is_told(&watch));
+    assert!(!is_told(&other));
 }
