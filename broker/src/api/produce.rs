@@ -50,6 +50,8 @@ pub(crate) async fn start(call: &Call<'_>, body: Bytes) -> Result<InFlight, Conn
     let refusal = refused(version, request.acks);
     let (mut topics, mut records) = (Topics::default(), RequestRecords::default());
     for partition in request.partitions {
+        // What is refused waits for nothing: without it others would wait for thousands.
+        tokio::task::coop::consume_budget().await;
         let mut outcome = outcome(&partition);
         let checked = match &refusal {
             Some(refusal) => Err(refusal.clone()),

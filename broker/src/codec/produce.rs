@@ -138,7 +138,10 @@ impl ProduceAnswer<'_> {
         out.put_i32(0);
         out.put_i32(self.correlation_id);
         self.tags(out);
-        let same_topic = |a: &PartitionOutcome, b: &PartitionOutcome| a.topic == b.topic;
+        // A name may have 32 KiB, and be that of thousands.
+        let same_topic = |a: &PartitionOutcome, b: &PartitionOutcome| {
+            Arc::ptr_eq(&a.topic, &b.topic) || a.topic == b.topic
+        };
         let topics = self.partitions.chunk_by(same_topic);
         self.count(out, topics.clone().count());
         let mut said = None;
@@ -233,4 +236,35 @@ pub(super) fn unsigned_varint(out: &mut BytesMut, mut value: u32) {
         value >>= 7;
     }
     out.put_u8(value as u8);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::aside::thread_time;
+
+    #[test]
+    fn a_long_name_is_not_paid_for_with_each_of_its_partitions() {
+        let time = |name_bytes: usize| {
+            let topic: Arc<str> = "x".repeat(name_bytes).into();
+            let outcome = |partition| PartitionOutcome::unstored(topic.clone(), partition);
+            let outcomes: Vec<_> = (0..1_000).map(outcome).collect();
+            let answer = ProduceAnswer {
+                correlation_id: 0,
+                version: 9,
+                throttle_ms: 0,
+                partitions: &outcomes,
+                published: None,
+            };
+            let once = |_| {
+                let began = thread_time();
+                answer.write(&mut BytesMut::new());
+                thread_time() - began
+            };
+            (0..5).map(once).min().expect("five")
+        };
+        // Far longer than the protocol allows, so that no noise hides it.
+        let (short, long) = (time(1), time(1 << 20));
+        assert!(long < 5 * short, "{long:?} against {short:?}");
+    }
 }
