@@ -50,7 +50,7 @@ pub use log::topics::Standing;
 pub use log::watch::Watch;
 pub use recovery::repair::{Repaired, repair, repair_on};
 pub use recovery::verify::{Verified, verify, verify_on};
-pub use segment::fetch::{AbortedTransaction, Fetched, Isolation, OffsetAtTime};
+pub use segment::fetch::{AbortedTransaction, FetchBytes, Fetched, Isolation, OffsetAtTime};
 pub use segment::range::{Batches, FileRange};
 pub use tables::groups::{CommittedOffset, OffsetCommit};
 pub use tables::producer::{Producer, ProducerDescription};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use outbox_log_broker::{Batches, FetchError, Isolation, Standing, Watch};
+use outbox_log_broker::{Batches, FetchBytes, FetchError, Isolation, Standing, Watch};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use uuid::Uuid;
 
@@ -16,8 +16,9 @@ use crate::codec::{
     ErrorCode, FetchAnswer, FetchedPartition, FetchedTopic, NO_ERROR, StrBytes, TOPIC_IDS,
 };
 use crate::limits::{
-    FETCH_ANSWER_BYTES_MAX, FETCH_LEAN_BYTES, FETCH_LOOK_ALONE, FETCH_PARTITIONS_FEW, FETCH_REST,
-    FETCH_REST_MIN, FETCH_REST_WITHOUT_ROOM, FETCH_WAIT_MAX, PARTITIONS_WITHOUT_TURN,
+    BYTES_AT_ONCE_MAX, FETCH_ANSWER_BYTES_MAX, FETCH_LEAN_BYTES, FETCH_LOOK_ALONE,
+    FETCH_PARTITIONS_FEW, FETCH_REST, FETCH_REST_MIN, FETCH_REST_WITHOUT_ROOM, FETCH_WAIT_MAX,
+    PARTITIONS_WITHOUT_TURN,
 };
 use crate::quotas::Taken;
 use crate::security::{Operation, Resource};
@@ -70,9 +71,13 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
             false => FETCH_LEAN_BYTES,
         };
         let began = thread_time();
-        let mut look = Look::new(call, &request, most);
+        let mut look = Look::new(call, &request, most, alone);
         let answer = aside_if(alone, || look.all());
         drop(turn);
+        if look.needs_turn {
+            (much, slow) = (true, true);
+            continue;
+        }
         let took = thread_time().saturating_sub(began);
         let was_work = count > FETCH_PARTITIONS_FEW || look.bytes > 0;
         slow = count > PARTITIONS_WITHOUT_TURN || (was_work && took > FETCH_LOOK_ALONE);
@@ -185,12 +190,16 @@ struct Look<'a> {
     failed: bool,
     /// There is room for no batch, for its user's answers are not read.
     full: bool,
+    /// It is done in its user's turn, and may keep a thread busy.
+    has_turn: bool,
+    /// It is not, and would have to.
+    needs_turn: bool,
     room: Option<Held>,
     files: Vec<Held>,
 }
 
 impl<'a> Look<'a> {
-    fn new(call: &'a Call<'a>, request: &'a Wanted, most: usize) -> Self {
+    fn new(call: &'a Call<'a>, request: &'a Wanted, most: usize, has_turn: bool) -> Self {
         let wanted = usize::try_from(request.max_bytes).unwrap_or(0);
         let most = wanted.min(most);
         Self {
@@ -202,6 +211,8 @@ impl<'a> Look<'a> {
             held: 0,
             failed: false,
             full: false,
+            has_turn,
+            needs_turn: false,
             room: None,
             files: Vec::new(),
         }
@@ -277,17 +288,29 @@ impl<'a> Look<'a> {
             aborted: committed.then(Vec::new),
             ..FetchedPartition::default()
         };
-        if wanted.offset == end || self.full || (self.left == 0 && self.bytes > 0) {
+        let is_done = self.full || self.needs_turn || (self.left == 0 && self.bytes > 0);
+        if wanted.offset == end || is_done {
             return answer;
         }
         let most = usize::try_from(wanted.max_bytes).unwrap_or(0);
-        let most = most.min(self.room());
+        let bytes = FetchBytes {
+            most: most.min(self.room()),
+            read_max: match (self.bytes, self.has_turn) {
+                (0, true) => usize::MAX,
+                (0, false) => BYTES_AT_ONCE_MAX,
+                _ => self.left,
+            },
+        };
         let isolation = match committed {
             true => Isolation::Committed,
             false => Isolation::Uncommitted,
         };
         let index = wanted.number as u32;
-        match log.fetch_in_file(topic, index, wanted.offset, most, isolation) {
+        match log.fetch_in_file(topic, index, wanted.offset, bytes, isolation) {
+            Ok(fetched) if fetched.withheld => {
+                (self.needs_turn, self.left) = (self.bytes == 0, 0);
+                answer
+            }
             // A batch is whole. One that is too large for what is left waits for the next request,
             // unless it would be the only one: the reader would never get beyond it.
             Ok(fetched) if fetched.batches.len() <= self.left || self.bytes == 0 => {
@@ -360,7 +383,9 @@ impl<'a> Look<'a> {
             }
         }
         let batches = match batches {
-            Batches::InFile(range) => range.read(range.len())?,
+            Batches::InFile(range) => {
+                aside_if(range.len() > BYTES_AT_ONCE_MAX, || range.read(range.len()))?
+            }
             Batches::Read(bytes) => bytes,
         };
         self.held += batches.len();

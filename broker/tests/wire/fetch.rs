@@ -2,9 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use outbox_broker::Broker;
 use proto_kafka::messages::FetchRequest;
 
-use crate::rig::{Rig, TOPIC, batch, fetch_request, only_fetched, values};
+use crate::rig::{Rig, TOPIC, batch, fetch_request, only_fetched, options, values};
 
 #[tokio::test]
 async fn readers_that_wait_hold_no_room_for_requests() {
@@ -197,4 +198,32 @@ async fn a_topic_that_is_not_there_is_an_error() {
     let rig = Rig::start().await;
     let fetched = rig.connect().await.fetch(0, 0).await;
     assert_eq!(fetched.error_code, 3);
+}
+
+#[tokio::test]
+async fn large_batches_that_nobody_has_read_since_the_start_come_at_once_to_each_of_many() {
+    const PARTITIONS: i32 = 6;
+    let rig = Rig::with_topic(PARTITIONS as u32).await;
+    let value = "x".repeat(2 << 20);
+    for partition in 0..PARTITIONS {
+        let stored = rig
+            .connect()
+            .await
+            .produce(partition, batch(&[&value]))
+            .await;
+        assert_eq!(stored.error_code, 0);
+    }
+    let Rig { broker, dir } = rig;
+    broker.stop().await;
+    let broker = Broker::start(options(&dir)).await.expect("starts again");
+    let rig = Rig { broker, dir };
+    let read = async |partition| {
+        let mut request = fetch_request(&[(partition, 0), ((partition + 1) % PARTITIONS, 0)]);
+        request.max_bytes = [1, 3 << 20][partition as usize % 2];
+        let answer = rig.connect().await.call(12, &request).await;
+        let fetched = answer.responses[0].partitions.iter();
+        let counts: Vec<_> = fetched.map(|fetched| values(fetched).len()).collect();
+        assert_eq!(counts, [1, 0], "of partition {partition}, and of the next");
+    };
+    futures_util::future::join_all((0..PARTITIONS).map(read)).await;
 }

@@ -7,7 +7,7 @@ use tokio::sync::watch;
 use crate::base::error::FetchError;
 use crate::log::Log;
 use crate::log::watch::Watch;
-use crate::segment::fetch::{self, Fetched, Isolation, OffsetAtTime, Wish};
+use crate::segment::fetch::{self, FetchBytes, Fetched, Isolation, OffsetAtTime, Wish};
 use crate::segment::range::Batches;
 
 impl Log {
@@ -58,11 +58,12 @@ impl Log {
         topic: &str,
         partition: u32,
         offset: i64,
-        max_bytes: usize,
+        bytes: FetchBytes,
         isolation: Isolation,
     ) -> Result<Fetched<Batches>, FetchError> {
-        let wish = Wish::new(topic, partition, offset, isolation);
-        wish.fetch(&self.shared, max_bytes, Some(Batches::InFile))
+        let mut wish = Wish::new(topic, partition, offset, isolation);
+        wish.read_max = bytes.read_max;
+        wish.fetch(&self.shared, bytes.most, Some(Batches::InFile))
     }
 
     /// The offset before which no transaction is open: the end for readers of committed records.

@@ -30,6 +30,17 @@ pub struct Fetched<B = Bytes> {
     /// For readers of committed records: the transactions whose records among the batches are to be
     /// skipped, in order of their markers.
     pub aborted: Vec<AbortedTransaction>,
+    /// There are no batches because the first one would have to be read, and is larger than what may be.
+    pub withheld: bool,
+}
+
+/// How much a server wants of a partition, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct FetchBytes {
+    /// At most so many, but at least one batch.
+    pub most: usize,
+    /// Unless that has more than this and cannot stay in its file: reading and checking it keeps a thread busy.
+    pub read_max: usize,
 }
 
 /// Which records a reader wants.
@@ -58,6 +69,8 @@ pub(crate) struct Wish<'a> {
     partition: u32,
     offset: i64,
     isolation: Isolation,
+    /// See [`FetchBytes::read_max`].
+    pub read_max: usize,
 }
 
 /// What the tables know of it.
@@ -85,6 +98,7 @@ impl Found {
             end_offset: self.end_offset,
             last_stable_offset: self.last_stable_offset,
             aborted: aborted.collect(),
+            withheld: false,
         }
     }
 }
@@ -106,6 +120,7 @@ impl<'a> Wish<'a> {
             partition,
             offset,
             isolation,
+            read_max: usize::MAX,
         }
     }
 
@@ -137,8 +152,13 @@ impl<'a> Wish<'a> {
                 let upper = range.upper;
                 return Ok(found.into_fetched(in_file(range.range), upper));
             }
-            let (batches, upper) =
-                self.read(shared, &place, &*file, &start, max_bytes, found.limit)?;
+            let read = self.read(shared, &place, &*file, &start, max_bytes, found.limit)?;
+            let Some((batches, upper)) = read else {
+                return Ok(Fetched {
+                    withheld: true,
+                    ..found.into_fetched(Bytes::new().into(), self.offset)
+                });
+            };
             if !batches.is_empty() || place.state.end >= found.end_offset {
                 return Ok(found.into_fetched(batches.into(), upper));
             }
@@ -192,7 +212,8 @@ impl<'a> Wish<'a> {
     }
 
     /// Walks from the nearest indexed batch to the one that holds the offset, and takes whole
-    /// batches from there on, up to the one at `limit`. Answers the offset behind them too.
+    /// batches from there on, up to the one at `limit`. Answers the offset behind them too; `None` when
+    /// the first one is too large to be read.
     fn read(
         &self,
         shared: &Shared,
@@ -201,7 +222,7 @@ impl<'a> Wish<'a> {
         start: &IndexEntry,
         max_bytes: usize,
         limit: i64,
-    ) -> Result<(Bytes, i64), FetchError> {
+    ) -> Result<Option<(Bytes, i64)>, FetchError> {
         let len = max_bytes + INDEX_INTERVAL_BYTES as usize;
         let buf = shared.buffers.take();
         let mut walk = Walk::new(place, file, buf, start, len)?;
@@ -237,6 +258,9 @@ impl<'a> Wish<'a> {
                 if taken.is_some() {
                     break;
                 }
+                if header.bytes > self.read_max {
+                    return Ok(None);
+                }
                 walk.reload(header.bytes)?;
                 if walk.whole(&header).is_none() {
                     return Err(self.corrupt(walk.damage("the file ends inside a batch".into())));
@@ -261,7 +285,7 @@ impl<'a> Wish<'a> {
             checked.add(walk.start + from as u64, walk.start + walk.at as u64, now);
         }
         let batches = taken.map(|from| walk.buf.into_bytes(from..walk.at));
-        Ok((batches.unwrap_or_default(), walk.offset))
+        Ok(Some((batches.unwrap_or_default(), walk.offset)))
     }
 
     fn corrupt(&self, damage: Damage) -> FetchError {

@@ -180,7 +180,8 @@ pub(crate) fn find(
     limit: i64,
 ) -> Result<Option<Found>, DiskError> {
     let visible = place.state.bytes;
-    let little = max_bytes.min(visible.saturating_sub(start.position) as usize) <= FETCH_COPY_BYTES;
+    // However little is asked for, the first batch may be large.
+    let little = visible.saturating_sub(start.position) as usize <= FETCH_COPY_BYTES;
     if little || file.descriptor().is_none() {
         return Ok(None);
     }
@@ -211,6 +212,8 @@ pub(crate) fn find(
         }
         (at, due) = (next, header.next_offset());
     }
+    // Who asks for little, and gets no more, holds no file for it.
+    let from = from.filter(|from| max_bytes.max((at - from) as usize) > FETCH_COPY_BYTES);
     Ok(from.map(|from| Found {
         range: FileRange {
             file: file.clone(),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use outbox_log_broker::batch::BatchHeader;
 use outbox_log_broker::{
-    Batches, FetchError, Fetched, FileRange, Isolation, Log, LogOptions, TopicOptions,
+    Batches, FetchBytes, FetchError, Fetched, FileRange, Isolation, Log, LogOptions, TopicOptions,
 };
 
 use crate::disk::Chance;
@@ -37,8 +37,15 @@ fn fill(log: &Log, chance: &mut Chance) -> i64 {
     end
 }
 
+fn at_most(most: usize) -> FetchBytes {
+    FetchBytes {
+        most,
+        read_max: usize::MAX,
+    }
+}
+
 fn in_file(log: &Log, offset: i64, most: usize, isolation: Isolation) -> Fetched<Batches> {
-    log.fetch_in_file(TOPIC, 0, offset, most, isolation)
+    log.fetch_in_file(TOPIC, 0, offset, at_most(most), isolation)
         .expect("fetched")
 }
 
@@ -115,6 +122,31 @@ fn what_this_process_has_not_checked_is_read_once_and_checked_then() {
 }
 
 #[test]
+fn a_large_batch_is_read_only_for_who_may_wait_for_it() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let log = open(dir.path());
+    run(log.create_topic(TOPIC, TopicOptions::default())).expect("created");
+    run(log.append(append_of(&[(0, vec!["v".repeat(MOST)])]))).expect("appended");
+    let little = FetchBytes {
+        most: 1,
+        read_max: MOST,
+    };
+    let in_haste = |log: &Log| {
+        let fetched = log.fetch_in_file(TOPIC, 0, 0, little, Isolation::Uncommitted);
+        fetched.expect("fetched")
+    };
+    assert!(range(in_haste(&log)).is_some_and(|range| range.len() > MOST));
+    log.close();
+    drop(log);
+    let log = open(dir.path());
+    let unchecked = in_haste(&log);
+    assert!(unchecked.withheld && unchecked.batches.is_empty());
+    let read = in_file(&log, 0, 1, Isolation::Uncommitted);
+    assert!(!read.withheld && read.batches.len() > MOST);
+    assert!(range(in_haste(&log)).is_some(), "it has been checked");
+}
+
+#[test]
 fn damage_that_is_there_before_the_first_look_is_never_sent() {
     let dir = tempfile::tempdir().expect("a folder");
     let mut chance = Chance::new(2);
@@ -124,7 +156,8 @@ fn damage_that_is_there_before_the_first_look_is_never_sent() {
     drop(log);
     flip(&first_segment(dir.path()), 100_000);
     let log = open(dir.path());
-    let fetch = |offset, most| log.fetch_in_file(TOPIC, 0, offset, most, Isolation::Uncommitted);
+    let fetch =
+        |offset, most| log.fetch_in_file(TOPIC, 0, offset, at_most(most), Isolation::Uncommitted);
     let corrupt = |error| assert!(matches!(error, FetchError::Corrupt { .. }), "{error}");
     // What stands before the damage is fine, and its being checked says nothing of the rest.
     let before = fetch(0, MOST).expect("it is whole");
