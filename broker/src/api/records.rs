@@ -4,6 +4,8 @@
 //! To find them a batch is unpacked, and a small one may come to much. What is not small is unpacked beside the runtime, few
 //! batches at a time and fewer of one user, and what one request may open to is bounded.
 
+use std::time::Instant;
+
 use bytes::Bytes;
 use outbox_log_broker::batch::{BatchHeader, Contents, DecodeError};
 use outbox_log_broker::limits::OPENED_BATCH_BYTES_MAX;
@@ -103,14 +105,20 @@ fn refusal(error: DecodeError) -> Refusal {
     }
 }
 
-/// Looks through a compressed batch on a thread where it may take its time.
+/// Looks through a compressed batch on a thread where it may take its time, which counts for its user's quota.
 async fn unpack_aside(call: &Call<'_>, records: &Bytes) -> Result<Contents, DecodeError> {
-    let turn = call.shared.opening.of(call.session.tenant()).take().await;
-    let records = records.clone();
+    let opening = call.shared.opening.of(call.session.tenant());
+    let turn = opening.take_after(call.session.pay_for_turns()).await;
+    let (records, meter) = (records.clone(), call.session.meter());
     let work = tokio::task::spawn_blocking(move || {
         // Kept until it is done: who hangs up meanwhile does not get another thread.
         let _turn = turn;
-        Contents::of(&records)
+        let began = Instant::now();
+        let found = Contents::of(&records);
+        if let Some(meter) = meter {
+            meter.had_turn(began.elapsed());
+        }
+        found
     });
     match work.await {
         Ok(found) => found,

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outbox_broker::Broker;
-use outbox_broker::limits::SILENCE_FOR_WORK_MAX;
+use outbox_broker::limits::{PACKED_AT_ONCE_BYTES_MAX, SILENCE_FOR_WORK_MAX};
 use proto_kafka::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use proto_kafka::messages::create_topics_request::CreatableTopic;
 use proto_kafka::messages::delete_topics_request::DeleteTopicState;
@@ -17,7 +17,7 @@ use proto_kafka::protocol::StrBytes;
 use tokio::task::JoinSet;
 
 use super::rig::*;
-use crate::rig::{Client, Rig, TOPIC, batch, fetch_request, options, produce_request};
+use crate::rig::{Client, Rig, TOPIC, altered, batch, fetch_request, options, produce_request};
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -132,6 +132,23 @@ async fn many_connections_give_nobody_more_turns_than_his_quota_of_time() {
     assert_eq!(name(&mut mail, TOPIC).await, 0);
     let before = std::iter::from_fn(|| asking.try_join_next()).count();
     assert!(before < MANY / 2, "another user waited for {before}");
+}
+
+#[tokio::test]
+async fn batches_are_opened_for_nobody_beyond_his_quota_of_time() {
+    let rig = guarded(|_| {}).await;
+    rig.create_topic(TOPIC, 3).await;
+    let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
+    // A nanosecond in a second.
+    let quota = ("request_percentage", 0.000_000_1);
+    assert_eq!(alter(&mut mail, ("user", "shop"), quota).await, 0);
+    // It says that it is packed by zstd.
+    let large = batch(&[&"x".repeat(PACKED_AT_ONCE_BYTES_MAX)]);
+    let batches = [0, 1, 2].map(|partition| (partition, altered(&large, 21, &[0, 4])));
+    let began = Instant::now();
+    shop.call(9, &produce_request(-1, &batches)).await;
+    let waited = began.elapsed();
+    assert!(waited >= 2 * SILENCE_FOR_WORK_MAX, "three in {waited:?}");
 }
 
 #[tokio::test]
