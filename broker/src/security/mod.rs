@@ -42,13 +42,14 @@ use options::{SecurityError, SecurityOptions};
 
 use access::Access;
 use acls::Acls;
-use guesses::Guesses;
+use guesses::{Guesses, rest};
 pub(crate) use made::{forget_replaced, keep_secret};
 pub(crate) use tls::{check_name, told as tls_told};
 use users::Users;
 pub(crate) use users::nonce;
 pub(crate) use verifier::{Hash, Verifier, is_same};
 
+use crate::aside::thread_time;
 use crate::places::network;
 use crate::tenant::{Room, Tenant};
 
@@ -308,9 +309,12 @@ impl Security {
         let users = self.read().users.clone();
         let turn = self.hashing.of(Tenant::Address(network(ip))).take().await;
         let work = move || {
-            // Kept until it is done: who hangs up meanwhile does not get another thread.
-            let _turn = turn;
+            let began = thread_time();
             let step = login.step(&users, &message);
+            // Kept until now, and beyond: who hangs up meanwhile does not get another thread.
+            if let (Some(turn), Err(LoginError::Wrong(_))) = (turn, &step) {
+                rest(turn, thread_time().saturating_sub(began));
+            }
             (login, step)
         };
         let done = tokio::task::spawn_blocking(work).await;
