@@ -286,6 +286,10 @@ pub const SYNC_ALONE_MAX: usize = 16;
 /// whose appends are synced meanwhile.
 pub const SYNC_THREADS: usize = 8;
 
+/// By so much checkpoints and compaction are nicer than the rest of the process: where processors are scarce they get a sixth of
+/// what another thread gets.
+pub const HOUSE_KEEPING_NICE: i32 = 8;
+
 /// Most findings of each kind that a check of a log tells.
 pub const VERIFY_FINDINGS_MAX: usize = 1000;
 

@@ -230,10 +230,10 @@ impl Log {
                 waiting_files_max,
             };
             log.spawn("log-writer", move || writer.run())?;
-            log.spawn("log-keeper", move || keeper.run())?;
+            log.spawn("log-keeper", move || give_way(|| keeper.run()))?;
             log.spawn("log-deadlines", move || deadlines.run())?;
             log.spawn("log-wal", move || files.run())?;
-            log.spawn("log-compactor", move || compactor.run())?;
+            log.spawn("log-compactor", move || give_way(|| compactor.run()))?;
             *lock_of(&log.requests) = Some(sender);
         }
         Ok(Arc::new(log))
@@ -378,4 +378,27 @@ fn timeout_max_ms(options: &LogOptions) -> u32 {
 
 fn lock_of<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Does house-keeping on this thread, which lets those go first that somebody waits for. So do the threads that it starts.
+fn give_way(work: impl FnOnce()) {
+    // Elsewhere it would be of the whole process. Without it appends wait longer on a busy machine, that is all.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::process::nice(crate::limits::HOUSE_KEEPING_NICE);
+    work();
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn house_keeping_gives_way_and_nothing_else_does() {
+        let nice = || rustix::process::getpriority_process(None).expect("it has one");
+        let usual = nice();
+        let nicer = (usual + crate::limits::HOUSE_KEEPING_NICE).min(19);
+        let keeper = std::thread::spawn(move || give_way(|| assert_eq!(nice(), nicer)));
+        keeper.join().expect("it gives way");
+        assert_eq!(nice(), usual);
+    }
 }
