@@ -40,6 +40,10 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 /// How long the tasks that are left when a command has ended may take to end.
 const RUNTIME_END_MAX: Duration = Duration::from_secs(10);
 
+/// A busy thread of the broker looks for what has arrived after so many tasks. With tokio's 61, a request would not be seen while
+/// sixty of other users are worked on.
+const BROKER_EVENT_INTERVAL: u32 = 7;
+
 fn main() -> ExitCode {
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
@@ -72,7 +76,11 @@ fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
     if daemon {
         open_files::raise_limit();
     }
-    let runtime = tokio::runtime::Builder::new_multi_thread()
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if matches!(cli.command, Command::Broker(_)) {
+        runtime.event_interval(BROKER_EVENT_INTERVAL);
+    }
+    let runtime = runtime
         .enable_all()
         .build()
         .map_err(|e| Problem::new(Exit::Failed, format!("start the runtime: {e}")))?;
