@@ -142,6 +142,9 @@ impl Rules {
         if self.certified && !new.tls.as_ref().is_some_and(asks_certificate) {
             return weaker("clients would need no certificate any more");
         }
+        if self.named && !new.names_by_certificate() && new.users.is_empty() {
+            return weaker("clients would no longer be told apart by their certificates");
+        }
         if !self.configured.is_empty() && new.rules.is_empty() {
             return weaker("no rule would be left, and every user could do everything");
         }

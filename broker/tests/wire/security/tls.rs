@@ -236,6 +236,22 @@ async fn whoever_needed_a_certificate_needs_one_until_a_restart() {
 }
 
 #[tokio::test]
+async fn whoever_was_named_by_his_certificate_is_not_everybody_until_a_restart() {
+    let papers = Papers::new();
+    let security = |common_name_is_user| SecurityOptions {
+        tls: Some(TlsOptions {
+            common_name_is_user,
+            ..papers.options(true)
+        }),
+        ..SecurityOptions::default()
+    };
+    let rig = Rig::start_with(|broker| broker.security = security(true)).await;
+    let refused = rig.broker.reload(security(false)).await;
+    let refused = refused.expect_err("refused").to_string();
+    assert!(refused.contains("told apart"), "{refused}");
+}
+
+#[tokio::test]
 async fn a_name_in_certificates_that_would_not_count_is_refused() {
     let papers = Papers::new();
     for (client_ca, users) in [(false, vec![]), (true, vec![super::rig::user("shop")])] {
