@@ -91,7 +91,7 @@ pub(crate) enum ConnectionError {
          SASL_SSL (or SASL_PLAINTEXT) with a mechanism, user and password"
     )]
     NotLoggedIn { api: &'static str },
-    /// The user was removed, or users were configured since.
+    /// The user was removed, users were configured since, or an authority is no longer trusted.
     #[error("the client is no longer who it was when it connected: it has to log in anew")]
     NoLongerKnown,
     /// A request without an answer failed: this is the only way to say so.

@@ -89,10 +89,12 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
     shared.meters.accepted.increment(1);
     shared.meters.connections.increment(1.0);
     let counted = Counted(shared.clone());
+    // Before the look at the rules: what is changed behind it is changed for him.
+    let since = Instant::now();
     let rules = shared.security.rules();
     let (tls, newcomer) = (rules.tls.clone(), rules.newcomer());
     drop(rules);
-    let session = Arc::new(Session::new(peer, tls.is_some(), newcomer, place));
+    let session = Arc::new(Session::new(peer, since, tls.is_some(), newcomer, place));
     let talk = async {
         match tls {
             None => Connection::new(shared, session.clone(), stream).run().await,

@@ -45,6 +45,7 @@ impl Session {
     /// A client of whom `principal` is known.
     pub fn new(
         peer: SocketAddr,
+        since: std::time::Instant,
         encrypted: bool,
         principal: Option<Principal>,
         place: Place,
@@ -55,7 +56,7 @@ impl Session {
         }
         Self {
             peer,
-            since: std::time::Instant::now(),
+            since,
             private: encrypted || peer.ip().is_loopback(),
             principal: known,
             place,

@@ -33,6 +33,7 @@ use std::time::Instant;
 
 use chrono::{DateTime, Utc};
 use outbox_log_broker::Log;
+use rustls::pki_types::CertificateDer;
 use tokio_rustls::TlsAcceptor;
 
 pub(crate) use access::{Principal, Resource};
@@ -75,6 +76,10 @@ pub(crate) struct Rules {
     valid: Option<Range<DateTime<Utc>>>,
     /// Every client has shown a certificate.
     certified: bool,
+    /// Of one of these.
+    authorities: Vec<CertificateDer<'static>>,
+    /// Who connected before this may have shown one of another, or none.
+    trusted_since: Option<Instant>,
     /// And is the user whom it names.
     named: bool,
     /// What the operator has configured, without his passwords.
@@ -117,8 +122,12 @@ impl Rules {
                 return Err(tls::refused(tls, valid));
             }
         }
+        // Before those of the acceptor: if the file changes in between, the next reload finds that it has.
+        let authorities = options.tls.as_ref().map(tls::authorities).transpose()?;
         Ok(Self {
             valid,
+            authorities: authorities.unwrap_or_default(),
+            trusted_since: None,
             users: Arc::new(users),
             access: Access::new(&options.rules, Acls::load(log)),
             tls: options.tls.as_ref().map(tls::acceptor).transpose()?,
@@ -166,12 +175,22 @@ impl Rules {
         if let Some(valid) = new.valid.as_ref().filter(|_| self.valid != new.valid) {
             changes.push(("certificate_changed", format!("valid until {}", valid.end)));
         }
+        if self.authorities != new.authorities {
+            let count = new.authorities.len();
+            changes.push(("client_ca_changed", format!("{count} authorities")));
+        }
         let lacks = |rules: &Self, rule: &options::Rule| !rules.configured.contains(rule);
         let gone = self.configured.iter().filter(|rule| lacks(new, rule));
         changes.extend(gone.map(|rule| ("rule_deleted", rule.to_string())));
         let made = new.configured.iter().filter(|rule| lacks(self, rule));
         changes.extend(made.map(|rule| ("rule_created", rule.to_string())));
         changes
+    }
+
+    /// Whether somebody who got in by this might not by `new`, for his certificate.
+    fn trusts_more(&self, new: &Self) -> bool {
+        let stays = |authority| new.authorities.contains(authority);
+        new.certified && !(self.certified && self.authorities.iter().all(stays))
     }
 
     /// See [`Security::newcomer`].
@@ -193,6 +212,8 @@ impl Rules {
             tls: self.tls.clone(),
             valid: self.valid.clone(),
             certified: self.certified,
+            authorities: self.authorities.clone(),
+            trusted_since: self.trusted_since,
             named: self.named,
             configured: self.configured.clone(),
         }
@@ -240,12 +261,16 @@ impl Security {
         self.set(rules);
     }
 
-    fn set(&self, rules: Rules) {
+    fn set(&self, mut rules: Rules) {
         let mut held = self.rules.write().unwrap_or_else(PoisonError::into_inner);
         let gone = held.users.names().into_iter();
         let gone = gone.filter(|name| rules.users.get(name).is_none());
         self.removed()
             .extend(gone.map(|name| (name, Instant::now())));
+        rules.trusted_since = match held.trusts_more(&rules) {
+            true => Some(Instant::now()),
+            false => held.trusted_since,
+        };
         *held = Arc::new(rules);
     }
 
@@ -333,9 +358,13 @@ impl Security {
         }
     }
 
-    /// Whether somebody who connected `since` then is still who he was: not removed, and nobody who has to log in by now.
+    /// Whether somebody who connected `since` then is still who he was: not removed, nobody who has to log in by now, and
+    /// nobody whose certificate may no longer be trusted.
     pub fn knows(&self, who: &Principal, since: Instant) -> bool {
         let rules = self.read();
+        if rules.trusted_since.is_some_and(|at| since <= at) {
+            return false;
+        }
         match who {
             Principal::User(name) => {
                 let removed = self.removed().get(name).copied();

@@ -40,6 +40,14 @@ pub(crate) fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, SecurityErro
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
+/// Those whose certificates let clients in; none where clients need none.
+pub(crate) fn authorities(
+    options: &TlsOptions,
+) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
+    let path = options.client_ca.as_deref();
+    path.map_or(Ok(Vec::new()), certificates)
+}
+
 /// When the broker's certificate is valid, if it says so. Clients refuse it at any other time, and only they would say why:
 /// so that is worth a warning, and some time before.
 pub(crate) fn validity(

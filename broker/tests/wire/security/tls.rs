@@ -252,6 +252,37 @@ async fn whoever_was_named_by_his_certificate_is_not_everybody_until_a_restart()
 }
 
 #[tokio::test]
+async fn who_is_connected_is_cut_off_when_an_authority_goes_and_not_when_one_comes() {
+    let (papers, others) = (Papers::new(), Papers::new());
+    let security = SecurityOptions {
+        tls: Some(TlsOptions {
+            client_ca: Some(papers.path("trusted.pem")),
+            ..papers.options(true)
+        }),
+        ..SecurityOptions::default()
+    };
+    let trust = |authorities: &[&Papers]| {
+        let read = |of: &&Papers| std::fs::read_to_string(of.path("ca.pem")).expect("there");
+        let pems: String = authorities.iter().map(read).collect();
+        papers.write("trusted.pem", &pems);
+        security.clone()
+    };
+    let rig = Rig::start_with(|broker| broker.security = trust(&[&papers])).await;
+    let tunnel = papers.tunnel(rig.broker.local_addr(), true).await;
+    let (mut client, ask) = (Client::connect(tunnel).await, MetadataRequest::default());
+    client.call(9, &ask).await;
+    let both = rig.broker.reload(trust(&[&others, &papers])).await;
+    both.expect("taken over");
+    client.call(9, &ask).await;
+    let own = rig.broker.reload(trust(&[&papers])).await;
+    own.expect("taken over");
+    // Whose certificate he has shown is not kept: he shows it again.
+    client.send(9, &ask).await;
+    client.expect_closed().await;
+    Client::connect(tunnel).await.call(9, &ask).await;
+}
+
+#[tokio::test]
 async fn a_name_in_certificates_that_would_not_count_is_refused() {
     let papers = Papers::new();
     for (client_ca, users) in [(false, vec![]), (true, vec![super::rig::user("shop")])] {
