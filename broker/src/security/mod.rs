@@ -109,6 +109,14 @@ impl Rules {
             );
         }
         let users = users.with(made);
+        let acls = Acls::load(log);
+        if options.rules.is_empty() && acls.iter().next().is_some() {
+            tracing::warn!(
+                rules = acls.iter().count(),
+                "the log has rules, and none of them is in force: everybody who gets in may do everything. Cure: say by a \
+                 [[broker.allow]] who administers the broker"
+            );
+        }
         let named = options.names_by_certificate();
         for user in options.strangers().filter(|user| users.get(user).is_none()) {
             tracing::warn!(user, "a rule is about a user who is not there");
@@ -129,7 +137,7 @@ impl Rules {
             authorities: authorities.unwrap_or_default(),
             trusted_since: None,
             users: Arc::new(users),
-            access: Access::new(&options.rules, Acls::load(log)),
+            access: Access::new(&options.rules, acls),
             tls: options.tls.as_ref().map(tls::acceptor).transpose()?,
             certified: options.tls.as_ref().is_some_and(|t| t.client_ca.is_some()),
             named,
