@@ -126,12 +126,38 @@ async fn serve_encrypted(
 ) -> Result<(), ConnectionError> {
     match timeout(LOGIN_TIME_MAX, tls.accept(stream)).await {
         Ok(Ok(stream)) => {
-            identify(&shared, &session, &stream)?;
+            let identified = identify(&shared, &session, &stream);
+            identified.inspect_err(|error| note_refused(&shared, &session, error))?;
             Connection::new(shared, session, stream).run().await
         }
-        Ok(Err(error)) => Err(ConnectionError::Tls(error)),
+        Ok(Err(error)) => {
+            let cause = error
+                .get_ref()
+                .and_then(|cause| cause.downcast_ref::<rustls::Error>());
+            let is_of_certificate = matches!(
+                cause,
+                Some(rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented)
+            );
+            let error = ConnectionError::Tls(error);
+            if is_of_certificate {
+                note_refused(&shared, &session, &error);
+            }
+            Err(error)
+        }
         Err(_) => Err(ConnectionError::LoginStalled(LOGIN_TIME_MAX)),
     }
+}
+
+/// Writes down that a client's certificate has not let it in.
+fn note_refused(shared: &Shared, session: &Session, error: &ConnectionError) {
+    shared.meters.failed_logins.increment(1);
+    shared.audit.note_repeated(&Event {
+        user: "",
+        peer: session.peer,
+        event: "login_failed",
+        on: "",
+        detail: &error.to_string(),
+    });
 }
 
 /// Finds out who a client is by its certificate, where that counts.

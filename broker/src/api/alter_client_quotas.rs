@@ -57,7 +57,13 @@ async fn alter(call: &Call<'_>, entry: &EntryData, validate_only: bool) -> Resul
         .await
         .map_err(|error| (append_error(&error), append_text(&error)))?;
     tracing::info!(user = user.as_deref(), "changed a quota");
-    call.note("quota_altered", user.as_deref().unwrap_or("all others"), "");
+    let told = |op: &OpData| match op.remove {
+        true => format!("no {}", &*op.key),
+        false => format!("{}={}", &*op.key, op.value),
+    };
+    let detail: Vec<String> = entry.ops.iter().map(told).collect();
+    let of = user.as_deref().unwrap_or("all others");
+    call.note("quota_altered", of, &detail.join(", "));
     Ok(())
 }
 

@@ -84,7 +84,12 @@ async fn store(
         tracing::warn!(%error, "a transaction did not get its offsets");
         // No version of this request has another word for a producer that is shut out.
         transaction_error(&error, ErrorCode::InvalidProducerEpoch)
-    })
+    })?;
+    if request.member_id.is_empty() {
+        // Whether the transaction is committed or not: who ends it does not say for which groups.
+        call.note_repeated("group_offsets_set", group);
+    }
+    Ok(())
 }
 
 fn answer(

@@ -3,8 +3,13 @@
 use outbox_broker::client::Client as RelayClient;
 use outbox_broker::{AuditOptions, Operation, Pattern, Rule};
 use proto_kafka::messages::create_topics_request::CreatableTopic;
+use proto_kafka::messages::txn_offset_commit_request::{
+    TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
+};
 use proto_kafka::messages::{
-    CreateTopicsRequest, DeleteTopicsRequest, DescribeTransactionsRequest, ListTransactionsRequest,
+    AddOffsetsToTxnRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTransactionsRequest,
+    GroupId, InitProducerIdRequest, ListTransactionsRequest, TransactionalId,
+    TxnOffsetCommitRequest,
 };
 
 use super::rig::*;
@@ -99,4 +104,44 @@ async fn who_logged_in_was_refused_and_changed_a_topic_is_written_down() {
         ["mail", "topic_deleted", TOPIC],
     ];
     assert_eq!(lines, expected, "{written}");
+}
+
+#[tokio::test]
+async fn offsets_that_a_transaction_sets_for_no_member_are_written_down() {
+    let elsewhere = tempfile::tempdir().expect("a folder");
+    let path = elsewhere.path().join("audit.log");
+    let rig = guarded(|options| {
+        let path = path.clone();
+        options.audit = Some(AuditOptions { path, json: false });
+    })
+    .await;
+    rig.create_topic(TOPIC, 1).await;
+    let mut shop = logged_in(&rig, "shop").await;
+    let (id, group) = (TransactionalId("shop".into()), GroupId("billing".into()));
+    let begin = InitProducerIdRequest::default()
+        .with_transactional_id(Some(id.clone()))
+        .with_transaction_timeout_ms(60_000);
+    let producer = shop.call(4, &begin).await;
+    let add = AddOffsetsToTxnRequest::default()
+        .with_transactional_id(id.clone())
+        .with_producer_id(producer.producer_id)
+        .with_producer_epoch(producer.producer_epoch)
+        .with_group_id(group.clone());
+    assert_eq!(shop.call(3, &add).await.error_code, 0);
+    let topic = TxnOffsetCommitRequestTopic::default()
+        .with_name(topic_name(TOPIC))
+        .with_partitions(vec![TxnOffsetCommitRequestPartition::default()]);
+    let commit = TxnOffsetCommitRequest::default()
+        .with_transactional_id(id)
+        .with_producer_id(producer.producer_id)
+        .with_producer_epoch(producer.producer_epoch)
+        .with_group_id(group)
+        .with_generation_id(-1)
+        .with_topics(vec![topic]);
+    let answer = shop.call(3, &commit).await;
+    assert_eq!(answer.topics[0].partitions[0].error_code, 0);
+    rig.broker.stop().await;
+    let written = std::fs::read_to_string(&path).expect("written");
+    let line = r#"user="shop" group_offsets_set on="billing""#;
+    assert!(written.contains(line), "{written}");
 }

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use outbox_broker::client::{Admin, ClientCertificate, ClientOptions, ClientTls};
-use outbox_broker::{Broker, Operation, Pattern, Rule, SecurityOptions, StartError, TlsOptions};
+use outbox_broker::{
+    AuditOptions, Broker, Operation, Pattern, Rule, SecurityOptions, StartError, TlsOptions,
+};
 use proto_kafka::messages::{ApiVersionsRequest, MetadataRequest};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject;
@@ -167,6 +169,24 @@ async fn where_clients_need_a_certificate_nobody_without_one_gets_in() {
         private_key: papers.path("client.key"),
     };
     connect(Some(own)).await.expect("it is shown");
+}
+
+#[tokio::test]
+async fn who_is_refused_for_his_certificate_is_written_down() {
+    let papers = Papers::new();
+    let path = papers.path("audit.log");
+    let rig = Rig::start_with(|options| {
+        options.security.tls = Some(papers.options(true));
+        let path = path.clone();
+        options.audit = Some(AuditOptions { path, json: false });
+    })
+    .await;
+    let mut stranger = Client::connect(papers.tunnel(rig.broker.local_addr(), false).await).await;
+    stranger.send(3, &ApiVersionsRequest::default()).await;
+    stranger.expect_closed().await;
+    rig.broker.stop().await;
+    let written = std::fs::read_to_string(&path).expect("written");
+    assert!(written.contains("login_failed"), "{written}");
 }
 
 #[tokio::test]
