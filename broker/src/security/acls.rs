@@ -137,7 +137,9 @@ impl Acl {
     }
 
     fn is_from(&self, ip: IpAddr) -> bool {
-        &*self.host == EVERY || self.host.parse() == Ok(ip.to_canonical())
+        // Either may be an address of IPv4 that is written as one of IPv6.
+        let is_it = |host: IpAddr| host.to_canonical() == ip.to_canonical();
+        &*self.host == EVERY || self.host.parse().is_ok_and(is_it)
     }
 
     /// Who may read, write, delete or alter something may see it too; who may not do that may see it nevertheless.

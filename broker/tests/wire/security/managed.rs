@@ -262,6 +262,18 @@ async fn a_rule_is_in_force_at_once_and_after_a_restart_until_it_is_removed() {
 }
 
 #[tokio::test]
+async fn a_rule_is_about_its_address_however_that_is_written() {
+    let rig = guarded(administered).await;
+    rig.create_topic(TOPIC, 1).await;
+    let (mut admin, mut shop) = (logged_in(&rig, "mail").await, logged_in(&rig, "shop").await);
+    let deny = acl("shop", TOPIC, WRITE, DENY).with_host(text("::ffff:127.0.0.1"));
+    let made = create(&mut admin, vec![acl("shop", TOPIC, WRITE, ALLOW), deny]).await;
+    assert_eq!(made, [0, 0]);
+    let answer = shop.produce(0, batch(&["x"])).await;
+    assert_eq!(answer.error_code, TOPIC_REFUSED);
+}
+
+#[tokio::test]
 async fn where_everybody_may_do_everything_no_rule_locks_the_others_out() {
     let rig = Rig::with_topic(1).await;
     let mut client = rig.connect().await;
