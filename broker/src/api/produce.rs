@@ -211,19 +211,18 @@ fn check_producer(call: &Call<'_>, id: i64) -> Result<(), Refusal> {
         return Ok(());
     };
     let log = &call.shared.log;
-    if let Some(held) = log.transactional_id_of(id) {
+    let may_use =
+        |held: Arc<str>| call.authorize(Operation::Write, Resource::TransactionalId(&held));
+    let has_right = log.transactional_id_of(id).map(may_use);
+    match (has_right, log.may_produce_as(&user, id)) {
         // Who may use the transactional id may take it over, and with it the producer's.
-        return match call.authorize(Operation::Write, Resource::TransactionalId(&held)) {
-            true => Ok(()),
-            false => Err((
-                ErrorCode::TransactionalIdAuthorizationFailed,
-                format!("no right to write as producer {id}, which has a transactional id"),
-            )),
-        };
-    }
-    match log.may_produce_as(&user, id) {
-        true => Ok(()),
-        false => Err((
+        (Some(true), _) | (None, true) => Ok(()),
+        (Some(false), true) => Err((
+            ErrorCode::TransactionalIdAuthorizationFailed,
+            format!("no right to write as producer {id}, which has a transactional id"),
+        )),
+        // The same of both: ids are easy to guess, and nobody is to learn which of them have transactions.
+        (Some(false) | None, false) => Err((
             ErrorCode::InvalidProducerIdMapping,
             format!("producer {id} is another user's: begin with an id of your own"),
         )),

@@ -6,7 +6,6 @@ use super::rig::*;
 use crate::producers::{Stamp, stamped};
 use crate::rig::{Rig, TOPIC, values};
 
-const TRANSACTIONAL_ID_REFUSED: i16 = 53;
 const INVALID_PRODUCER_ID_MAPPING: i16 = 49;
 
 /// Both may write to the topic, and each has transactional ids of its own.
@@ -27,7 +26,7 @@ async fn rig() -> Rig {
 }
 
 /// The producer of `shop`, for which `mail` writes first.
-async fn in_the_place_of(transactional_id: Option<&str>, refused: i16) {
+async fn in_the_place_of(transactional_id: Option<&str>) {
     let rig = rig().await;
     let log = rig.broker.log();
     let user = Some("shop".into());
@@ -46,7 +45,8 @@ async fn in_the_place_of(transactional_id: Option<&str>, refused: i16) {
     };
     let mut mail = logged_in(&rig, "mail").await;
     let answer = mail.produce(0, stamped(stamp, &["forged"])).await;
-    assert_eq!(answer.error_code, refused);
+    // Whether it has a transactional id is not told.
+    assert_eq!(answer.error_code, INVALID_PRODUCER_ID_MAPPING);
     let mut shop = logged_in(&rig, "shop").await;
     let answer = shop.produce(0, stamped(stamp, &["real"])).await;
     assert_eq!((answer.error_code, answer.base_offset), (0, 0));
@@ -56,10 +56,10 @@ async fn in_the_place_of(transactional_id: Option<&str>, refused: i16) {
 
 #[tokio::test]
 async fn nobody_writes_into_the_transaction_of_another_user() {
-    in_the_place_of(Some("shop-1"), TRANSACTIONAL_ID_REFUSED).await;
+    in_the_place_of(Some("shop-1")).await;
 }
 
 #[tokio::test]
 async fn nobody_takes_the_sequence_numbers_of_another_users_producer() {
-    in_the_place_of(None, INVALID_PRODUCER_ID_MAPPING).await;
+    in_the_place_of(None).await;
 }
