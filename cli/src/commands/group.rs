@@ -10,7 +10,7 @@ use super::{drain, remote};
 use crate::args::{Group, GroupCommand, GroupReset};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
-use crate::output::{Output, table};
+use crate::output::{Output, line, table};
 
 /// Runs one of the sub-commands.
 pub async fn run(group: &Group, settings: &Settings, output: Output) -> Result<Exit, Problem> {
@@ -36,7 +36,7 @@ pub async fn run(group: &Group, settings: &Settings, output: Output) -> Result<E
             admin.delete_group(group).await?;
             let done = "deleted";
             output.emit(&Done { group, done }, |d| {
-                format!("{}: {}", d.group, d.done)
+                format!("{}: {}", line(d.group), d.done)
             })?;
         }
     }
@@ -168,7 +168,8 @@ fn human_detail(detail: &Detail) -> String {
     }
     format!(
         "{} ({})\n\n{members}\n\n{offsets}\n",
-        detail.group, detail.state
+        line(&detail.group),
+        detail.state
     )
 }
 
@@ -183,7 +184,7 @@ fn human_reset(reset: &Reset<'_>) -> String {
     }
     let mut notes = String::new();
     if reset.offsets.iter().all(|offset| offset.before.is_none()) {
-        let (group, topic) = (reset.group, reset.topic);
+        let (group, topic) = (line(reset.group), line(reset.topic));
         notes += &format!(
             "\ngroup {group} had committed nothing of {topic} before: is it the right one?\n"
         );

@@ -180,6 +180,19 @@ mod tests {
     }
 
     #[test]
+    fn a_password_without_quotes_is_not_said() {
+        for password in ["123456", "123456.7", "12345678901234567890"] {
+            let error = error_of(&format!(
+                "[[broker.user]]\nname = \"a\"\npassword = {password}\n"
+            ));
+            assert!(
+                error.starts_with("outbox.toml:3:") && !error.contains("123456"),
+                "{error}"
+            );
+        }
+    }
+
+    #[test]
     fn a_value_that_checks_itself_is_refused_with_line_and_column() {
         let error = error_of("[relay]\nlease_ttl = \"10\"\n");
         assert!(

@@ -123,6 +123,27 @@ impl<'de> Visitor<'de> for SecretVisitor {
         Ok(Secret::new(text))
     }
 
+    // A password without quotes: serde's own errors would say it.
+    fn visit_i64<E: de::Error>(self, _: i64) -> Result<Secret, E> {
+        Err(E::invalid_type(de::Unexpected::Other("a number"), &self))
+    }
+
+    fn visit_u64<E: de::Error>(self, _: u64) -> Result<Secret, E> {
+        self.visit_i64(0)
+    }
+
+    fn visit_i128<E: de::Error>(self, _: i128) -> Result<Secret, E> {
+        self.visit_i64(0)
+    }
+
+    fn visit_u128<E: de::Error>(self, _: u128) -> Result<Secret, E> {
+        self.visit_i64(0)
+    }
+
+    fn visit_f64<E: de::Error>(self, _: f64) -> Result<Secret, E> {
+        self.visit_i64(0)
+    }
+
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Secret, A::Error> {
         let Some(kind) = map.next_key::<String>()? else {
             return Err(de::Error::custom("expected { env = … } or { file = … }"));
