@@ -1,9 +1,11 @@
 //! `outbox log repair`: brings back a log that is damaged.
 
 use std::fmt::Write as _;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use outbox_log_broker::Repaired;
+use rustix::process::geteuid;
 use serde::Serialize;
 
 use super::unopened;
@@ -40,6 +42,15 @@ impl From<Repaired> for Report {
 pub fn run(dir: &Path, output: Output) -> Result<Exit, Problem> {
     let repaired = outbox_log_broker::repair(dir);
     let repaired = repaired.map_err(|error| unopened(&error))?;
+    let owner = std::fs::metadata(dir).map(|folder| folder.uid());
+    if let (Some(_), Ok(owner)) = (&repaired, owner)
+        && owner != geteuid().as_raw()
+    {
+        tracing::warn!(
+            "the files that were made are not those of the log's owner, who cannot read them. Cure: chown -R {owner} {}",
+            dir.display()
+        );
+    }
     let report = repaired.map(Report::from).unwrap_or_default();
     output.emit(&report, human)?;
     Ok(Exit::Ok)
