@@ -40,6 +40,10 @@ impl AuditOptions {
         let folder = self.path.parent();
         let folder = folder.filter(|folder| !folder.as_os_str().is_empty());
         let found = folder.map_or(Ok(()), |folder| std::fs::metadata(folder).map(drop));
+        let found = match self.path.is_dir() {
+            true => Err(io::ErrorKind::IsADirectory.into()),
+            false => found,
+        };
         found.map_err(|source| StartError::Audit {
             path: self.path.clone(),
             source,

@@ -145,3 +145,13 @@ async fn offsets_that_a_transaction_sets_for_no_member_are_written_down() {
     let line = r#"user="shop" group_offsets_set on="billing""#;
     assert!(written.contains(line), "{written}");
 }
+
+#[test]
+fn a_folder_is_no_audit_log_also_when_nothing_is_started() {
+    let dir = tempfile::tempdir().expect("a folder");
+    let mut options = crate::rig::options(&dir);
+    let path = dir.path().to_owned();
+    options.audit = Some(AuditOptions { path, json: false });
+    let refused = options.examine().expect_err("refused").to_string();
+    assert!(refused.contains("audit log"), "{refused}");
+}
