@@ -32,6 +32,8 @@ struct Checked {
     users: Vec<String>,
     /// What they may do.
     rules: Vec<String>,
+    /// The files of `[broker.tls]`, and what is asked of clients.
+    tls: Vec<String>,
     /// With `--connect`: what was asked, and what was wrong with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     connections: Option<Vec<Connection>>,
@@ -106,11 +108,22 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
         prepared: settings.prepared.client.clone(),
         users: security.users.iter().map(|u| u.name.clone()).collect(),
         rules: security.rules.iter().map(ToString::to_string).collect(),
+        tls: security.tls.as_ref().map(tls).unwrap_or_default(),
         connections,
         differences,
     };
     output.emit(&checked, human)?;
     Ok(exit)
+}
+
+fn tls(options: &outbox_broker::TlsOptions) -> Vec<String> {
+    let (certificate, key) = (options.certificate.display(), options.key.display());
+    let clients = match (&options.client_ca, options.common_name_is_user) {
+        (None, _) => "clients need no certificate".to_owned(),
+        (Some(ca), false) => format!("clients need a certificate of {}", ca.display()),
+        (Some(ca), true) => format!("clients are whom a certificate of {} names", ca.display()),
+    };
+    vec![format!("{certificate} with the key {key}"), clients]
 }
 
 /// No process can listen twice on one address.
@@ -189,7 +202,11 @@ fn human(checked: &Checked) -> String {
         .as_deref()
         .unwrap_or("no outbox.toml here: defaults");
     let mut text = format!("valid: {file}\n\n{settings}\n\n{destinations}\n");
-    for (what, said) in [("user", &checked.users), ("rule", &checked.rules)] {
+    for (what, said) in [
+        ("user", &checked.users),
+        ("rule", &checked.rules),
+        ("TLS", &checked.tls),
+    ] {
         for said in said {
             text.push_str(&format!("\n{what} of the broker: {said}"));
         }
