@@ -9,7 +9,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::api::{self, Api, Call, Opened};
 use crate::aside::aside_if;
@@ -17,7 +17,7 @@ use crate::codec::{ApiKey, Frame, FrameReader, Reply, RequestHead, TakenRoom};
 use crate::error::ConnectionError;
 use crate::limits::{
     ANSWER_BYTES_FREE, ANSWER_BYTES_OF_ONE_MAX, BYTES_WITHOUT_TURN, FIRST_REQUEST_MAX,
-    LOOK_BYTES_FREE, LOOK_SEND_MAX, RECEIVE_TIME_MAX,
+    LOOK_BYTES_FREE, LOOK_SEND_MAX, QUOTA_LOOK, RECEIVE_TIME_MAX,
 };
 use crate::pipeline::{InFlight, Pipeline};
 use crate::quotas::{Taken, timed};
@@ -137,11 +137,14 @@ impl<W: Wire> Connection<W> {
         let bytes = frame.bytes.len();
         match api::open(frame.bytes, &self.session)? {
             Opened::Produce(head, body) => {
+                if self.session.has_written_too_much() {
+                    Box::pin(self.wait_for_quota()).await?;
+                }
+                // Whether it is stored or refused: it was sent.
+                let written = self.session.takes(Taken::Written(bytes));
                 let call = Call::new(&self.shared, &self.session, &head);
                 let (started, worked) = timed(api::produce::start(&call, body)).await;
                 let mut started = started?;
-                // Whether it is stored or refused: it was sent.
-                let written = self.session.takes(Taken::Written(bytes));
                 started.throttle_ms = written.max(self.session.takes(Taken::Worked(worked)));
                 drop(frame.room);
                 self.pipeline.push(started);
@@ -166,6 +169,22 @@ impl<W: Wire> Connection<W> {
                 send_reply(&mut self.wire, reply).await
             }
         }
+    }
+
+    /// Holds a Produce request back until its user may write again.
+    ///
+    /// # Errors
+    /// When its client has given it up: he sends it again, and would pay for both.
+    async fn wait_for_quota(&mut self) -> Result<(), ConnectionError> {
+        self.drain().await?;
+        while self.session.has_written_too_much() {
+            tokio::select! {
+                () = sleep(QUOTA_LOOK) => {}
+                () = self.wire.closed() => return Err(ConnectionError::GaveUpOnQuota),
+                () = self.shared.stop.cancelled() => return Err(ConnectionError::Stopping),
+            }
+        }
+        Ok(())
     }
 
     /// The client asks for something.

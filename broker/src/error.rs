@@ -115,6 +115,12 @@ pub(crate) enum ConnectionError {
     /// The broker stops while a request arrives that it would not take.
     #[error("the broker stops")]
     Stopping,
+    /// The client did not wait for its user's quota.
+    #[error(
+        "the client went away while its records waited for its user's producer_byte_rate: they are not stored. Cure: \
+         write less, or raise the quota"
+    )]
+    GaveUpOnQuota,
     /// The request did not arrive in time.
     #[error("a request was not whole after {0:?}")]
     ReceiveStalled(Duration),

@@ -189,7 +189,10 @@ pub const QUOTA_BURST: Duration = Duration::from_secs(1);
 /// request. Clients give a request up after 30 s.
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// The same for the time that his requests take, as Kafka has it: it is paid for on every connection, and one on which a member
+/// How often a request that waits for its user's quota looks whether there is room: the quota may be changed meanwhile.
+pub const QUOTA_LOOK: Duration = Duration::from_secs(1);
+
+/// As [`SILENCE_MAX`], for the time that his requests take, as Kafka has it: it is paid for on every connection, and one on which a member
 /// of a group says that it lives must be heard several times in its session.
 pub const SILENCE_FOR_WORK_MAX: Duration = Duration::from_secs(1);
 

@@ -46,6 +46,11 @@ pub(crate) struct Quotas {
     altering: tokio::sync::Mutex<()>,
 }
 
+/// Places in [`Meter::rates`].
+const WRITTEN: usize = 0;
+const READ: usize = 1;
+const WORKED: usize = 2;
+
 /// How long one is to be silent at most, for each of [`Meter::rates`].
 const SILENCES_MAX: [Duration; 3] = [SILENCE_MAX, SILENCE_MAX, SILENCE_FOR_WORK_MAX];
 
@@ -177,12 +182,12 @@ impl Meter {
             processor,
         ];
         for (rate, bound) in lock(&self.rates).iter_mut().zip(bounds) {
-            rate.per_second = bound;
+            rate.set(bound);
         }
         let is_bounded = bounds.iter().any(Option::is_some);
         self.is_bounded.store(is_bounded, Ordering::Relaxed);
-        lock(&self.mutations).per_second = quota.controller_mutation_rate;
-        lock(&self.turns).per_second = processor;
+        lock(&self.mutations).set(quota.controller_mutation_rate);
+        lock(&self.turns).set(processor);
     }
 
     /// For how long its user is to be silent for what he has taken so far, on whichever connection.
@@ -209,12 +214,28 @@ impl Meter {
             return Duration::ZERO;
         }
         let (index, amount) = match taken {
-            Taken::Written(bytes) => (0, bytes as f64),
-            Taken::Read(bytes) => (1, bytes as f64),
-            Taken::Worked(time) => (2, time.as_secs_f64()),
+            Taken::Written(bytes) => (WRITTEN, bytes as f64),
+            Taken::Read(bytes) => (READ, bytes as f64),
+            Taken::Worked(time) => (WORKED, time.as_secs_f64()),
         };
         let silence = lock(&self.rates)[index].take(amount, Instant::now());
         silence.min(SILENCES_MAX[index])
+    }
+
+    /// Whether its user has written more than a silence makes up for. Each of his connections gets a request through when
+    /// its silence is over, and he may have thousands: so nothing more is taken from him meanwhile.
+    pub fn has_written_too_much(&self) -> bool {
+        self.is_overdrawn(WRITTEN)
+    }
+
+    /// The same of reading: he gets no records meanwhile.
+    pub fn has_read_too_much(&self) -> bool {
+        self.is_overdrawn(READ)
+    }
+
+    fn is_overdrawn(&self, index: usize) -> bool {
+        self.is_bounded.load(Ordering::Relaxed)
+            && lock(&self.rates)[index].debt(Instant::now()) > SILENCES_MAX[index]
     }
 
     /// Its user had a turn to keep a thread busy for so long.
@@ -246,6 +267,16 @@ impl Meter {
 }
 
 impl Rate {
+    /// Debts go with the bound under which they were made: one that was too small by mistake is over when it is corrected.
+    fn set(&mut self, per_second: Option<f64>) {
+        if self.per_second != per_second {
+            *self = Self {
+                per_second,
+                paid_at: None,
+            };
+        }
+    }
+
     /// How long it takes until everything that was taken is paid.
     fn debt(&self, now: Instant) -> Duration {
         let paid_at = self.paid_at.filter(|_| self.per_second.is_some());

@@ -123,6 +123,16 @@ impl Session {
         silence.as_millis() as i32
     }
 
+    /// See [`Meter::has_written_too_much`].
+    pub fn has_written_too_much(&self) -> bool {
+        self.meter.get().is_some_and(|m| m.has_written_too_much())
+    }
+
+    /// See [`Meter::has_read_too_much`].
+    pub fn has_read_too_much(&self) -> bool {
+        self.meter.get().is_some_and(|m| m.has_read_too_much())
+    }
+
     /// Of what its user takes, where users are told apart.
     pub fn meter(&self) -> Option<Arc<Meter>> {
         self.meter.get().cloned()

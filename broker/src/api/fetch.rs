@@ -188,7 +188,7 @@ struct Look<'a> {
     held: usize,
     /// Some partition cannot be read: the client is to know at once.
     failed: bool,
-    /// There is room for no batch, for its user's answers are not read.
+    /// There is room for no batch, for its user's answers are not read, or he is far beyond his quota.
     full: bool,
     /// It is done in its user's turn, and may keep a thread busy.
     has_turn: bool,
@@ -210,7 +210,7 @@ impl<'a> Look<'a> {
             bytes: 0,
             held: 0,
             failed: false,
-            full: false,
+            full: call.session.has_read_too_much(),
             has_turn,
             needs_turn: false,
             room: None,

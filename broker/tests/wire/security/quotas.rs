@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outbox_broker::Broker;
-use outbox_broker::limits::{PACKED_AT_ONCE_BYTES_MAX, SILENCE_FOR_WORK_MAX};
+use outbox_broker::limits::{PACKED_AT_ONCE_BYTES_MAX, SILENCE_FOR_WORK_MAX, SILENCE_MAX};
 use proto_kafka::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use proto_kafka::messages::create_topics_request::CreatableTopic;
 use proto_kafka::messages::delete_topics_request::DeleteTopicState;
@@ -105,6 +105,57 @@ async fn who_connects_again_still_pays_for_what_he_took() {
         waited >= silent / 2,
         "heard after {waited:?}, not {silent:?}"
     );
+}
+
+#[tokio::test]
+async fn many_connections_let_nobody_write_more_than_his_quota() {
+    let rig = guarded(|_| {}).await;
+    rig.create_topic(TOPIC, 1).await;
+    let mut mail = logged_in(&rig, "mail").await;
+    let (mut first, mut second) = (logged_in(&rig, "shop").await, logged_in(&rig, "shop").await);
+    let mut impatient = logged_in(&rig, "shop").await;
+    let (shop, rate) = (("user", "shop"), "producer_byte_rate");
+    assert_eq!(alter(&mut mail, shop, (rate, 1_000.0)).await, 0);
+    let write = produce_request(-1, &[(0, batch(&[&"x".repeat(500_000)]))]);
+    let offset = async |client: &mut Client| {
+        let answer = client.call(9, &write).await;
+        answer.responses[0].partition_responses[0].base_offset
+    };
+    assert_eq!(offset(&mut first).await, 0);
+    impatient.send(9, &write).await;
+    drop(impatient);
+    let (held_back, ()) = tokio::join!(offset(&mut second), async {
+        for due in 1..=3 {
+            assert_eq!(offset(&mut mail).await, due, "nothing more of his");
+        }
+        assert_eq!(alter(&mut mail, shop, (rate, 1e9)).await, 0);
+    });
+    assert_eq!(held_back, 4, "what was given up is not stored");
+    assert_eq!(offset(&mut mail).await, 5);
+}
+
+#[tokio::test]
+async fn many_connections_let_nobody_read_more_than_his_quota() {
+    let rig = guarded(|_| {}).await;
+    rig.create_topic(TOPIC, 1).await;
+    let mut mail = logged_in(&rig, "mail").await;
+    let (mut first, mut second) = (logged_in(&rig, "shop").await, logged_in(&rig, "shop").await);
+    let quota = ("consumer_byte_rate", 1_000.0);
+    assert_eq!(alter(&mut mail, ("user", "shop"), quota).await, 0);
+    let records = batch(&[&"x".repeat(500_000)]);
+    let (bytes, write) = (records.len(), produce_request(-1, &[(0, records)]));
+    mail.call(9, &write).await;
+    let read = async |client: &mut Client| {
+        let answer = client.call(12, &fetch_request(&[(0, 0)])).await;
+        let partition = &answer.responses[0].partitions[0];
+        assert_eq!((partition.error_code, partition.high_watermark), (0, 1));
+        let bytes = partition.records.as_ref().map_or(0, |r| r.len());
+        (bytes, answer.throttle_time_ms)
+    };
+    let silence = SILENCE_MAX.as_millis() as i32;
+    assert_eq!(read(&mut first).await, (bytes, silence));
+    assert_eq!(read(&mut second).await, (0, silence));
+    assert_eq!(read(&mut mail).await, (bytes, 0));
 }
 
 #[tokio::test]
