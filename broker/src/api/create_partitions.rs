@@ -1,6 +1,6 @@
 //! CreatePartitions: more of them for topics that exist.
 
-use outbox_log_broker::TopicError;
+use outbox_log_broker::{TopicError, TopicOptions};
 
 use super::Call;
 use super::error::topic_error;
@@ -74,10 +74,16 @@ async fn grow(
             return Err((ErrorCode::InvalidReplicaAssignment, text));
         }
     }
-    if validate_only {
-        return Ok(());
-    }
     let made_for = whoever_ordered_it(call);
+    if validate_only {
+        let options = TopicOptions {
+            partitions: wanted,
+            made_for,
+            ..held
+        };
+        let checked = call.search(|| log.check_topic(name, &options)).await;
+        return checked.map_err(refuse);
+    }
     let turn = call.turn_to_mutate(wanted - held.partitions).await?;
     let grown = log.create_partitions(name, wanted, made_for).await;
     drop(turn);

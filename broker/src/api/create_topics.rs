@@ -65,8 +65,11 @@ async fn create(
         return Err((ErrorCode::TopicAlreadyExists, text));
     }
     let mut result = created(call, topic, &options);
-    if !validate_only {
-        let log = &call.shared.log;
+    let log = &call.shared.log;
+    if validate_only {
+        let checked = call.search(|| log.check_topic(name, &options)).await;
+        checked.map_err(refuse)?;
+    } else {
         let turn = call.turn_to_mutate(options.partitions).await?;
         let id = log.create_new_topic(name, options).await;
         drop(turn);

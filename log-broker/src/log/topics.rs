@@ -7,6 +7,7 @@ use uuid::Uuid;
 
 use crate::base::error::{AppendError, FetchError, TopicError};
 use crate::log::Log;
+use crate::tables::checks::check_room;
 use crate::tables::topic::{TopicOptions, check_topic_name};
 use crate::wal::Entry;
 use crate::writer::Request;
@@ -62,6 +63,15 @@ impl Log {
         };
         self.change_topic(entry, true).await?;
         Ok(id)
+    }
+
+    /// Whether a topic could be created with these options now, or be given them. Changes nothing.
+    ///
+    /// # Errors
+    /// When an option cannot be, or there is no room for the partitions.
+    pub fn check_topic(&self, name: &str, options: &TopicOptions) -> Result<(), TopicError> {
+        options.check()?;
+        check_room(&self.tables(), name, options)
     }
 
     /// Changes the options of a topic, durably; answers the new ones. `change` is given the

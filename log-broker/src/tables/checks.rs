@@ -6,6 +6,7 @@ use crate::base::error::{AppendError, TopicError};
 use crate::limits;
 use crate::tables::Tables;
 use crate::tables::shares::share_of;
+use crate::tables::topic::TopicOptions;
 use crate::wal::Entry;
 
 /// Whether a partition can start at `offset`.
@@ -69,15 +70,24 @@ pub(crate) fn check_change(tables: &Tables, entry: &Entry, new: bool) -> Result<
     let Entry::Topic { options, .. } = entry else {
         return Ok(());
     };
-    let wanted = options.partitions;
-    if wanted < held {
+    if options.partitions < held {
         return Err(TopicError::Partitions {
             name: name.clone(),
             partitions: held,
-            wanted,
+            wanted: options.partitions,
         });
     }
-    let wanted = wanted - held;
+    check_room(tables, name, options)
+}
+
+/// Whether there is room for a topic, new or not, to have the partitions of these options.
+pub(crate) fn check_room(
+    tables: &Tables,
+    name: &str,
+    options: &TopicOptions,
+) -> Result<(), TopicError> {
+    let held = tables.topics.get(name).map_or(0, |t| t.options.partitions);
+    let wanted = options.partitions.saturating_sub(held);
     let partitions = tables.topics.values().map(|t| t.options.partitions).sum();
     let limit = limits::PARTITIONS_MAX;
     if partitions + wanted > limit {

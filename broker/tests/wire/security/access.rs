@@ -3,10 +3,13 @@
 use outbox_broker::client::{Admin, Client};
 use outbox_broker::{Operation, Pattern, Rule};
 use outbox_log_broker::limits::PARTITIONS_MAX;
+use proto_kafka::messages::create_partitions_request::CreatePartitionsTopic;
+use proto_kafka::messages::create_topics_request::CreatableTopic;
 use proto_kafka::messages::delete_topics_request::DeleteTopicState;
 use proto_kafka::messages::elect_leaders_request::TopicPartitions;
 use proto_kafka::messages::{
-    DeleteTopicsRequest, ElectLeadersRequest, ListGroupsRequest, MetadataRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, ElectLeadersRequest,
+    ListGroupsRequest, MetadataRequest,
 };
 
 use super::rig::*;
@@ -69,6 +72,40 @@ async fn a_user_who_names_ever_new_topics_takes_no_room_of_others() {
     let mut mail = Admin::connect(&options(&rig, "mail")).await.expect("in");
     let ordered = mail.create_topic("e", Some(1), &[]).await;
     ordered.expect("what an administrator orders does not count");
+}
+
+#[tokio::test]
+async fn who_only_asks_whether_there_is_room_for_partitions_hears_the_truth() {
+    let rig = guarded(|options| {
+        options.security.rules = vec![Rule {
+            topics: vec![Pattern::from("*")],
+            ..rule("shop", &[Operation::Create, Operation::Alter])
+        }];
+    })
+    .await;
+    rig.create_topic(TOPIC, 1).await;
+    let mut shop = logged_in(&rig, "shop").await;
+    let share = PARTITIONS_MAX as i32 / 4;
+    for (partitions, due) in [(share - 1, 0), (share + 1, POLICY_VIOLATION)] {
+        let new = CreatableTopic::default()
+            .with_name(topic_name("new"))
+            .with_num_partitions(partitions)
+            .with_replication_factor(1);
+        let create = CreateTopicsRequest::default()
+            .with_topics(vec![new])
+            .with_validate_only(true);
+        assert_eq!(shop.call(7, &create).await.topics[0].error_code, due);
+        let wider = CreatePartitionsTopic::default()
+            .with_name(topic_name(TOPIC))
+            .with_count(partitions)
+            .with_assignments(None);
+        let grow = CreatePartitionsRequest::default()
+            .with_topics(vec![wider])
+            .with_validate_only(true);
+        assert_eq!(shop.call(1, &grow).await.results[0].error_code, due);
+    }
+    let topics = rig.broker.log().topics();
+    assert_eq!((topics.len(), topics[0].1.partitions), (1, 1));
 }
 
 #[tokio::test]
