@@ -9,6 +9,7 @@ use crate::base::layout::Layout;
 use crate::base::storage::{Mode, Storage};
 use crate::batch::{BatchHeader, Records, open};
 use crate::limits::VERIFY_FINDINGS_MAX;
+use crate::recovery::check_has_log;
 use crate::recovery::state::State;
 use crate::segment::index::Index;
 use crate::segment::reader::{ReadError, SegmentReader};
@@ -59,6 +60,7 @@ pub fn verify_on(storage: &dyn Storage, dir: &Path) -> Result<Verified, OpenErro
     let layout = Layout {
         dir: dir.to_owned(),
     };
+    check_has_log(storage, &layout, "verify")?;
     let _lock = match storage.lock(&layout.lock()) {
         Ok(lock) => Some(lock),
         Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {
@@ -69,7 +71,7 @@ pub fn verify_on(storage: &dyn Storage, dir: &Path) -> Result<Verified, OpenErro
     };
     let state = State::load(storage, &layout)?.ok_or_else(|| OpenError::State {
         dir: layout.dir.clone(),
-        problem: "it has no checkpoint: it is not a log, or was never opened".to_owned(),
+        problem: "it has no checkpoint".to_owned(),
     })?;
     let mut check = Check {
         storage,

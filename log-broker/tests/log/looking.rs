@@ -80,6 +80,17 @@ fn a_whole_log_verifies_and_every_flipped_bit_in_its_segments_is_found() {
     assert!(matches!(gone, Err(OpenError::State { .. })), "{gone:?}");
 }
 
+#[test]
+fn a_folder_without_a_log_is_not_called_damaged_and_stays_as_it_is() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let verified = outbox_log_broker::verify(folder.path()).map(drop);
+    for looked in [verified, Log::view(folder.path()).map(drop)] {
+        let error = looked.expect_err("no log").to_string();
+        assert!(error.contains("there is no log"), "{error}");
+    }
+    assert_eq!(folder.path().read_dir().expect("there").count(), 0);
+}
+
 /// Whether a byte of a segment is in the leader's epoch of a batch.
 fn in_leader_epoch(segment: &[u8], byte: usize) -> bool {
     let mut at = 0;

@@ -24,6 +24,7 @@ use crate::base::error::{Context, DiskError, OpenError};
 use crate::base::layout::Layout;
 use crate::base::storage::{Mode, Storage};
 use crate::limits::WAL_FILE_BYTES;
+use crate::recovery::check_has_log;
 use crate::recovery::state::State;
 use crate::tables::Tables;
 use crate::tables::producer::ProducerIds;
@@ -67,17 +68,7 @@ pub fn repair_on(storage: &dyn Storage, dir: &Path) -> Result<Option<Repaired>, 
     let layout = Layout {
         dir: dir.to_owned(),
     };
-    // A log to which no record has come has no topic's folder, and may have topics, users and rules all the same.
-    let is_empty = |folder: PathBuf| storage.list(&folder).map(|names| names.is_empty());
-    if is_empty(layout.topics()).during("list", dir)?
-        && is_empty(layout.wal()).during("list", dir)?
-    {
-        let none = std::io::Error::new(
-            std::io::ErrorKind::NotFound,
-            "there is no log in this folder",
-        );
-        return Err(DiskError::new("repair", dir, none).into());
-    }
+    check_has_log(storage, &layout, "repair")?;
     let _lock = storage.lock(&layout.lock()).map_err(|e| match e.kind() {
         std::io::ErrorKind::WouldBlock => OpenError::Locked {
             dir: layout.dir.clone(),
