@@ -3,7 +3,7 @@
 use outbox_log_broker::TopicOptions;
 
 use super::Call;
-use super::describe_configs::{BROKER, TOPIC, check_node};
+use super::describe_configs::{self, BROKER, TOPIC, check_node};
 use super::error::topic_error;
 use super::once::counted;
 use crate::codec::messages::alter_configs_response::AlterConfigsResourceResponse;
@@ -100,12 +100,12 @@ pub(super) async fn alter(
         return Ok(());
     }
     // Anew, for somebody else may have changed something meanwhile.
-    let (mut refused, mut differs) = (None, false);
+    let (mut refused, mut changes) = (None, String::new());
     let change = |options: &mut TopicOptions| {
         let mut changed = options.clone();
         match change(&mut changed) {
             Ok(()) => {
-                differs = changed != *options;
+                changes = differences(call, options, &changed);
                 *options = changed;
             }
             Err(text) => refused = Some(text),
@@ -118,10 +118,18 @@ pub(super) async fn alter(
     if let Some(text) = refused {
         return Err((ErrorCode::InvalidConfig, text));
     }
-    if !differs {
+    if changes.is_empty() {
         return Ok(());
     }
-    tracing::info!(topic = name, "changed how a topic is configured");
-    call.note("topic_altered", name, "configuration");
+    tracing::info!(topic = name, changes, "changed how a topic is configured");
+    call.note("topic_altered", name, &changes);
     Ok(())
+}
+
+/// The settings that are not as they were, with their new values.
+fn differences(call: &Call<'_>, before: &TopicOptions, now: &TopicOptions) -> String {
+    let [before, now] = [before, now].map(|options| describe_configs::topic(call, options));
+    let changed = before.iter().zip(&now).filter(|(a, b)| a.value != b.value);
+    let changed = changed.map(|(_, now)| format!("{}={}", now.name, now.value));
+    changed.collect::<Vec<_>>().join(" ")
 }

@@ -3,13 +3,16 @@
 use outbox_broker::client::Client as RelayClient;
 use outbox_broker::{AuditOptions, Operation, Pattern, Rule};
 use proto_kafka::messages::create_topics_request::CreatableTopic;
+use proto_kafka::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig,
+};
 use proto_kafka::messages::txn_offset_commit_request::{
     TxnOffsetCommitRequestPartition, TxnOffsetCommitRequestTopic,
 };
 use proto_kafka::messages::{
     AddOffsetsToTxnRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeTransactionsRequest,
-    GroupId, InitProducerIdRequest, ListTransactionsRequest, TransactionalId,
-    TxnOffsetCommitRequest,
+    GroupId, IncrementalAlterConfigsRequest, InitProducerIdRequest, ListTransactionsRequest,
+    TransactionalId, TxnOffsetCommitRequest,
 };
 
 use super::rig::*;
@@ -144,6 +147,34 @@ async fn offsets_that_a_transaction_sets_for_no_member_are_written_down() {
     let written = std::fs::read_to_string(&path).expect("written");
     let line = r#"user="shop" group_offsets_set on="billing""#;
     assert!(written.contains(line), "{written}");
+}
+
+#[tokio::test]
+async fn what_was_changed_of_a_topic_is_written_down() {
+    let elsewhere = tempfile::tempdir().expect("a folder");
+    let path = elsewhere.path().join("audit.log");
+    let rig = guarded(|options| {
+        let path = path.clone();
+        options.audit = Some(AuditOptions { path, json: false });
+    })
+    .await;
+    rig.create_topic(TOPIC, 1).await;
+    let setting = AlterableConfig::default()
+        .with_name("retention.ms".into())
+        .with_value(Some("1".into()));
+    let topic = AlterConfigsResource::default()
+        .with_resource_type(2)
+        .with_resource_name(TOPIC.into())
+        .with_configs(vec![setting]);
+    let alter = IncrementalAlterConfigsRequest::default().with_resources(vec![topic]);
+    let mut shop = logged_in(&rig, "shop").await;
+    for _ in 0..2 {
+        assert_eq!(shop.call(1, &alter).await.responses[0].error_code, 0);
+    }
+    rig.broker.stop().await;
+    let written = std::fs::read_to_string(&path).expect("written");
+    let line = r#"user="shop" topic_altered on="orders" detail="retention.ms=1""#;
+    assert_eq!(written.matches(line).count(), 1, "{written}");
 }
 
 #[test]
