@@ -145,13 +145,7 @@ impl Connection {
         let address = self.address.clone();
         let talk = async {
             let received = talk(&mut self.stream, &frame).await;
-            received.map_err(|source| ClientError::Unreachable {
-                address: address.clone(),
-                source: match source.kind() {
-                    io::ErrorKind::UnexpectedEof => io::Error::new(source.kind(), HUNG_UP),
-                    _ => source,
-                },
-            })
+            received.map_err(|source| broken(address.clone(), source))
         };
         let mut answer = in_time(&address, time, talk).await?;
         let mut read = || -> Result<R::Response, String> {
@@ -173,6 +167,20 @@ impl Connection {
         let address = self.address.clone();
         ClientError::Protocol { address, reason }
     }
+}
+
+/// Why no answer came. That the broker refuses a client's certificate is heard only in the place of the first one.
+fn broken(address: String, source: io::Error) -> ClientError {
+    let cause = source.get_ref().and_then(|cause| cause.downcast_ref());
+    if let Some(alert @ rustls::Error::AlertReceived(_)) = cause {
+        let reason = tls_told(alert);
+        return ClientError::Tls { address, reason };
+    }
+    let source = match source.kind() {
+        io::ErrorKind::UnexpectedEof => io::Error::new(source.kind(), HUNG_UP),
+        _ => source,
+    };
+    ClientError::Unreachable { address, source }
 }
 
 /// What a server says to whoever does not begin with TLS where it is spoken.
@@ -263,7 +271,9 @@ fn show(
     config: ConfigBuilder<ClientConfig, WantsClientCert>,
     own: &ClientCertificate,
 ) -> Result<ClientConfig, String> {
-    let wrong = |path: &Path, error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
+    let wrong = |path: &Path, error: &dyn std::fmt::Display| {
+        format!("{}: {}", path.display(), tls_told(error))
+    };
     let (certificate, key) = (&own.certificate, &own.private_key);
     let chain = CertificateDer::pem_file_iter(certificate);
     let chain: Result<Vec<_>, _> = chain.and_then(Iterator::collect);

@@ -26,7 +26,7 @@ pub enum ClientError {
         /// How long it was waited for.
         time: Duration,
     },
-    /// The authorities' file or the host's name is of no use.
+    /// A certificate, a key or the host's name is of no use.
     #[error("encrypt the connection to {address}: {reason}")]
     Tls {
         /// Where.

@@ -88,7 +88,9 @@ pub(crate) struct Rules {
 
 /// A certificate that names no user.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the client's certificate has not one common name that could be a user's")]
+#[error(
+    "the client's certificate has not one common name that could be a user's. Cure: have it made with the subject /CN=USER"
+)]
 pub(crate) struct Nameless;
 
 impl Rules {

@@ -132,30 +132,56 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityErr
     }
 }
 
+/// Words of TLS, and what they mean: to a client or to the broker, whichever hears them.
+const EXPLAINED: [(&str, &str); 9] = [
+    (
+        "UnsupportedCertVersion",
+        "the certificate is of X.509's version 1. Cure: sign it with extensions, as openssl does with -extfile",
+    ),
+    (
+        "InvalidContentType",
+        "the other side does not speak TLS there",
+    ),
+    (
+        "handshake eof",
+        "the other side hangs up: does it speak TLS there?",
+    ),
+    (
+        "CertificateRequired",
+        "the broker wants a certificate of this client, too. Cure: --certificate and --private-key, or the options \
+         certificate and private_key",
+    ),
+    (
+        "UnknownIssuer",
+        "no authority that is trusted here has signed the certificate. Cure: trust the one that has: a client by --ca or \
+         the option ca, the broker by client_ca",
+    ),
+    (
+        "UnknownCA",
+        "the other side trusts no authority that has signed this side's certificate. Cure: have it signed by one, or \
+         trust that one there",
+    ),
+    (
+        "CertificateExpired",
+        "the other side says that this side's certificate is not valid at this time. Cure: renew it, or set the clocks",
+    ),
+    (
+        "KeyMismatch",
+        "the key is not that of the certificate. Cure: name the one that it was requested with",
+    ),
+    (
+        "no items found",
+        "it has no private key in PEM, or an encrypted one. Cure: `openssl pkey -in FILE -out NEW` writes one that is of use",
+    ),
+];
+
 /// What TLS says, and what to do where its words do not tell.
 pub(crate) fn told(error: impl std::fmt::Display) -> String {
     let text = error.to_string();
-    if text.contains("UnsupportedCertVersion") {
-        return format!(
-            "{text}: the certificate is of X.509's version 1. Cure: sign it with extensions, as openssl does with -extfile"
-        );
+    match EXPLAINED.iter().find(|(words, _)| text.contains(words)) {
+        Some((_, meaning)) => format!("{text}: {meaning}"),
+        None => text,
     }
-    if text.contains("InvalidContentType") {
-        return format!("{text}: the other side does not speak TLS there");
-    }
-    if text.contains("handshake eof") {
-        return format!("{text}: the other side hangs up: does it speak TLS there?");
-    }
-    if text.contains("CertificateRequired") {
-        return format!("{text}: the broker wants a certificate of this client, too");
-    }
-    if text.contains("no items found") {
-        return "it has no private key in PEM".to_owned();
-    }
-    if text.contains("UnknownIssuer") {
-        return format!("{text}: no authority that is trusted here has signed the certificate");
-    }
-    text
 }
 
 fn unusable(path: &Path, reason: &dyn std::fmt::Display) -> SecurityError {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use outbox_broker::client::{Admin, ClientCertificate, ClientOptions, ClientTls};
+use outbox_broker::client::{Admin, ClientCertificate, ClientError, ClientOptions, ClientTls};
 use outbox_broker::{
     AuditOptions, Broker, Operation, Pattern, Rule, SecurityOptions, StartError, TlsOptions,
 };
@@ -30,6 +30,9 @@ impl Papers {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
+        // Two of one name could not be told apart.
+        let name = uuid::Uuid::now_v7().to_string();
+        params.distinguished_name.push(DnType::CommonName, name);
         let authority = CertifiedIssuer::self_signed(params, key).expect("an authority");
         let papers = Self {
             dir: tempfile::tempdir().expect("a folder"),
@@ -169,6 +172,42 @@ async fn where_clients_need_a_certificate_nobody_without_one_gets_in() {
         private_key: papers.path("client.key"),
     };
     connect(Some(own)).await.expect("it is shown");
+}
+
+#[tokio::test]
+async fn whose_certificate_is_of_no_use_hears_what_to_do() {
+    let (papers, others) = (Papers::new(), Papers::new());
+    let tls = papers.options(true);
+    let rig = Rig::start_with(|options| options.security.tls = Some(tls)).await;
+    let own = |certificate: &str, key: &str| {
+        Some(ClientCertificate {
+            certificate: papers.path(certificate),
+            private_key: papers.path(key),
+        })
+    };
+    for (trusted, own, cure) in [
+        (&papers, None, "Cure: --certificate"),
+        (&papers, own("expired.pem", "expired.key"), "Cure: renew it"),
+        (
+            &papers,
+            own("client.pem", "broker.key"),
+            "Cure: name the one",
+        ),
+        (
+            &papers,
+            own("client.pem", "client.pem"),
+            "Cure: `openssl pkey",
+        ),
+        (&others, None, "Cure: trust the one"),
+    ] {
+        let mut options =
+            ClientOptions::new(format!("localhost:{}", rig.broker.local_addr().port()));
+        let ca = Some(trusted.path("ca.pem"));
+        options.tls = Some(ClientTls { ca, own });
+        let refused = Admin::connect(&options).await.expect_err(cure);
+        assert!(matches!(refused, ClientError::Tls { .. }), "{refused}");
+        assert!(refused.to_string().contains(cure), "{refused}");
+    }
 }
 
 #[tokio::test]
