@@ -67,6 +67,8 @@ pub(crate) struct Dirty {
     /// Segments, by path, which is compared faster as a text. The very handles that were written through are kept, for
     /// only they are sure to be told of an error of the write-back.
     pub files: BTreeMap<OsString, Unsynced>,
+    /// How many more a checkpoint has taken, and still holds open.
+    pub being_synced: usize,
     pub dirs: BTreeSet<PathBuf>,
     /// How many were opened for whom.
     pub opened: Shares,
@@ -113,9 +115,20 @@ impl Dirty {
         taken.collect()
     }
 
-    /// Takes back what could not be synced now. Its handles are older than those noted since.
+    /// How many files are open for checkpoints.
+    pub fn open_files(&self) -> usize {
+        self.files.len() + self.being_synced
+    }
+
+    /// All of it, for a checkpoint.
+    pub fn take_to_sync(&mut self) -> Self {
+        let taken = std::mem::take(self);
+        self.being_synced = taken.files.len();
+        taken
+    }
+
+    /// Takes back what is left to do of a checkpoint that has synced its files, and could not go on.
     pub fn put_back(&mut self, older: Self) {
-        self.files.extend(older.files);
         self.dirs.extend(older.dirs);
         self.sealed.extend(older.sealed);
         self.unneeded.extend(older.unneeded);

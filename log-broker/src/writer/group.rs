@@ -28,6 +28,8 @@ pub(super) struct Group {
     pub bytes: usize,
     /// Whether anybody is promised that it is durable.
     pub sync: bool,
+    /// Whether it has an append of no user: that is not refused for the files that it needs, and waits for them.
+    pub waits_for_files: bool,
     /// Its records stand in their segment already.
     pub ahead: Option<Ahead>,
 }

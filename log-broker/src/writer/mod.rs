@@ -322,6 +322,7 @@ impl Writer {
             return None;
         }
         group.bytes += bytes;
+        group.waits_for_files |= append.user.is_none();
         let (id, user) = (append.publication.map(|p| p.publisher), append.user);
         let answer = Answer::Append(append.reply, append.place);
         self.join(group, append.buffer, append.runs, answer);

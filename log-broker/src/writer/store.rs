@@ -1,9 +1,12 @@
 //! A frame on its way: to the segments, the WAL, the disk, and then to everybody who waits for it.
 
+use std::sync::Arc;
+
 use crate::base::error::{AppendError, DiskError};
 use crate::limits::PRODUCERS_MAX;
 use crate::segment::write::SegmentWriter;
 use crate::tables::Aftermath;
+use crate::tables::partition::Partition;
 use crate::wal::{Entry, FRAME_HEADER_BYTES, WalError};
 use crate::writer::Writer;
 use crate::writer::group::{Group, write_segments};
@@ -71,7 +74,7 @@ impl Writer {
         if group.entries.is_empty() {
             return self.wal.sync().map_err(|e| self.failure(e));
         }
-        if self.keeper.lacks_room(self.wal.position()) {
+        if self.keeper.lacks_room(self.wal.position()) || self.lacks_files(group) {
             // What was acknowledged early does not wait for the checkpoint.
             self.wal.sync().map_err(|e| self.failure(e))?;
             self.keeper.checkpoint()?;
@@ -100,6 +103,25 @@ impl Writer {
         });
         self.keeper.clean_up(aftermath);
         Ok(())
+    }
+
+    /// Whether a checkpoint has to give files back before those of `group` are opened: where many partitions get a little
+    /// each, files are opened faster than they are synced.
+    fn lacks_files(&self, group: &Group) -> bool {
+        if !group.waits_for_files {
+            return false;
+        }
+        let held = self.shared.dirty().open_files();
+        let left = self.waiting_files_max.saturating_sub(held);
+        if held == 0 || group.ends.len() <= left {
+            return false;
+        }
+        let tables = self.shared.tables();
+        let is_closed = |(topic, number): &&(Arc<str>, u32)| {
+            let partition = tables.partition(topic, *number);
+            !partition.is_some_and(Partition::is_open)
+        };
+        group.ends.keys().filter(is_closed).count() > left
     }
 
     fn write_wal(&mut self, group: &Group, wall_ms: i64) -> Result<u64, AppendError> {

@@ -17,10 +17,24 @@ pub(crate) fn sync_dirty(
     layout: &Layout,
     dirty: &Dirty,
 ) -> Result<(), DiskError> {
+    sync_files(dirty)?;
+    sync_names(storage, layout, dirty)
+}
+
+/// The first half of that, for which nothing is opened.
+pub(crate) fn sync_files(dirty: &Dirty) -> Result<(), DiskError> {
     let files: Vec<_> = dirty.files.iter().collect();
     each(&files, |(path, noted)| {
         noted.file.sync().during("sync", Path::new(path))
-    })?;
+    })
+}
+
+/// The second half.
+pub(crate) fn sync_names(
+    storage: &dyn Storage,
+    layout: &Layout,
+    dirty: &Dirty,
+) -> Result<(), DiskError> {
     let dirs = dirty.dirs.iter().flat_map(|dir| layout.with_parents(dir));
     let dirs: Vec<&Path> = dirs.collect::<BTreeSet<_>>().into_iter().collect();
     each(&dirs, |dir| storage.sync_dir(dir).during("sync", dir))

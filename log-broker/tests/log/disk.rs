@@ -65,6 +65,10 @@ struct Sim {
     read_only: bool,
     /// How often something may still be opened.
     opens_left: Option<u64>,
+    /// Each open file has a clone.
+    handles: Arc<()>,
+    /// How many may be open at a time.
+    handles_max: Option<usize>,
 }
 
 #[derive(Clone, Default)]
@@ -91,6 +95,7 @@ struct SimFile {
     disk: SimDisk,
     inode: u64,
     path: PathBuf,
+    _handle: Arc<()>,
 }
 
 struct SimLock(SimDisk, PathBuf);
@@ -151,6 +156,11 @@ impl SimDisk {
     /// Lets so many files and folders be opened, and then none; `None`: as many as are wanted.
     pub fn set_opens_left(&self, opens: Option<u64>) {
         self.sim().opens_left = opens;
+    }
+
+    /// Lets so many files be open at a time.
+    pub fn set_handles_max(&self, handles: usize) {
+        self.sim().handles_max = Some(handles);
     }
 
     /// The disk after the power came back: of what was not synced, each sector and each change
@@ -276,6 +286,10 @@ impl Sim {
 
     /// Counts an open.
     fn opens(&mut self) -> io::Result<()> {
+        let open = Arc::strong_count(&self.handles) - 1;
+        if self.handles_max.is_some_and(|most| open >= most) {
+            return Err(rustix::io::Errno::MFILE.into());
+        }
         match &mut self.opens_left {
             Some(0) => Err(rustix::io::Errno::MFILE.into()),
             Some(left) => {
@@ -433,6 +447,7 @@ impl Storage for SimDisk {
             disk: self.clone(),
             inode,
             path: path.to_owned(),
+            _handle: sim.handles.clone(),
         }))
     }
 

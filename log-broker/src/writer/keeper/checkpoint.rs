@@ -11,7 +11,7 @@ use crate::recovery::state::State;
 use crate::tables::picture::{AT_ONCE, Picture, TopicRecord};
 use crate::tables::shared::Dirty;
 use crate::tables::{Aftermath, Tables};
-use crate::writer::syncing::sync_dirty;
+use crate::writer::syncing::{sync_files, sync_names};
 
 impl Keeper {
     /// Whether the WAL is as large as it may be. The writer makes a checkpoint itself then, or waits for the one that is being
@@ -40,22 +40,29 @@ impl Keeper {
         self.shared.check_writable()?;
         // Both as of the same frame: every write that the state speaks of is among the dirty files,
         // and the state speaks of no file that is no longer needed.
-        let (mut state, dirty) = {
+        let (mut state, mut dirty) = {
             let tables = self.shared.tables();
             let mut progress = self.progress();
-            if tables.position == progress.checkpointed && !progress.has_closed {
+            // A frame that was refused leaves its files too, and the next one may lack just these.
+            let has_files = self.shared.dirty().open_files() > 0;
+            if tables.position == progress.checkpointed && !progress.has_closed && !has_files {
                 return Ok(tables.position);
             }
             progress.has_closed = false;
             drop(progress);
-            let dirty = std::mem::take(&mut *self.shared.dirty());
+            let dirty = self.shared.dirty().take_to_sync();
             *tables.picture() = Some(Picture::default());
             (self.state(&tables), dirty)
         };
         state.topics = self.topics();
         // Who was forgotten while they were looked at is in none of them.
         state.bereft = Records::Now(self.shared.tables().bereft.clone());
-        if let Err(error) = sync_dirty(&*self.shared.storage, &self.shared.layout, &dirty) {
+        let synced = sync_files(&dirty);
+        // Before anything is opened: they may be all that the process can have.
+        dirty.files.clear();
+        self.shared.dirty().being_synced = 0;
+        let (storage, layout) = (&*self.shared.storage, &self.shared.layout);
+        if let Err(error) = synced.and_then(|()| sync_names(storage, layout, &dirty)) {
             if error.is_out_of_files() {
                 // Of what could not be opened no sync was tried.
                 self.shared.dirty().put_back(dirty);
@@ -64,7 +71,7 @@ impl Keeper {
             // After a failed sync the same call may succeed and mean nothing: the log stops.
             return Err(self.shared.fail(&error));
         }
-        match state.save(&*self.shared.storage, &self.shared.layout) {
+        match state.save(storage, layout) {
             Ok(bytes) => self.progress().checkpoint_bytes = bytes,
             Err(error) => {
                 // The old checkpoint still stands, and the segments are synced: nothing is lost.
