@@ -168,6 +168,12 @@ impl TopicRecord {
 }
 
 impl PartitionRecord {
+    /// The first offset that is held, and in a segment; the end if there is none.
+    pub fn first_in_segments(&self) -> i64 {
+        let first = self.segments.first();
+        first.map_or(self.end, |segment| segment.base.max(self.start))
+    }
+
     fn of(partition: &Partition) -> Self {
         let (producers, aborted) = partition.producers.to_records();
         Self {

@@ -260,7 +260,8 @@ fn what_only_the_wal_has_is_brought_back_as_well() {
         let what = format!("seed {seed}");
         let repaired = repair_on(&disk, Path::new("/log")).expect(&what);
         let lost = repaired.expect("something to do").lost;
-        assert_eq!(lost.len(), 1, "{what}: {lost:?}");
+        // What is no longer sure, and open transactions.
+        assert_eq!(lost.len(), 2, "{what}: {lost:?}");
         let disk = disk.after_power_loss(&mut Chance::new(seed));
         let log = open(&disk).expect(&what);
         known.check(&log, &what);

@@ -7,7 +7,7 @@ use outbox_log_broker::batch::Records;
 use outbox_log_broker::{Log, LogOptions, repair_on, verify_on};
 
 use crate::disk::{Chance, SimDisk};
-use crate::rig::{TOPIC, append, create_topic, open, options, seed};
+use crate::rig::{TOPIC, append, create_topic, open, options, run, seed};
 
 const PARTITIONS: u32 = 2;
 const APPENDS: i64 = 40;
@@ -178,5 +178,60 @@ fn a_repair_keeps_what_is_whole_and_names_the_rest_however_often_it_is_broken_of
         log.close();
         let verified = verify_on(&disk, Path::new("/log")).expect(&what);
         assert_eq!(verified.damage, [], "{what}");
+    }
+}
+
+#[test]
+fn what_is_missing_is_named_also_where_the_checkpoint_is_damaged() {
+    let seed = seed();
+    let whole = log(true);
+    for round in 0..30 {
+        let mut chance = Chance::new(seed.wrapping_add(round));
+        let disk = whole.after_kill();
+        let mut gone = disk.paths(".log");
+        let one = gone[chance.below(gone.len() as u64) as usize].clone();
+        // Of the topic, of a partition, or one segment.
+        match chance.below(3) {
+            0 => {}
+            1 => gone.retain(|path| path.parent() == one.parent()),
+            _ => gone = vec![one],
+        }
+        gone.iter().for_each(|path| disk.delete(path));
+        // Where nothing is said of records.
+        disk.tamper(Path::new("/log/state"), |state| state.push(b' '));
+        let what = format!("LOG_SEED={seed}, round {round}, without {gone:?}");
+        repair_on(&disk, Path::new("/log")).unwrap_or_else(|e| panic!("{what}: {e}"));
+        let log = open(&disk).unwrap_or_else(|e| panic!("{what}: {e}"));
+        for partition in 0..PARTITIONS {
+            let (found, named) = (read(&log, partition, &what), named(&disk, partition));
+            let lacking = (0..written(partition)).filter(|offset| !found.contains_key(offset));
+            assert_eq!(named, lacking.collect(), "{what}");
+            let (_, end) = log.offsets(TOPIC, partition).expect(&what);
+            assert_eq!(end, written(partition), "{what}");
+        }
+    }
+}
+
+#[test]
+fn what_is_taken_from_a_damaged_checkpoint_is_not_said_to_be_sure() {
+    for (was, is, told) in [
+        ("deny-u1", "deny-u0", "the certainty that"),
+        ("\"notes\"", "\"notds\"", "users, rules and quotas that"),
+        (
+            "\"segments\"",
+            "\"segmends\"",
+            "where the partitions of these topics",
+        ),
+    ] {
+        let disk = log(true);
+        let log = open(&disk).expect("opens");
+        run(log.note(vec![("deny-u1".into(), Some("".into()))])).expect("noted");
+        log.close();
+        disk.tamper(Path::new("/log/state"), |state| {
+            *state = String::from_utf8_lossy(state).replacen(was, is, 1).into();
+        });
+        let repaired = repair_on(&disk, Path::new("/log")).expect(is).expect(is);
+        let is_told = repaired.lost.iter().any(|lost| lost.starts_with(told));
+        assert!(is_told, "{is}: {repaired:?}");
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use uuid::Uuid;
 
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, WAL_FILE_BYTES_MIN};
@@ -87,11 +87,7 @@ pub(super) fn salvage(read: Vec<u8>) -> Salvaged {
         lacks_groups: find(bytes, br#""publishers":["#).is_none(),
         publishers,
         owners: field(bytes, "owners"),
-        // Where there are none, the next field follows.
-        notes: match find(bytes, br#""producer_ids":"#) {
-            Some(_) if find(bytes, br#""notes":["#).is_none() => Some(Vec::new()),
-            _ => field(bytes, "notes"),
-        },
+        notes: field(bytes, "notes").or_else(|| had_no_notes(bytes).then(Vec::new)),
         producer_ids: field(bytes, "producer_ids"),
         transactions,
         broken: broken_groups.len() + broken_publishers.len() + broken_ids.len(),
@@ -172,6 +168,14 @@ impl Salvaged {
     }
 
     fn tell(&self, lost: &mut Vec<String>) {
+        if !self.is_as_written && !self.bytes.is_empty() {
+            lost.push(
+                "the certainty that what could be read of the checkpoint is what was written: a letter or a digit may be \
+                 another one. Before clients come back, look over the settings of topics, the offsets of groups, and the \
+                 users, rules and quotas that were made through Kafka's protocol"
+                    .to_owned(),
+            );
+        }
         if self.lacks_groups {
             lost.push(
                 "topics without records that the lost part of the checkpoint named: create them again"
@@ -214,12 +218,23 @@ fn objects<'a, T: DeserializeOwned>(json: &'a [u8], begins: &str) -> (Vec<T>, Ve
     (found, broken)
 }
 
+/// Whether the field behind the notes follows those before them: otherwise their own name may be what is damaged.
+fn had_no_notes(json: &[u8]) -> bool {
+    let before = field_and_rest(json, "owners").or_else(|| field_and_rest(json, "publishers"));
+    before.is_some_and(|(IgnoredAny, rest)| rest.starts_with(br#","producer_ids":"#))
+}
+
 /// The first field of that name.
 fn field<T: DeserializeOwned>(json: &[u8], name: &str) -> Option<T> {
+    field_and_rest(json, name).map(|(value, _)| value)
+}
+
+fn field_and_rest<'a, T: DeserializeOwned>(json: &'a [u8], name: &str) -> Option<(T, &'a [u8])> {
     let name = format!("\"{name}\":");
     let at = find(json, name.as_bytes())? + name.len();
     let mut stream = serde_json::Deserializer::from_slice(&json[at..]).into_iter();
-    stream.next()?.ok()
+    let value = stream.next()?.ok()?;
+    Some((value, &json[at + stream.byte_offset()..]))
 }
 
 fn find(bytes: &[u8], wanted: &[u8]) -> Option<usize> {

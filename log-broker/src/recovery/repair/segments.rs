@@ -1,6 +1,7 @@
 //! Partitions as their files tell them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -25,8 +26,10 @@ pub(super) fn topics(
     lost: &mut Vec<String>,
 ) -> Result<BTreeMap<Arc<str>, Topic>, DiskError> {
     let all = layout.topics();
-    let (mut topics, mut undeleted) = (BTreeMap::new(), Vec::new());
-    for folder in storage.list(&all).during("list", &all)? {
+    let (mut topics, mut undeleted, mut unsure) = (BTreeMap::new(), Vec::new(), Vec::new());
+    let mut folders = storage.list(&all).during("list", &all)?;
+    folders.extend(missing_folders(layout, salvaged, &folders));
+    for folder in folders {
         let Some(id) = id_of(&folder) else {
             // Not ours.
             continue;
@@ -50,6 +53,9 @@ pub(super) fn topics(
         if record.is_none() && topics.contains_key(&name) {
             continue;
         }
+        if record.is_none() {
+            unsure.push(name.to_string());
+        }
         let mut topic = Topic::new(layout, &name, id, options);
         let known = record.map_or(&[][..], |topic| &topic.partitions);
         for (number, partition) in topic.partitions.iter_mut().enumerate() {
@@ -66,14 +72,9 @@ pub(super) fn topics(
             reading.tell(&name, number, lost);
             *partition = reading.partition;
             let Some(known) = known else { continue };
-            let gone = partition.end..known.end.min(until);
-            if partition.segments.is_empty() {
-                partition.go_on(known);
-            } else if !gone.is_empty() {
-                let told = told(&name, number, std::slice::from_ref(&gone));
-                lost.extend(told.map(|t| format!("{t}, of which the damaged checkpoint speaks")));
-                pass(storage, partition, gone.end)?;
-            }
+            let gone = go_on_as_known(storage, partition, known, until)?;
+            let told = told(&name, number, &gone);
+            lost.extend(told.map(|t| format!("{t}, of which the damaged checkpoint speaks")));
             if known.start > partition.start {
                 let place = format!("{name}-{number} before offset {}", known.start);
                 undeleted.push(place);
@@ -105,6 +106,13 @@ pub(super) fn topics(
             lost.push(format!("topic {name}, which held no records"));
         }
     }
+    if !unsure.is_empty() {
+        let names = unsure.join(", ");
+        lost.push(format!(
+            "where the partitions of these topics began and ended: if files are missing there too, their records are not \
+             named here, and their offsets may be given out again: {names}"
+        ));
+    }
     if !undeleted.is_empty() {
         let places = undeleted.join(", ");
         lost.push(format!(
@@ -112,6 +120,43 @@ pub(super) fn topics(
         ));
     }
     Ok(topics)
+}
+
+/// The folders of topics that had records, and of which none is there by their id or their name.
+fn missing_folders(layout: &Layout, salvaged: &Salvaged, there: &[String]) -> Vec<String> {
+    let parts = there.iter().filter_map(|folder| folder.rsplit_once('.'));
+    let (names, ids): (BTreeSet<_>, BTreeSet<_>) = parts.unzip();
+    let folders = salvaged.topics.iter().filter(|topic| topic.has_segments());
+    let folders = folders.filter_map(|topic| {
+        let path = layout.topic(&topic.name, topic.id);
+        let folder = path.file_name()?.to_str()?;
+        let (name, id) = folder.rsplit_once('.')?;
+        (!names.contains(name) && !ids.contains(id)).then(|| folder.to_owned())
+    });
+    folders.collect()
+}
+
+/// Has a partition that was read from its files go on where the checkpoint says, up to offset `until`. Answers what the
+/// checkpoint knows before those files, and behind them.
+fn go_on_as_known(
+    storage: &dyn Storage,
+    partition: &mut Partition,
+    known: &PartitionRecord,
+    until: i64,
+) -> Result<Vec<Range<i64>>, DiskError> {
+    let (first, end) = (known.first_in_segments(), known.end.min(until));
+    let mut gone = Vec::with_capacity(2);
+    if partition.segments.is_empty() {
+        partition.go_on(known);
+        gone.push(first..end);
+    } else {
+        gone.extend([first..partition.start.min(end), partition.end..end]);
+        if partition.end < end {
+            pass(storage, partition, end)?;
+        }
+    }
+    gone.retain(|offsets| !offsets.is_empty());
+    Ok(gone)
 }
 
 /// How many partitions a topic has at least, by its folder.
