@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use outbox_log_broker::batch::Records;
-use outbox_log_broker::{Log, LogOptions, repair_on, verify_on};
+use outbox_log_broker::{Log, LogOptions, OffsetCommit, repair_on, verify_on};
 
 use crate::disk::{Chance, SimDisk};
 use crate::rig::{TOPIC, append, create_topic, open, options, run, seed};
@@ -234,4 +234,20 @@ fn what_is_taken_from_a_damaged_checkpoint_is_not_said_to_be_sure() {
         let is_told = repaired.lost.iter().any(|lost| lost.starts_with(told));
         assert!(is_told, "{is}: {repaired:?}");
     }
+}
+
+#[test]
+fn no_consumer_moves_the_end_of_a_partition_that_is_known() {
+    let disk = log(true);
+    let log = open(&disk).expect("opens");
+    let beyond = [OffsetCommit::new(TOPIC.into(), 0, 2_000_000_000)];
+    run(log.commit("group", &beyond)).expect("committed");
+    log.close();
+    disk.delete(disk.paths(".log").last().expect("of the other partition"));
+    repair_on(&disk, Path::new("/log"))
+        .expect("repairs")
+        .expect("something");
+    assert_eq!(named(&disk, 1).last(), Some(&(written(1) - 1)));
+    let offsets = open(&disk).expect("opens").offsets(TOPIC, 0);
+    assert_eq!(offsets.expect("there"), (0, written(0)));
 }

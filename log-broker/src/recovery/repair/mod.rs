@@ -104,11 +104,15 @@ fn repair_records(
 ) -> Result<Option<Repaired>, OpenError> {
     let (mut tables, mut repaired) = (state.tables(layout), Repaired::default());
     let damaged = segments::read_known(storage, &mut tables, &mut repaired.lost)?;
-    if !damaged && !wal::is_damaged(storage, layout, state)? {
+    let is_wal_damaged = wal::is_damaged(storage, layout, state)?;
+    if !damaged && !is_wal_damaged {
         return Ok(None);
     }
     let end = wal::go_on(storage, layout, state, &mut tables, &mut repaired.lost)?;
-    go_on_behind_consumers(storage, &mut tables, &mut repaired.lost)?;
+    // Otherwise it is known where each partition ends, whatever a consumer says.
+    if is_wal_damaged {
+        go_on_behind_consumers(storage, &mut tables, &mut repaired.lost)?;
+    }
     if abort_transactions(&mut tables) {
         repaired.lost.push(ABORTED.to_owned());
     }
