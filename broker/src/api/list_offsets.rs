@@ -1,6 +1,6 @@
 //! ListOffsets: the first, the last, or the one at a time.
 
-use outbox_log_broker::{FetchError, Log};
+use outbox_log_broker::OffsetAtTime;
 
 use super::Call;
 use super::error::fetch_error;
@@ -69,15 +69,15 @@ fn partition(
             true => log.last_stable_offset(topic, index)?,
             false => end,
         };
-        let seen = |found: (i64, i64)| if found.0 < end { found } else { NOTHING };
+        let seen = |found: Option<OffsetAtTime>| {
+            let found = found.filter(|found| found.offset < end);
+            found.map_or(NOTHING, |found| (found.offset, found.timestamp))
+        };
         Ok(match wanted.timestamp {
             LATEST => (end, -1),
             EARLIEST => (first, -1),
-            MAX_TIMESTAMP if call.version >= 7 => match log.latest_timestamp(topic, index)? {
-                Some(latest) => seen(at_time(log, topic, index, latest)?),
-                None => NOTHING,
-            },
-            timestamp => seen(at_time(log, topic, index, timestamp)?),
+            MAX_TIMESTAMP if call.version >= 7 => seen(log.offset_of_latest(topic, index)?),
+            timestamp => seen(log.offset_at_time(topic, index, timestamp)?),
         })
     });
     match found {
@@ -88,12 +88,6 @@ fn partition(
             .with_leader_epoch(if call.version >= 4 { 0 } else { -1 }),
         Err(error) => failed(wanted, fetch_error(&error)),
     }
-}
-
-/// Offset and time of the first record that is not older; nothing when everything is.
-fn at_time(log: &Log, topic: &str, index: u32, timestamp: i64) -> Result<(i64, i64), FetchError> {
-    let found = log.offset_at_time(topic, index, timestamp)?;
-    Ok(found.map_or(NOTHING, |found| (found.offset, found.timestamp)))
 }
 
 fn failed(wanted: &ListOffsetsPartition, error: ErrorCode) -> ListOffsetsPartitionResponse {

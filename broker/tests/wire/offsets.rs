@@ -1,5 +1,6 @@
 //! ListOffsets: first, last, and by time.
 
+use outbox_log_broker::TopicOptions;
 use proto_kafka::messages::ListOffsetsRequest;
 use proto_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use proto_kafka::messages::list_offsets_response::ListOffsetsPartitionResponse;
@@ -58,6 +59,36 @@ async fn the_record_with_the_latest_time_is_found_from_version_7_on() {
     }
     let found = list(&mut client, 7, -3).await;
     assert_eq!((found.offset, found.timestamp), (1, 5000));
+}
+
+#[tokio::test]
+async fn the_latest_of_what_is_left_is_found_wherever_records_were_deleted() {
+    let batches = [[100, 900, 800], [200, 700, 300], [250, 600, 10]];
+    let (times, value) = (batches.concat(), "x".repeat(400));
+    // One segment, one for each batch, and two.
+    for segment_bytes in [1 << 20, 1_024, 3_000] {
+        let rig = Rig::start().await;
+        let log = rig.broker.log();
+        let options = TopicOptions {
+            segment_bytes,
+            ..TopicOptions::default()
+        };
+        log.create_topic(TOPIC, options).await.expect("created");
+        let mut client = rig.connect().await;
+        for batch in batches {
+            client
+                .produce(0, batch_of(&batch.map(|time| (time, &*value))))
+                .await;
+        }
+        for first in 0..=times.len() {
+            log.trim(TOPIC, 0, first as i64).await.expect("deleted");
+            let left = (0..).zip(times.iter().copied()).skip(first);
+            let due = left.max_by_key(|(_, time)| *time).unwrap_or((-1, -1));
+            let found = list(&mut client, 7, -3).await;
+            let found = (found.offset, found.timestamp);
+            assert_eq!(found, due, "from {first} on, segments of {segment_bytes}");
+        }
+    }
 }
 
 #[tokio::test]

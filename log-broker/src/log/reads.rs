@@ -7,8 +7,9 @@ use tokio::sync::watch;
 use crate::base::error::FetchError;
 use crate::log::Log;
 use crate::log::watch::Watch;
-use crate::segment::fetch::{self, FetchBytes, Fetched, Isolation, OffsetAtTime, Wish};
+use crate::segment::fetch::{self, FetchBytes, Fetched, Isolation, Wish};
 use crate::segment::range::Batches;
+use crate::segment::time::{self, OffsetAtTime};
 
 impl Log {
     /// Record batches from the one that holds `offset` on, as they were appended: at most
@@ -85,7 +86,20 @@ impl Log {
         partition: u32,
         timestamp: i64,
     ) -> Result<Option<OffsetAtTime>, FetchError> {
-        fetch::offset_at_time(&self.shared, topic, partition, timestamp)
+        time::offset_at_time(&self.shared, topic, partition, timestamp)
+    }
+
+    /// The first record with the latest timestamp; `None` when the partition is empty. It reads as
+    /// [`Log::offset_at_time`] does.
+    ///
+    /// # Errors
+    /// As [`Log::fetch`].
+    pub fn offset_of_latest(
+        &self,
+        topic: &str,
+        partition: u32,
+    ) -> Result<Option<OffsetAtTime>, FetchError> {
+        time::offset_of_latest(&self.shared, topic, partition)
     }
 
     /// Counts sync groups: it changes whenever something new has become visible.

@@ -236,21 +236,6 @@ impl Log {
         })
     }
 
-    /// The latest timestamp of a record that a partition holds, in ms; `None` when it is empty.
-    ///
-    /// # Errors
-    /// When the partition does not exist.
-    pub fn latest_timestamp(&self, topic: &str, partition: u32) -> Result<Option<i64>, FetchError> {
-        let tables = self.tables();
-        let p = tables.partition(topic, partition);
-        let p = p.ok_or_else(|| FetchError::Unknown {
-            topic: topic.into(),
-            partition,
-        })?;
-        let held = p.segments.iter().filter(|s| s.state.end > p.start);
-        Ok(held.map(|s| s.state.max_timestamp).max())
-    }
-
     fn known(&self, name: &str) -> Result<(Uuid, TopicOptions), TopicError> {
         let tables = self.tables();
         let topic = tables.topics.get(name);

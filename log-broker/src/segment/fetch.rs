@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::base::error::{Context, Damage, DiskError, FetchError};
 use crate::base::storage::File;
-use crate::batch::{BatchError, BatchHeader, HEADER_BYTES, Records, open};
+use crate::batch::{BatchError, BatchHeader, HEADER_BYTES};
 use crate::limits::{FETCH_BYTES_MAX, INDEX_INTERVAL_BYTES};
 use crate::segment::buffers::Buffer;
 use crate::segment::index::{IndexEntry, follows};
@@ -101,15 +101,6 @@ impl Found {
             withheld: false,
         }
     }
-}
-
-/// A record found by its time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OffsetAtTime {
-    /// Its offset.
-    pub offset: i64,
-    /// Its timestamp in ms.
-    pub timestamp: i64,
 }
 
 impl<'a> Wish<'a> {
@@ -384,92 +375,6 @@ impl<'a> Walk<'a> {
             problem,
         }
     }
-}
-
-/// The first record with a timestamp of at least `timestamp`, if there is one.
-///
-/// A segment may once have had one that is gone since, trimmed or compacted: the next ones are looked at
-/// then.
-pub(crate) fn offset_at_time(
-    shared: &Shared,
-    topic: &str,
-    partition: u32,
-    timestamp: i64,
-) -> Result<Option<OffsetAtTime>, FetchError> {
-    let mut from = 0;
-    loop {
-        let (place, first) = {
-            let tables = shared.tables();
-            let p = tables.partition(topic, partition);
-            let p = p.ok_or_else(|| FetchError::Unknown {
-                topic: topic.into(),
-                partition,
-            })?;
-            let first = p.start.max(from);
-            (p.place_by_time(timestamp, first), first)
-        };
-        let Some(place) = place else {
-            return Ok(None);
-        };
-        let path = place.path();
-        let file = place.open(&*shared.storage).during("open", &path)?;
-        let start = place.entry(&*shared.storage, &*file)?.offset.max(first);
-        let found = first_since(
-            shared,
-            (topic, partition),
-            start..place.state.end,
-            timestamp,
-        )?;
-        if found.is_some() {
-            return Ok(found);
-        }
-        from = place.state.end;
-    }
-}
-
-/// The same among these offsets of a partition, or right behind them.
-fn first_since(
-    shared: &Shared,
-    (topic, partition): (&str, u32),
-    offsets: std::ops::Range<i64>,
-    timestamp: i64,
-) -> Result<Option<OffsetAtTime>, FetchError> {
-    let mut offset = offsets.start;
-    while offset < offsets.end {
-        let wish = Wish::new(topic, partition, offset, Isolation::Uncommitted);
-        let fetched: Fetched = wish.fetch(shared, INDEX_INTERVAL_BYTES as usize, None)?;
-        if fetched.batches.is_empty() {
-            break;
-        }
-        let mut rest = &fetched.batches[..];
-        while let Ok(header) = BatchHeader::parse(rest) {
-            if header.max_timestamp >= timestamp
-                && let Some(found) = within(&header, rest, offset, timestamp)
-            {
-                return Ok(Some(found));
-            }
-            offset = header.next_offset();
-            rest = rest.get(header.bytes..).unwrap_or_default();
-        }
-    }
-    Ok(None)
-}
-
-/// The record of a batch, from offset `first` on; of one that cannot be opened, the batch.
-fn within(header: &BatchHeader, batch: &[u8], first: i64, timestamp: i64) -> Option<OffsetAtTime> {
-    let opened = open(batch).ok();
-    let Some(Ok(records)) = opened.as_deref().map(Records::new) else {
-        return Some(OffsetAtTime {
-            offset: header.base_offset.max(first),
-            timestamp: header.max_timestamp,
-        });
-    };
-    let mut records = records.filter_map(Result::ok);
-    let found = records.find(|r| r.offset >= first && r.timestamp >= timestamp)?;
-    Some(OffsetAtTime {
-        offset: found.offset,
-        timestamp: found.timestamp,
-    })
 }
 
 /// Offset of a partition before which no transaction is open.

@@ -3,6 +3,7 @@
 //! - `write`: appends to them.
 //! - `index`: where an offset or a time stands in one.
 //! - `fetch`: reads, checked; `range`: what a server may send from its file.
+//! - `time`: records by their time.
 //! - `reader`: a whole one, batch by batch.
 
 pub(crate) mod buffers;
@@ -10,4 +11,5 @@ pub(crate) mod fetch;
 pub(crate) mod index;
 pub(crate) mod range;
 pub(crate) mod reader;
+pub(crate) mod time;
 pub(crate) mod write;
