@@ -91,7 +91,7 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
         // Batches are whole, so that an answer from which something was left out is more than half full. Nobody gets
         // more, whatever is waited for.
         let wanted = (request.min_bytes.max(0) as usize).min(look.most / 2);
-        let enough = look.bytes >= wanted || look.failed || look.full;
+        let enough = look.bytes >= wanted || look.failed || look.full || look.is_behind;
         if look.full {
             call.session.be_silent(FETCH_REST_WITHOUT_ROOM);
         }
@@ -190,6 +190,8 @@ struct Look<'a> {
     failed: bool,
     /// There is room for no batch, for its user's answers are not read, or he is far beyond his quota.
     full: bool,
+    /// See [`outbox_log_broker::Fetched::is_behind`].
+    is_behind: bool,
     /// It is done in its user's turn, and may keep a thread busy.
     has_turn: bool,
     /// It is not, and would have to.
@@ -211,6 +213,7 @@ impl<'a> Look<'a> {
             held: 0,
             failed: false,
             full: call.session.has_read_too_much(),
+            is_behind: false,
             has_turn,
             needs_turn: false,
             room: None,
@@ -328,6 +331,7 @@ impl<'a> Look<'a> {
                     }
                 };
                 self.bytes += bytes;
+                self.is_behind |= fetched.is_behind;
                 self.left = self.left.saturating_sub(bytes);
                 answer.high_watermark = fetched.end_offset;
                 answer.last_stable_offset = fetched.last_stable_offset;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use outbox_broker::Broker;
+use outbox_log_broker::TopicOptions;
 use proto_kafka::messages::FetchRequest;
 
 use crate::rig::{Rig, TOPIC, batch, fetch_request, only_fetched, options, values};
@@ -173,6 +174,27 @@ async fn a_long_poll_waits_for_as_many_bytes_as_it_wants() {
     }
     let fetched = only_fetched(reader.receive::<FetchRequest>(12, id).await);
     assert_eq!(values(&fetched).len(), 3);
+}
+
+#[tokio::test]
+async fn who_is_behind_does_not_wait_for_more_at_the_end_of_a_segment() {
+    let rig = Rig::start().await;
+    let small = TopicOptions {
+        segment_bytes: 3_000,
+        ..TopicOptions::default()
+    };
+    let created = rig.broker.log().create_topic(TOPIC, small).await;
+    created.expect("created");
+    let mut client = rig.connect().await;
+    for _ in 0..4 {
+        client.produce(0, batch(&[&"x".repeat(2_000)])).await;
+    }
+    let (mut request, wait) = (fetch_request(&[(0, 0)]), Duration::from_secs(20));
+    (request.max_wait_ms, request.min_bytes) = (wait.as_millis() as i32, 5_000);
+    let began = Instant::now();
+    let fetched = only_fetched(client.call(12, &request).await);
+    assert!(began.elapsed() < wait);
+    assert_eq!(values(&fetched).len(), 1);
 }
 
 #[tokio::test]

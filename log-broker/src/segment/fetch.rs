@@ -32,6 +32,8 @@ pub struct Fetched<B = Bytes> {
     pub aborted: Vec<AbortedTransaction>,
     /// There are no batches because the first one would have to be read, and is larger than what may be.
     pub withheld: bool,
+    /// Nothing is added to the segment that they are of, and there is more for this reader behind it: waiting makes them no more.
+    pub is_behind: bool,
 }
 
 /// How much a server wants of a partition, in bytes.
@@ -83,6 +85,8 @@ struct Found {
     aborted: Vec<Aborted>,
     /// The first batch that is not for this reader.
     limit: i64,
+    /// See [`Fetched::is_behind`].
+    is_behind: bool,
 }
 
 impl Found {
@@ -99,6 +103,7 @@ impl Found {
             last_stable_offset: self.last_stable_offset,
             aborted: aborted.collect(),
             withheld: false,
+            is_behind: self.is_behind,
         }
     }
 }
@@ -188,6 +193,7 @@ impl<'a> Wish<'a> {
             _ => Vec::new(),
         };
         Ok(Found {
+            is_behind: place.as_ref().is_some_and(|place| place.state.end < limit),
             place,
             first_offset: p.start,
             end_offset: p.end,
