@@ -36,6 +36,8 @@ pub(crate) struct Connection<W> {
     pipeline: Pipeline,
     /// Whether the client has ever asked for anything.
     heard: bool,
+    /// How often it has asked before it logged in.
+    asked_unknown: usize,
     /// Answers that have not been sent; used again and again.
     out: BytesMut,
 }
@@ -61,6 +63,7 @@ impl<W: Wire> Connection<W> {
             reader,
             pipeline: Pipeline::default(),
             heard: false,
+            asked_unknown: 0,
             out: BytesMut::new(),
         }
     }
@@ -124,15 +127,9 @@ impl<W: Wire> Connection<W> {
     /// Starts a Produce request, or runs another one to its end.
     async fn take(&mut self, frame: Frame) -> Result<(), ConnectionError> {
         self.begins();
-        let (security, since) = (&self.shared.security, self.session.since);
-        if self
-            .session
-            .principal()
-            .is_some_and(|who| !security.knows(who, since))
-        {
+        if let Err(error) = self.check_client() {
             self.drain().await?;
-            // Refused, clients would stay as they are. So they come back, and say who they are by now.
-            return Err(ConnectionError::NoLongerKnown);
+            return Err(error);
         }
         let bytes = frame.bytes.len();
         match api::open(frame.bytes, &self.session)? {
@@ -169,6 +166,23 @@ impl<W: Wire> Connection<W> {
                 send_reply(&mut self.wire, reply).await
             }
         }
+    }
+
+    /// Whether the client is heard once more.
+    fn check_client(&mut self) -> Result<(), ConnectionError> {
+        let security = &self.shared.security;
+        let Some(who) = self.session.principal() else {
+            self.asked_unknown += 1;
+            return match self.asked_unknown > security::limits::REQUESTS_MAX {
+                true => Err(ConnectionError::NoLogin(security::limits::REQUESTS_MAX)),
+                false => Ok(()),
+            };
+        };
+        if !security.knows(who, self.session.since) {
+            // Refused, clients would stay as they are. So they come back, and say who they are by now.
+            return Err(ConnectionError::NoLongerKnown);
+        }
+        Ok(())
     }
 
     /// Holds a Produce request back until its user may write again.

@@ -109,6 +109,9 @@ pub(crate) enum ConnectionError {
     /// The client has not said who it is in time.
     #[error("the client had not logged in after {0:?}")]
     LoginStalled(Duration),
+    /// The client asks and asks, and does not say who it is.
+    #[error("the client had not logged in after {0} requests")]
+    NoLogin(usize),
     /// It has asked for nothing so far, and somebody else needs its connection.
     #[error("another client needed the connection, and this one had not begun")]
     GaveWay,

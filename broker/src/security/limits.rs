@@ -31,6 +31,9 @@ pub(crate) const TOKEN_BYTES_MAX: usize = 8 * 1024;
 /// nobody yet.
 pub(crate) const REQUEST_BYTES_MAX: usize = 16 * 1024;
 
+/// Requests of a client that has not logged in, for whom no quota counts: clients need five at most.
+pub(crate) const REQUESTS_MAX: usize = 10;
+
 /// Longest name of a user that a certificate may give, in bytes: as long as that of an owner in the log.
 pub(crate) const USER_BYTES_MAX: usize = outbox_log_broker::limits::OWNER_BYTES_MAX;
 

@@ -54,6 +54,20 @@ async fn whoever_has_not_logged_in_is_closed_but_may_ask_for_versions() {
 }
 
 #[tokio::test]
+async fn nobody_asks_for_ever_without_logging_in() {
+    let rig = guarded(|_| {}).await;
+    let (mut unknown, mut known) = (rig.connect().await, logged_in(&rig, "shop").await);
+    let ask = ApiVersionsRequest::default();
+    for _ in 0..10 {
+        unknown.call(3, &ask).await;
+        known.call(3, &ask).await;
+    }
+    known.call(3, &ask).await;
+    unknown.send(3, &ask).await;
+    unknown.expect_closed().await;
+}
+
+#[tokio::test]
 async fn a_wrong_password_is_refused_and_the_connection_closed() {
     let rig = guarded(|_| {}).await;
     for (user, password) in [("shop", "guess"), ("nobody", PASSWORD), ("shop", "")] {
