@@ -162,6 +162,9 @@ pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(60);
 /// as its last look took: the processors are for others.
 pub const FETCH_REST: u32 = 8;
 
+/// What it takes at least to wake a Fetch and have it look, however little the look itself took.
+pub const FETCH_WAKING: Duration = Duration::from_micros(50);
+
 /// A Fetch whose last look took longer looks again in its user's turn: who has many of them takes one processor with all.
 pub const FETCH_LOOK_ALONE: Duration = Duration::from_micros(100);
 

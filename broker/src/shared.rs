@@ -46,6 +46,8 @@ pub(crate) struct Shared {
     pub fetch_room: Room,
     /// Room for partitions that Fetches wait for; see [`limits::WAITING_PARTITIONS_MAX`].
     pub waiting: Room,
+    /// Counts the Fetches that were woken for less than they want, and wait on; see [`limits::FETCH_REST`].
+    pub woken_in_vain: Room,
     /// Room for batches that are opened to be looked into; see [`limits::OPENING_MIN`].
     pub opening: Room,
     /// Room for searches, of a record by its time or of topics by a pattern; see [`limits::SEARCHES_MAX`].
@@ -103,6 +105,11 @@ impl Shared {
             waiting: Room::new(
                 limits::WAITING_PARTITIONS_MAX,
                 limits::WAITING_PARTITIONS_MAX / limits::WAITING_PARTITIONS_SHARES,
+            ),
+            // Each waits for a partition at least: there is room for all.
+            woken_in_vain: Room::new(
+                limits::WAITING_PARTITIONS_MAX,
+                limits::WAITING_PARTITIONS_MAX,
             ),
             opening: Room::new(opening, opening / 2),
             searches: Room::new(limits::SEARCHES_MAX, 1),

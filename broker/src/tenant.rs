@@ -66,6 +66,11 @@ impl Room {
 }
 
 impl Share {
+    /// How much of it is taken.
+    pub fn taken(&self) -> usize {
+        self.own_max - self.own.available_permits()
+    }
+
     /// Waits for a place.
     pub async fn take(self) -> Option<Held> {
         self.take_after(async {}).await
@@ -128,6 +133,7 @@ mod tests {
         let other = room.of(user("mail")).try_take(1).expect("free");
         assert!(room.of(user("mail")).try_take(1).is_none(), "all of it");
         held.keep(1);
+        assert_eq!(room.of(user("shop")).taken(), 1);
         assert!(room.of(user("mail")).try_take(1).is_some());
         assert!(room.of(user("shop")).try_take(1).is_some());
         held.let_others();

@@ -18,7 +18,7 @@ use crate::codec::{
 use crate::limits::{
     BYTES_AT_ONCE_MAX, FETCH_ANSWER_BYTES_MAX, FETCH_LEAN_BYTES, FETCH_LOOK_ALONE,
     FETCH_PARTITIONS_FEW, FETCH_REST, FETCH_REST_MIN, FETCH_REST_WITHOUT_ROOM, FETCH_WAIT_MAX,
-    PARTITIONS_WITHOUT_TURN,
+    FETCH_WAKING, PARTITIONS_WITHOUT_TURN,
 };
 use crate::quotas::Taken;
 use crate::security::{Operation, Resource};
@@ -55,6 +55,7 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
     let request = Wanted::of(call, request);
     let count = request.topics.iter().map(|t| t.partitions.len()).sum();
     let mut watch: Option<(Watch, Held)> = None;
+    let (mut was_woken, mut in_vain) = (false, None::<Held>);
     // A little is read at once; what keeps a thread busy, in its user's turn.
     let mut slow = count > PARTITIONS_WITHOUT_TURN;
     let mut much = call.session.reads_much();
@@ -98,10 +99,14 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
         if !enough && Instant::now() < deadline {
             if let Some((watch, _)) = &watch {
                 drop(answer);
+                let mut all_in_vain = 0;
+                if std::mem::replace(&mut was_woken, true) {
+                    let share = call.shared.woken_in_vain.of(call.session.tenant());
+                    all_in_vain = share.taken();
+                    in_vain = in_vain.or_else(|| share.try_take(1));
+                }
                 if timeout_at(deadline, watch.changed()).await.is_ok() {
-                    // Under load something has changed whenever it is asked, and a look takes its time: most of it is
-                    // left to others.
-                    let rest = took * FETCH_REST;
+                    let rest = rest(took, all_in_vain);
                     match rest < FETCH_REST_MIN {
                         true => tokio::task::yield_now().await,
                         false => sleep_until(deadline.min(Instant::now() + rest)).await,
@@ -126,6 +131,14 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
             ..answer
         };
     }
+}
+
+/// How long a Fetch that was woken rests behind a look that `took` so long, when so many of its user's have been woken for less
+/// than they want. Under load something has changed whenever it is asked, and a look takes its time: most of it is left to others,
+/// by all of his together.
+fn rest(took: Duration, in_vain: usize) -> Duration {
+    let of_all = took.max(FETCH_WAKING) * in_vain as u32;
+    took.max(of_all) * FETCH_REST
 }
 
 impl Wanted {
@@ -416,6 +429,22 @@ impl<'a> Look<'a> {
             log_start_offset: -1,
             aborted: None,
             ..FetchedPartition::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn however_many_of_one_user_are_woken_in_vain_they_take_a_part_of_one_processor() {
+        for took in [1, 50, 5_000].map(Duration::from_micros) {
+            assert_eq!(rest(took, 0), took * FETCH_REST, "who gets what he wants");
+            for in_vain in [1, 200, 4_096] {
+                let busy = took.max(FETCH_WAKING) * in_vain as u32;
+                assert!(rest(took, in_vain) >= busy * FETCH_REST);
+            }
         }
     }
 }
