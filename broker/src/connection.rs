@@ -182,6 +182,9 @@ impl<W: Wire> Connection<W> {
             // Refused, clients would stay as they are. So they come back, and say who they are by now.
             return Err(ConnectionError::NoLongerKnown);
         }
+        if let Some(meter) = self.session.meter() {
+            meter.set_powerless(!security.lets_anything(who));
+        }
         Ok(())
     }
 

@@ -185,6 +185,10 @@ pub const FETCH_REST_WITHOUT_ROOM: Duration = Duration::from_millis(100);
 /// Shorter rests are not worth a timer.
 pub const FETCH_REST_MIN: Duration = Duration::from_millis(1);
 
+/// The `request_percentage` that a user has at most whom no rule allows anything, also where no quota is set: all that he can
+/// do with it is to be refused.
+pub const POWERLESS_PERCENTAGE: f64 = 5.0;
+
 /// What a user has not taken of his quota for so long he may take at once.
 pub const QUOTA_BURST: Duration = Duration::from_secs(1);
 

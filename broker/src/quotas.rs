@@ -11,7 +11,7 @@ use outbox_log_broker::{AppendError, Log};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::limits::{QUOTA_BURST, SILENCE_FOR_WORK_MAX, SILENCE_MAX};
+use crate::limits::{POWERLESS_PERCENTAGE, QUOTA_BURST, SILENCE_FOR_WORK_MAX, SILENCE_MAX};
 
 /// Where the log keeps the quota of all who have none of their own. Behind a `/` follows the user of another one.
 const KEY: &str = "quota";
@@ -59,6 +59,10 @@ const SILENCES_MAX: [Duration; 3] = [SILENCE_MAX, SILENCE_MAX, SILENCE_FOR_WORK_
 pub(crate) struct Meter {
     /// Whether any of it is bounded: otherwise nothing is counted.
     is_bounded: AtomicBool,
+    /// What is set for him.
+    quota: Mutex<Quota>,
+    /// Whether no rule allows him anything: then he has [`POWERLESS_PERCENTAGE`] at most.
+    is_powerless: AtomicBool,
     rates: Mutex<[Rate; 3]>,
     mutations: Mutex<Rate>,
     /// The part of his requests' time for which others wait.
@@ -175,7 +179,29 @@ fn in_force(table: &Table, user: &Arc<str>) -> Quota {
 
 impl Meter {
     fn set(&self, quota: &Quota) {
-        let processor = quota.request_percentage.map(|percent| percent / 100.0);
+        let mut held = lock(&self.quota);
+        *held = *quota;
+        self.enforce(&held);
+    }
+
+    /// Notes whether no rule allows its user anything.
+    pub fn set_powerless(&self, is_powerless: bool) {
+        if self.is_powerless() != is_powerless {
+            let quota = lock(&self.quota);
+            self.is_powerless.store(is_powerless, Ordering::Relaxed);
+            self.enforce(&quota);
+        }
+    }
+
+    /// See [`Meter::set_powerless`].
+    pub fn is_powerless(&self) -> bool {
+        self.is_powerless.load(Ordering::Relaxed)
+    }
+
+    fn enforce(&self, quota: &Quota) {
+        let most = self.is_powerless().then_some(POWERLESS_PERCENTAGE);
+        let percent = quota.request_percentage.into_iter().chain(most);
+        let processor = percent.reduce(f64::min).map(|percent| percent / 100.0);
         let bounds = [
             quota.producer_byte_rate,
             quota.consumer_byte_rate,

@@ -117,10 +117,16 @@ impl Session {
 
     /// Its user takes something. Answers for how long it is to be silent, in ms.
     pub fn takes(&self, taken: Taken) -> i32 {
-        let silence = self.meter.get().map(|meter| meter.take(taken));
-        let silence = silence.unwrap_or_default();
+        let Some(meter) = self.meter.get() else {
+            return 0;
+        };
+        let silence = meter.take(taken);
         self.be_silent(silence);
-        silence.as_millis() as i32
+        // Who has no rights is told the same by every broker: not how long his requests took.
+        match meter.is_powerless() {
+            true => 0,
+            false => silence.as_millis() as i32,
+        }
     }
 
     /// See [`Meter::has_written_too_much`].

@@ -109,6 +109,11 @@ impl Access {
         }
     }
 
+    /// Whether any rule allows somebody anything.
+    pub fn lets_anything(&self, who: &Principal) -> bool {
+        self.open || self.rules(who).next().is_some() || self.acls.lets_anything(who.name())
+    }
+
     /// Whether any rule lets somebody write to some topic.
     pub fn lets_write(&self, who: &Principal) -> bool {
         let mut rules = self.rules(who);

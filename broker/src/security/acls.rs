@@ -59,6 +59,8 @@ struct Names {
     lengths: BTreeSet<usize>,
     /// Whether one of them lets him write to a topic.
     writes: bool,
+    /// Whether one of them allows anything.
+    allows: bool,
 }
 
 impl Acls {
@@ -74,6 +76,7 @@ impl Acls {
 
     fn add(&mut self, acl: Acl) {
         let names = self.users.entry(acl.user.clone()).or_default();
+        names.allows |= acl.allows;
         names.writes |= acl.allows && acl.kind == TOPIC && acl.is_about(Operation::Write);
         let found = match acl.prefixed {
             true => {
@@ -90,6 +93,12 @@ impl Acls {
     /// All of them, in order.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.all.iter()
+    }
+
+    /// Whether any of them allows somebody anything.
+    pub fn lets_anything(&self, user: &str) -> bool {
+        let allows = |user| self.users.get(user).is_some_and(|names| names.allows);
+        allows(user) || allows(EVERY)
     }
 
     /// Whether any of them lets somebody write to some topic.

@@ -288,6 +288,11 @@ impl Security {
         self.removed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Whether any rule allows somebody anything.
+    pub fn lets_anything(&self, who: &Principal) -> bool {
+        self.read().access.lets_anything(who)
+    }
+
     /// Whether any rule lets somebody write to some topic.
     pub fn lets_write(&self, who: &Principal) -> bool {
         self.read().access.lets_write(who)

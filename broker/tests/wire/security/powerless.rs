@@ -1,17 +1,18 @@
 //! A log-in without any right: it changes nothing, learns nothing, and costs others little.
 
-use outbox_broker::limits::ANSWER_BYTES_OF_ONE_MAX;
+use outbox_broker::limits::{ANSWER_BYTES_OF_ONE_MAX, SILENCE_FOR_WORK_MAX};
 use outbox_broker::{BrokerOptions, Operation, Pattern, Rule, SecurityOptions};
 use proto_kafka::messages::create_topics_request::CreatableTopic;
 use proto_kafka::messages::metadata_request::MetadataRequestTopic;
 use proto_kafka::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use proto_kafka::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use proto_kafka::messages::{
-    ConsumerGroupHeartbeatRequest, CreateTopicsRequest, GroupId, InitProducerIdRequest,
-    MetadataRequest, OffsetFetchRequest, ProduceRequest,
+    ApiVersionsRequest, ConsumerGroupHeartbeatRequest, CreateTopicsRequest, GroupId,
+    InitProducerIdRequest, MetadataRequest, OffsetFetchRequest, ProduceRequest,
 };
 use proto_kafka::protocol::StrBytes;
 use tokio::io::AsyncReadExt;
+use tokio::time::timeout;
 
 use super::rig::*;
 use crate::rig::{Client, Rig, TOPIC, batch, produce_request, topic_name};
@@ -51,6 +52,45 @@ async fn a_long_name_is_not_said_again_for_each_of_its_partitions() {
         client.send(9, &request).await;
         let bytes = client.receive_raw().await.len();
         assert!(bytes < 40 * PARTITIONS as usize, "{user}: {bytes} bytes");
+    }
+}
+
+#[tokio::test]
+async fn who_has_no_rights_has_little_time_though_no_quota_is_set_and_all_once_he_has_one() {
+    let rig = guarded(unequal).await;
+    let topic = |n: i32| {
+        TopicProduceData::default()
+            .with_name(topic_name(&n.to_string()))
+            .with_partition_data(vec![PartitionProduceData::default()])
+    };
+    let costly = ProduceRequest::default()
+        .with_acks(-1)
+        .with_topic_data((0..16_000).map(topic).collect());
+    let mut shop = logged_in(&rig, "shop").await;
+    let is_heard = async |client: &mut Client| {
+        assert_eq!(client.call(9, &costly).await.throttle_time_ms, 0);
+        let id = client.send(3, &ApiVersionsRequest::default()).await;
+        let mut first = [0];
+        let soon = timeout(SILENCE_FOR_WORK_MAX / 20, client.stream.peek(&mut first)).await;
+        client.receive::<ApiVersionsRequest>(3, id).await;
+        soon.is_ok()
+    };
+    let mut heard = 0;
+    while is_heard(&mut shop).await {
+        heard += 1;
+        assert!(heard < 100, "he is never silent");
+    }
+    let mut options = crate::rig::options(&rig.dir);
+    unequal(&mut options);
+    options.security.users = vec![user("shop"), user("mail")];
+    options.security.rules[0].users.push("shop".to_owned());
+    rig.broker
+        .reload(options.security)
+        .await
+        .expect("taken over");
+    // Were he held to it still, he would be told now.
+    for _ in 0..3 {
+        assert_eq!(shop.call(9, &costly).await.throttle_time_ms, 0);
     }
 }
 
