@@ -106,9 +106,11 @@ fn a_change_that_leaves_a_topic_as_it_is_writes_nothing() {
     let disk = SimDisk::default();
     let log = open(&disk).expect("opens");
     create_topic(&log, 2).expect("created");
-    let (held, syncs) = (log.topic(TOPIC), disk.syncs());
+    // Frames, and not syncs: the next file of the WAL is made in the background.
+    let (held, frames) = (log.topic(TOPIC), log.version());
     let same = run(log.alter_topic(TOPIC, |o| o.partitions = 2));
-    assert_eq!((same.ok(), disk.syncs()), (held, syncs));
+    assert_eq!(same.ok(), held);
+    assert!(!frames.has_changed().expect("the log is open"));
 }
 
 #[test]
