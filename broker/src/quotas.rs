@@ -11,7 +11,9 @@ use outbox_log_broker::{AppendError, Log};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use crate::limits::{POWERLESS_PERCENTAGE, QUOTA_BURST, SILENCE_FOR_WORK_MAX, SILENCE_MAX};
+use crate::limits::{
+    POWERLESS_BYTE_RATE, POWERLESS_PERCENTAGE, QUOTA_BURST, SILENCE_FOR_WORK_MAX, SILENCE_MAX,
+};
 
 /// Where the log keeps the quota of all who have none of their own. Behind a `/` follows the user of another one.
 const KEY: &str = "quota";
@@ -61,7 +63,7 @@ pub(crate) struct Meter {
     is_bounded: AtomicBool,
     /// What is set for him.
     quota: Mutex<Quota>,
-    /// Whether no rule allows him anything: then he has [`POWERLESS_PERCENTAGE`] at most.
+    /// Whether no rule allows him anything: then he has [`POWERLESS_PERCENTAGE`] and [`POWERLESS_BYTE_RATE`] at most.
     is_powerless: AtomicBool,
     rates: Mutex<[Rate; 3]>,
     mutations: Mutex<Rate>,
@@ -199,11 +201,14 @@ impl Meter {
     }
 
     fn enforce(&self, quota: &Quota) {
-        let most = self.is_powerless().then_some(POWERLESS_PERCENTAGE);
-        let percent = quota.request_percentage.into_iter().chain(most);
-        let processor = percent.reduce(f64::min).map(|percent| percent / 100.0);
+        let at_most = |set: Option<f64>, most: f64| match self.is_powerless() {
+            true => Some(set.map_or(most, |set| set.min(most))),
+            false => set,
+        };
+        let percent = at_most(quota.request_percentage, POWERLESS_PERCENTAGE);
+        let processor = percent.map(|percent| percent / 100.0);
         let bounds = [
-            quota.producer_byte_rate,
+            at_most(quota.producer_byte_rate, POWERLESS_BYTE_RATE),
             quota.consumer_byte_rate,
             processor,
         ];
@@ -380,6 +385,16 @@ mod tests {
         }
         assert_eq!(meter.debt(), SILENCE_FOR_WORK_MAX, "on a new connection");
         assert_eq!(meter.take(Taken::Written(1_000)), SILENCE_MAX);
+    }
+
+    #[test]
+    fn who_has_no_rights_is_held_back_by_his_bytes_until_he_has_one() {
+        let meter = Meter::default();
+        meter.set_powerless(true);
+        meter.take(Taken::Written(60 * POWERLESS_BYTE_RATE as usize));
+        assert!(meter.has_written_too_much());
+        meter.set_powerless(false);
+        assert!(!meter.has_written_too_much());
     }
 
     #[test]
