@@ -20,7 +20,9 @@ use crate::rig::{Program, free_port, listens, outbox};
 pub const TOPIC: &str = "orders";
 /// See [`TOPIC`].
 pub const GROUP: &str = "mail";
-/// Writes to [`TOPIC`].
+/// What is written to one record at a time.
+pub const CALLS: &str = "calls";
+/// Writes to [`TOPIC`] and [`CALLS`].
 pub const PRODUCER: &str = "shop";
 /// Reads it.
 pub const CONSUMER: &str = "mail";
@@ -28,8 +30,8 @@ pub const CONSUMER: &str = "mail";
 const ADMIN: &str = "admin";
 /// May do what he likes to what begins with his own name.
 pub const GREEDY: [&str; 3] = ["grabber", "hoarder", "glutton"];
-/// Has a password, and no rights.
-pub const POWERLESS: &str = "nobody";
+/// Have a password, no rights, and no quota. Several, for each waits for his own requests.
+pub const POWERLESS: [&str; 3] = ["nobody", "no-one", "nemo"];
 /// Everybody's.
 pub const PASSWORD: &str = "correct horse battery staple";
 
@@ -44,7 +46,7 @@ pub const WIDE: &str = ".wide";
 /// So many.
 pub const WIDE_PARTITIONS: i32 = 5_000;
 
-/// What whoever runs a broker for strangers gives each of them: so many bytes and so much work in a second.
+/// What whoever runs a broker for strangers gives each user with rights: so many bytes and so much work in a second.
 const QUOTAS: [(&str, f64); 4] = [
     ("producer_byte_rate", 8e6),
     ("consumer_byte_rate", 32e6),
@@ -102,6 +104,7 @@ impl Broker {
         });
         let mut admin = Admin::connect(&options).await?;
         admin.create_topic(TOPIC, Some(PARTITIONS), &[]).await?;
+        admin.create_topic(CALLS, Some(1), &[]).await?;
         let config = |pairs: &[(&str, &str)]| -> Vec<(String, String)> {
             let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
             pairs.iter().map(owned).collect()
@@ -131,7 +134,7 @@ impl Broker {
     }
 
     async fn set_quotas(&self) -> Result<()> {
-        let entries = GREEDY.into_iter().chain([POWERLESS]).map(|user| {
+        let entries = GREEDY.into_iter().map(|user| {
             let entity = EntityData::default()
                 .with_entity_type(text("user"))
                 .with_entity_name(Some(text(user)));
@@ -203,7 +206,7 @@ impl Broker {
 
 fn configuration() -> String {
     let mut text = "[broker]\ndata_dir = \"log\"\n".to_owned();
-    for user in [ADMIN, PRODUCER, CONSUMER, POWERLESS].iter().chain(&GREEDY) {
+    for user in [[ADMIN, PRODUCER, CONSUMER], POWERLESS, GREEDY].as_flattened() {
         text += &format!("\n[[broker.user]]\nname = \"{user}\"\npassword = \"{PASSWORD}\"\n");
     }
     let mut allow = |user: &str, operations: &str, on: &str| {
@@ -213,7 +216,8 @@ fn configuration() -> String {
     };
     let all = "topics = [\"*\"]\ngroups = [\"*\"]\ncluster = true";
     allow(ADMIN, "\"all\"", all);
-    allow(PRODUCER, "\"write\"", &format!("topics = [\"{TOPIC}\"]"));
+    let written = format!("topics = [\"{TOPIC}\", \"{CALLS}\"]");
+    allow(PRODUCER, "\"write\"", &written);
     let read = format!("topics = [\"{TOPIC}\"]\ngroups = [\"{GROUP}\"]");
     allow(CONSUMER, "\"read\"", &read);
     for user in GREEDY {

@@ -34,7 +34,7 @@ pub const WARM_UP_MAX: Duration = Duration::from_secs(30);
 /// Whoever reads records within this time has caught up.
 pub const CAUGHT_UP: Duration = Duration::from_secs(1);
 
-/// Honest users are measured for so long before the siege, or for half as long as that.
+/// Honest users are measured for so long in peace, and among strangers alone, or for half as long as the siege lasts.
 pub const PEACE: Duration = Duration::from_secs(30);
 
 /// How a siege stands is told so often.

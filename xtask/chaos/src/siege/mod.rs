@@ -1,7 +1,7 @@
 //! `outbox broker` under siege: users with few rights, and clients that are slow, greedy or broken, do their worst at
 //! once. What counts is what honest users notice of it.
 //!
-//! - [`run`]: peace, siege, and the reckoning.
+//! - [`run`]: peace, strangers alone, siege, and the reckoning.
 //! - [`broker`]: the program under test, its users, rules and quotas.
 //! - [`honest`]: producers and consumers, what they measure, and the ledger that they keep.
 //! - [`attackers`]: one function for each way to be a nuisance; [`requests`] and [`wire`] are their tools.
@@ -45,12 +45,23 @@ pub async fn run(arguments: &Arguments, seed: u64, folder: &Path) -> Result<Verd
     settle(&mut broker, &mut honest).await?;
     let length = Duration::from_secs(arguments.seconds);
     info!("peace: honest users are measured");
-    broker.endure((length / 2).min(PEACE)).await?;
+    let prelude = (length / 2).min(PEACE);
+    broker.endure(prelude).await?;
     let peace = honest.measured();
 
-    info!(seed, "siege, for {} s", arguments.seconds);
-    let siege = Siege::lay(&chosen(arguments), broker.address, seed)?;
-    let endured = endure(&mut broker, &mut honest, length).await;
+    info!(seed, "those without any right attack alone");
+    let (strangers, users): (Vec<_>, Vec<_>) =
+        chosen(arguments).into_iter().partition(|a| a.is_stranger());
+    let mut siege = Siege::new(broker.address, seed)?;
+    siege.let_loose(&strangers);
+    let mut endured = broker.endure(prelude).await;
+    let among_strangers = honest.measured();
+
+    if endured.is_ok() {
+        info!(seed, "siege, for {} s", arguments.seconds);
+        siege.let_loose(&users);
+        endured = endure(&mut broker, &mut honest, length).await;
+    }
     let besieged = honest.measured();
     let attacks = siege.lift();
 
@@ -65,6 +76,7 @@ pub async fn run(arguments: &Arguments, seed: u64, folder: &Path) -> Result<Verd
     let ledger = honest::audit(&broker, books).await?;
     let outcome = Outcome {
         peace,
+        among_strangers,
         besieged,
         memory,
         ended: endured.err().map(|error| format!("{error:#}")),

@@ -14,7 +14,9 @@ use super::limits::{LATENCY_MAX, LOGIN_MAX, MEMORY_MIB_MAX, RATE_KEPT_MIN};
 pub struct Outcome {
     /// Honest users without the siege.
     pub peace: Measured,
-    /// Honest users in it.
+    /// While those attack who have no right to anything.
+    pub among_strangers: Measured,
+    /// While all do.
     pub besieged: Measured,
     /// Most memory of the broker, in MiB; `None` when it had ended.
     pub memory: Option<u64>,
@@ -58,8 +60,8 @@ impl Verdict {
     /// Judges. A `lenient` one only reports rates and latencies, but for users who got nothing at all.
     pub fn of(outcome: &Outcome, lenient: bool) -> Self {
         let (peace, siege) = (&outcome.peace, &outcome.besieged);
-        let served = |what, of: fn(&Measured) -> Service| {
-            let (before, now) = (of(peace).rate, of(siege).rate);
+        let served = |what, then: &Measured, of: fn(&Measured) -> Service| {
+            let (before, now) = (of(peace).rate, of(then).rate);
             let least = if lenient { 0.0 } else { RATE_KEPT_MIN };
             Line {
                 what,
@@ -91,8 +93,11 @@ impl Verdict {
         };
         let ledger = &outcome.ledger;
         let lines = vec![
-            served("records written/s", |m| m.written),
-            served("records read/s", |m| m.read),
+            served("calls/s, among strangers", &outcome.among_strangers, |m| {
+                m.called
+            }),
+            served("records written/s", siege, |m| m.written),
+            served("records read/s", siege, |m| m.read),
             late("ms until written, p99", |m| m.written, LATENCY_MAX),
             late("ms until read, p99", |m| m.read, LATENCY_MAX),
             late("ms until logged in, p99", |m| m.logged_in, LOGIN_MAX),
@@ -164,11 +169,13 @@ mod tests {
             Measured {
                 written: service,
                 read: service,
+                called: service,
                 logged_in: service,
             }
         };
         Outcome {
             peace: measured(1_000.0, Duration::from_millis(2)),
+            among_strangers: measured(500.0, p99),
             besieged: measured(rate, p99),
             memory: Some(100),
             ended: None,
@@ -185,6 +192,9 @@ mod tests {
         assert_eq!(kept(&outcome(499.0, fast)), [false, true]);
         assert_eq!(kept(&outcome(500.0, 2 * fast)), [false, true]);
         assert_eq!(kept(&outcome(0.0, fast)), [false, false]);
+        let mut slowed = outcome(500.0, fast);
+        slowed.among_strangers.called.rate = 499.0;
+        assert_eq!(kept(&slowed), [false, true]);
         let mut lost = outcome(500.0, fast);
         lost.ledger.lost = 1;
         assert_eq!(kept(&lost), [false, false]);

@@ -16,6 +16,9 @@ const DRIPPING: usize = 16;
 const STRANGERS: usize = 1_000;
 const USERS: usize = 500;
 const DEAF: usize = 16;
+const EMPTY: usize = 250;
+/// Partitions in a request that is small enough to need no room while it arrives.
+const EMPTY_PARTITIONS: usize = 8_000;
 /// Requests of each deaf client.
 const UNREAD: usize = 100;
 /// A broker that reads no further is left alone after this time.
@@ -80,6 +83,20 @@ pub async fn deaf(tools: &mut Tools) -> io::Result<()> {
             }
         }
         wires.push(wire);
+    }
+    a_while(tools).await;
+    Ok(())
+}
+
+/// All begin at the same moment.
+pub async fn empty(tools: &mut Tools) -> io::Result<()> {
+    let request = requests::empty_produce(EMPTY_PARTITIONS);
+    let mut wires = Vec::new();
+    for _ in 0..EMPTY {
+        wires.push(tools.logged_in().await?);
+    }
+    for wire in &mut wires {
+        wire.write(&request).await?;
     }
     a_while(tools).await;
     Ok(())

@@ -3,6 +3,7 @@
 
 mod bytes;
 mod connections;
+mod floods;
 mod heavy;
 mod hoarding;
 mod logins;
@@ -74,9 +75,37 @@ pub enum Attacker {
     Wide,
     /// Reads everything from the start, again and again.
     Rereading,
+    /// Asks without a log-in until he is cut off, and is back at once.
+    Asking,
+    /// Logs in without any right, and hangs up.
+    Returning,
+    /// Wrong passwords from hundreds of addresses.
+    Scattered,
+    /// Small requests without any right, on hundreds of connections.
+    Refused,
+    /// Requests without any right that are too large to be taken.
+    Oversized,
+    /// Hundreds of connections write nothing to thousands of partitions, and read no answer.
+    Empty,
 }
 
 impl Attacker {
+    /// Whether he has no right to anything.
+    pub fn is_stranger(self) -> bool {
+        matches!(
+            self,
+            Self::SilentStrangers
+                | Self::Guesses
+                | Self::Powerless
+                | Self::Swollen
+                | Self::Asking
+                | Self::Returning
+                | Self::Scattered
+                | Self::Refused
+                | Self::Oversized
+        )
+    }
+
     async fn attack(self, tools: &mut Tools) -> io::Result<()> {
         match self {
             Self::Drip => connections::drip(tools).await,
@@ -102,6 +131,12 @@ impl Attacker {
             Self::Bulk => heavy::bulk(tools).await,
             Self::Wide => heavy::wide(tools).await,
             Self::Rereading => heavy::rereading(tools).await,
+            Self::Asking => floods::asking(tools).await,
+            Self::Returning => floods::returning(tools).await,
+            Self::Scattered => floods::scattered(tools).await,
+            Self::Refused => floods::refused(tools).await,
+            Self::Oversized => floods::oversized(tools).await,
+            Self::Empty => connections::empty(tools).await,
         }
     }
 
@@ -131,8 +166,13 @@ impl Tools {
 
     /// A connection of the user.
     pub async fn logged_in(&self) -> io::Result<Wire> {
+        self.logged_in_as(self.user).await
+    }
+
+    /// A connection of another one.
+    pub async fn logged_in_as(&self, user: &str) -> io::Result<Wire> {
         let mut wire = self.stranger().await?;
-        wire.log_in(self.user, PASSWORD).await?;
+        wire.log_in(user, PASSWORD).await?;
         Ok(wire)
     }
 
@@ -147,6 +187,8 @@ impl Tools {
 pub struct Siege {
     /// `None` when it is being dropped.
     runtime: Option<Runtime>,
+    broker: SocketAddr,
+    seed: u64,
     attacks: Vec<(Attacker, Arc<AtomicU64>)>,
 }
 
@@ -160,11 +202,11 @@ pub struct Attacks {
 }
 
 impl Siege {
-    /// All of them begin.
+    /// Nobody attacks yet.
     ///
     /// # Errors
     /// When they get no threads.
-    pub fn lay(attackers: &[Attacker], broker: SocketAddr, seed: u64) -> Result<Self> {
+    pub fn new(broker: SocketAddr, seed: u64) -> Result<Self> {
         let runtime = Builder::new_multi_thread()
             .on_thread_start(|| {
                 // Without it the siege is harder, that is all.
@@ -173,26 +215,34 @@ impl Siege {
             .enable_all()
             .build()
             .context("failed to start the attackers' threads")?;
-        let mut attacks = Vec::new();
-        for (attacker, number) in attackers.iter().copied().zip(1..) {
+        Ok(Self {
+            runtime: Some(runtime),
+            broker,
+            seed,
+            attacks: Vec::new(),
+        })
+    }
+
+    /// These begin, beside those who are at work.
+    pub fn let_loose(&mut self, attackers: &[Attacker]) {
+        let Some(runtime) = &self.runtime else {
+            return;
+        };
+        for &attacker in attackers {
             let count = Arc::new(AtomicU64::new(0));
             // Each has the same choices, whoever is beside him.
-            let mut seed = Seed::new(seed.wrapping_add(attacker as u64));
+            let mut seed = Seed::new(self.seed.wrapping_add(attacker as u64));
             for _ in 0..HANDS {
                 let tools = Tools {
-                    broker,
-                    from: Ipv4Addr::new(127, 0, 1, number),
+                    broker: self.broker,
+                    from: Ipv4Addr::new(127, 0, 1, 1 + attacker as u8),
                     seed: seed.fork(),
                     user: GREEDY[0],
                 };
                 runtime.spawn(again_and_again(attacker, tools, count.clone()));
             }
-            attacks.push((attacker, count));
+            self.attacks.push((attacker, count));
         }
-        Ok(Self {
-            runtime: Some(runtime),
-            attacks,
-        })
     }
 
     /// All are gone at once. Answers what they did.

@@ -5,7 +5,7 @@ use std::io;
 use rand::RngExt;
 
 use super::Tools;
-use crate::siege::broker::{GROUP, PASSWORD, POWERLESS, TOPIC};
+use crate::siege::broker::{GROUP, POWERLESS, TOPIC};
 use crate::siege::requests;
 
 /// Requests of one log-in.
@@ -15,8 +15,7 @@ const SWOLLEN: usize = 20;
 
 /// Valid requests of every kind about what belongs to honest users: one that was granted would be seen in their ledger.
 pub async fn everything(tools: &mut Tools) -> io::Result<()> {
-    let mut wire = tools.stranger().await?;
-    wire.log_in(POWERLESS, PASSWORD).await?;
+    let mut wire = tools.logged_in_as(POWERLESS[0]).await?;
     for _ in 0..REQUESTS {
         let name = [TOPIC, GROUP][tools.seed.random_range(0..2)];
         wire.write(&requests::any(&mut tools.seed, name)).await?;
@@ -29,8 +28,7 @@ pub async fn everything(tools: &mut Tools) -> io::Result<()> {
 pub async fn swollen(tools: &mut Tools) -> io::Result<()> {
     let mut wires = Vec::new();
     for _ in 0..SWOLLEN {
-        let mut wire = tools.stranger().await?;
-        wire.log_in(POWERLESS, PASSWORD).await?;
+        let mut wire = tools.logged_in_as(POWERLESS[2]).await?;
         wire.write(&requests::swollen(&mut tools.seed, GROUP))
             .await?;
         wires.push(wire);

@@ -1,7 +1,8 @@
-//! Users who only want to work: two producers, and two consumers in a group, with the client that most people have, and
-//! somebody who logs in anew all the time.
+//! Users who only want to work: two producers, and two consumers in a group, with the client that most people have,
+//! somebody who waits for each answer, and somebody who logs in anew all the time.
 
 mod books;
+mod caller;
 mod consumer;
 mod newcomer;
 mod producer;
@@ -47,6 +48,7 @@ struct Seen {
     since: Instant,
     written: Histogram<u64>,
     read: Histogram<u64>,
+    called: Histogram<u64>,
     logged_in: Histogram<u64>,
 }
 
@@ -57,6 +59,8 @@ pub struct Measured {
     pub written: Service,
     /// Until a consumer had it.
     pub read: Service,
+    /// Until a record was acknowledged to him who writes one at a time.
+    pub called: Service,
     /// Until somebody new was logged in.
     pub logged_in: Service,
 }
@@ -83,6 +87,7 @@ impl Honest {
             meter.clone(),
             stop.clone(),
         ));
+        tokio::spawn(caller::call(broker.address, meter.clone(), stop.clone()));
         let producers = (0..HONEST).map(|number| {
             let (client, meter, stop) = (producer::client(broker), meter.clone(), stop.clone());
             aside(move || producer::produce(&client, number as u32, rate, &meter, &stop))
@@ -166,6 +171,12 @@ impl Meter {
         self.lock().read.saturating_record(latency);
     }
 
+    /// Somebody has the answer for which he has waited since then.
+    fn called(&self, began: u64) {
+        let latency = self.now().saturating_sub(began);
+        self.lock().called.saturating_record(latency);
+    }
+
     /// Somebody is in who wanted to be since then.
     fn logged_in(&self, began: u64) {
         let latency = self.now().saturating_sub(began);
@@ -187,6 +198,7 @@ impl Seen {
             since: Instant::now(),
             written: latencies(),
             read: latencies(),
+            called: latencies(),
             logged_in: latencies(),
         }
     }
@@ -194,6 +206,7 @@ impl Seen {
     fn add(&mut self, later: &Self) {
         self.written += &later.written;
         self.read += &later.read;
+        self.called += &later.called;
         self.logged_in += &later.logged_in;
     }
 
@@ -206,6 +219,7 @@ impl Seen {
         Measured {
             written: service(&self.written),
             read: service(&self.read),
+            called: service(&self.called),
             logged_in: service(&self.logged_in),
         }
     }

@@ -76,7 +76,7 @@ fn allow_everything(name: &str) -> Vec<u8> {
         .with_resource_type(TOPIC)
         .with_resource_name(text(name))
         .with_resource_pattern_type(LITERAL)
-        .with_principal(text(&format!("User:{POWERLESS}")))
+        .with_principal(text(&format!("User:{}", POWERLESS[0])))
         .with_host(text("*"))
         .with_operation(ALL)
         .with_permission_type(ALLOW);

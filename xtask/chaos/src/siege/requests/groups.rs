@@ -115,3 +115,10 @@ fn delete_offsets(group: &str) -> Vec<u8> {
     let request = OffsetDeleteRequest::default().with_group_id(group_id(group));
     frame(0, &request.with_topics(vec![topic]))
 }
+
+/// DeleteGroups, of so many whose names begin with `name`.
+pub fn delete_groups(name: &str, count: usize) -> Vec<u8> {
+    let groups = (0..count).map(|n| group_id(&format!("{name}{n}")));
+    let request = DeleteGroupsRequest::default().with_groups_names(groups.collect());
+    frame(2, &request)
+}

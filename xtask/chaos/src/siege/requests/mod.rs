@@ -14,10 +14,11 @@ use proto_kafka::protocol::StrBytes;
 use rand::RngExt;
 
 pub use batches::{batch, bomb, transactional_batch};
-pub use groups::{commit, heartbeat, join_group};
+pub use groups::{commit, delete_groups, heartbeat, join_group};
 pub use swollen::swollen;
 pub use topics::{
-    create_partitions, create_topic, delete_topic, describe_configs, fetch, metadata, produce,
+    create_partitions, create_topic, delete_topic, describe_configs, empty_produce, fetch,
+    metadata, produce, produce_request,
 };
 pub use transactions::{add_partition, init_producer};
 

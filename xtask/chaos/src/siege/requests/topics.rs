@@ -194,6 +194,21 @@ fn offset_for_leader_epoch(name: &str) -> Vec<u8> {
 
 /// Produce of a batch for each of these partitions.
 pub fn produce(transaction: Option<&str>, name: &str, batches: &[(i32, Bytes)]) -> Vec<u8> {
+    let request = produce_request(name, batches);
+    frame(
+        9,
+        &request.with_transactional_id(transaction.map(transactional_id)),
+    )
+}
+
+/// Produce, with no records for so many partitions of a topic that is nobody's: small, and much to refuse.
+pub fn empty_produce(partitions: usize) -> Vec<u8> {
+    let nothing: Vec<_> = (0..partitions as i32).map(|n| (n, Bytes::new())).collect();
+    produce(None, "nowhere", &nothing)
+}
+
+/// Produce, for whoever reads the answer.
+pub fn produce_request(name: &str, batches: &[(i32, Bytes)]) -> ProduceRequest {
     let partitions = batches.iter().map(|(partition, batch)| {
         PartitionProduceData::default()
             .with_index(*partition)
@@ -202,10 +217,8 @@ pub fn produce(transaction: Option<&str>, name: &str, batches: &[(i32, Bytes)]) 
     let topic = TopicProduceData::default()
         .with_name(topic_name(name))
         .with_partition_data(partitions.collect());
-    let request = ProduceRequest::default()
-        .with_transactional_id(transaction.map(transactional_id))
+    ProduceRequest::default()
         .with_acks(-1)
         .with_timeout_ms(CHANGE_MS)
-        .with_topic_data(vec![topic]);
-    frame(9, &request)
+        .with_topic_data(vec![topic])
 }
