@@ -19,6 +19,7 @@ use crate::limits::{
     ANSWER_BYTES_FREE, ANSWER_BYTES_OF_ONE_MAX, BYTES_WITHOUT_TURN, FIRST_REQUEST_MAX,
     LOOK_BYTES_FREE, LOOK_SEND_MAX, QUOTA_LOOK, RECEIVE_TIME_MAX,
 };
+use crate::pace::Rest;
 use crate::pipeline::{InFlight, Pipeline};
 use crate::quotas::{Taken, timed};
 use crate::security;
@@ -38,6 +39,8 @@ pub(crate) struct Connection<W> {
     heard: bool,
     /// How often it has asked before it logged in.
     asked_unknown: usize,
+    /// Of the ticket that it was admitted by, until the client is known to have some right.
+    rest: Option<Rest>,
     /// Answers that have not been sent; used again and again.
     out: BytesMut,
 }
@@ -53,7 +56,7 @@ enum Event {
 }
 
 impl<W: Wire> Connection<W> {
-    pub fn new(shared: Arc<Shared>, session: Arc<Session>, wire: W) -> Self {
+    pub fn new(shared: Arc<Shared>, session: Arc<Session>, wire: W, rest: Rest) -> Self {
         let limit = request_bytes_max(&shared, &session);
         let reader = FrameReader::new(limit, shared.receive_room.of(session.tenant()));
         Self {
@@ -64,6 +67,7 @@ impl<W: Wire> Connection<W> {
             pipeline: Pipeline::default(),
             heard: false,
             asked_unknown: 0,
+            rest: Some(rest),
             out: BytesMut::new(),
         }
     }
@@ -182,10 +186,17 @@ impl<W: Wire> Connection<W> {
             // Refused, clients would stay as they are. So they come back, and say who they are by now.
             return Err(ConnectionError::NoLongerKnown);
         }
-        if let Some(meter) = self.session.meter() {
-            meter.set_powerless(!security.lets_anything(who));
-        }
+        self.note_rights();
         Ok(())
+    }
+
+    /// Notes whether the client has any right by now.
+    fn note_rights(&mut self) {
+        if has_rights(&self.shared, &self.session)
+            && let Some(rest) = self.rest.take()
+        {
+            rest.end();
+        }
     }
 
     /// Holds a Produce request back until its user may write again.
@@ -257,6 +268,7 @@ impl<W: Wire> Connection<W> {
             let limit = request_bytes_max(&self.shared, &self.session);
             let room = self.shared.receive_room.of(self.session.tenant());
             self.reader.serve(limit, room);
+            self.note_rights();
         }
         reply.map(Some)
     }
@@ -319,6 +331,16 @@ impl<W: Wire> Connection<W> {
         }
         Ok(())
     }
+}
+
+/// Whether any rule allows a client anything. His user's meter is told.
+fn has_rights(shared: &Shared, session: &Session) -> bool {
+    let who = session.principal();
+    let has_rights = who.is_some_and(|who| shared.security.lets_anything(who));
+    if let Some(meter) = session.meter() {
+        meter.set_powerless(!has_rights);
+    }
+    has_rights
 }
 
 /// Largest request that a client may send now.

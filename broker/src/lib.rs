@@ -7,7 +7,7 @@
 //! - `server`: the listener, and how many connections it takes.
 //! - `descriptors`: what of the process' files connections may take.
 //! - `places`: who has which of the connections. `tenant`: whom what a client takes counts for.
-//!   `turns`: who keeps a thread busy next.
+//!   `turns`: who keeps a thread busy next. `pace`: how much is done in vain for those who are nobody yet.
 //! - `audit`: who did what, in a file of its own.
 //! - `quotas`: what each user may take in a second. `aside`: work that would keep the others of its thread waiting.
 //! - `connection`: one client. Produce requests overlap, all others run one at a time, and every
@@ -39,6 +39,7 @@ mod descriptors;
 mod error;
 mod group;
 mod options;
+mod pace;
 mod pipeline;
 mod places;
 mod quotas;

@@ -259,6 +259,19 @@ pub const IDLE_TIME: Duration = Duration::from_secs(600);
 /// does not takes somebody's place.
 pub const FIRST_REQUEST_MAX: Duration = Duration::from_secs(30);
 
+/// Connections of one address that have begun to speak, and have not yet shown a client with any right; further ones are not read
+/// until one of them has, or its time is over. More let more clients behind one proxy log in at once, and make floods longer.
+pub const NEWCOMERS_OF_ONE_MAX: usize = 16;
+
+/// Of all addresses together, one connection that never shows such a client is read in this time: ten times what it costs.
+pub const NEWCOMER_PACE: Duration = Duration::from_millis(2);
+
+/// The same where each begins with a handshake of TLS.
+pub const NEWCOMER_PACE_TLS: Duration = Duration::from_millis(8);
+
+/// An address waits no longer for what it has had done in vain, however many others do the same.
+pub const TICKET_REST_MAX: Duration = Duration::from_secs(20);
+
 /// How often it is looked whether a client is gone that has sent more than it has been answered.
 pub const CLOSE_LOOK: Duration = Duration::from_secs(1);
 

@@ -15,12 +15,17 @@ use tokio_util::task::TaskTracker;
 use crate::audit::Event;
 use crate::connection::Connection;
 use crate::error::ConnectionError;
-use crate::limits::{ACCEPT_PAUSE, KEEPALIVE, REFUSALS_SAID_EVERY};
+use crate::limits::{
+    ACCEPT_PAUSE, FIRST_REQUEST_MAX, KEEPALIVE, NEWCOMER_PACE, NEWCOMER_PACE_TLS,
+    REFUSALS_SAID_EVERY,
+};
+use crate::pace::{Rest, Ticket};
 use crate::places::{Full, Place};
 use crate::security::Principal;
 use crate::security::limits::LOGIN_TIME_MAX;
 use crate::session::Session;
 use crate::shared::Shared;
+use crate::wire::Wire;
 
 /// Accepts connections until the broker stops.
 pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener, connections: TaskTracker) {
@@ -96,10 +101,25 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
     drop(rules);
     let session = Arc::new(Session::new(peer, since, tls.is_some(), newcomer, place));
     let talk = async {
+        let each = match tls {
+            None => NEWCOMER_PACE,
+            Some(_) => NEWCOMER_PACE_TLS,
+        };
+        let Some(ticket) = Box::pin(admit(&shared, &stream, peer)).await else {
+            return Ok(());
+        };
+        // From the beginning: who never ends what he has begun pays, too, and keeps no ticket by it.
+        let rest = ticket.rest(each);
         match tls {
-            None => Connection::new(shared, session.clone(), stream).run().await,
+            None => {
+                Connection::new(shared, session.clone(), stream, rest)
+                    .run()
+                    .await
+            }
             // Boxed, or every connection would have the room of an encrypted one.
-            Some(tls) => Box::pin(serve_encrypted(shared, session.clone(), tls, stream)).await,
+            Some(tls) => {
+                Box::pin(serve_encrypted(shared, session.clone(), tls, stream, rest)).await
+            }
         }
     };
     // Dropping a connection that has not logged in, or has asked for nothing, abandons nothing.
@@ -118,17 +138,34 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
     }
 }
 
+/// Waits for a client's first byte, and then for a ticket of his address. `None` when he is gone, or stays silent.
+async fn admit(shared: &Shared, stream: &TcpStream, peer: SocketAddr) -> Option<Ticket> {
+    let admitted = async {
+        let patience = shared.options.idle_time.min(FIRST_REQUEST_MAX);
+        let Ok(Ok(1..)) = timeout(patience, stream.peek(&mut [0])).await else {
+            return None;
+        };
+        tokio::select! {
+            biased;
+            ticket = shared.newcomers.take(peer.ip()) => Some(ticket),
+            () = stream.closed() => None,
+        }
+    };
+    shared.stop.run_until_cancelled(admitted).await.flatten()
+}
+
 async fn serve_encrypted(
     shared: Arc<Shared>,
     session: Arc<Session>,
     tls: TlsAcceptor,
     stream: TcpStream,
+    rest: Rest,
 ) -> Result<(), ConnectionError> {
     match timeout(LOGIN_TIME_MAX, tls.accept(stream)).await {
         Ok(Ok(stream)) => {
             let identified = identify(&shared, &session, &stream);
             identified.inspect_err(|error| note_refused(&shared, &session, error))?;
-            Connection::new(shared, session, stream).run().await
+            Connection::new(shared, session, stream, rest).run().await
         }
         Ok(Err(error)) => {
             let cause = error

@@ -140,8 +140,8 @@ impl Session {
     }
 
     /// Of what its user takes, where users are told apart.
-    pub fn meter(&self) -> Option<Arc<Meter>> {
-        self.meter.get().cloned()
+    pub fn meter(&self) -> Option<&Arc<Meter>> {
+        self.meter.get()
     }
 
     /// Waits until its user's quota has room for another turn: see [`Meter::until_next_turn`].

@@ -13,6 +13,7 @@ use crate::descriptors::Descriptors;
 use crate::group::Coordinator;
 use crate::limits;
 use crate::options::{Advertised, BrokerOptions};
+use crate::pace::Pace;
 use crate::places::Places;
 use crate::quotas::Quotas;
 use crate::security::Security;
@@ -28,6 +29,8 @@ pub(crate) struct Shared {
     pub advertised: Advertised,
     /// Connections at a time: those configured, as far as the process may open files.
     pub places: Arc<Places>,
+    /// For connections that may come to nothing; see [`limits::NEWCOMERS_OF_ONE_MAX`].
+    pub newcomers: Pace,
     /// The log's id: what tells clients this cluster from another.
     pub cluster_id: StrBytes,
     /// What users may take in a second.
@@ -99,6 +102,7 @@ impl Shared {
             options,
             advertised,
             places: Arc::new(Places::new(descriptors.connections)),
+            newcomers: Pace::new(Semaphore::MAX_PERMITS, limits::NEWCOMERS_OF_ONE_MAX),
             stop: CancellationToken::new(),
             receive_room: Room::new(limits::RECEIVE_SHARES * receive, receive),
             fetch_room: Room::new(limits::FETCH_BYTES_MAX, limits::FETCH_BYTES_OF_ONE_MAX),

@@ -187,7 +187,7 @@ impl<'a> Call<'a> {
 
     async fn take_turn(&self, pause: impl Future<Output = ()>) -> Turn {
         let turn = self.shared.looking.take(self.session.tenant(), pause).await;
-        turn.counting_for(self.session.meter())
+        turn.counting_for(self.session.meter().cloned())
     }
 
     /// Gives that turn back before the request is done: nobody waits with it for a disk.

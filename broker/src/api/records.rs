@@ -109,7 +109,7 @@ fn refusal(error: DecodeError) -> Refusal {
 async fn unpack_aside(call: &Call<'_>, records: &Bytes) -> Result<Contents, DecodeError> {
     let opening = call.shared.opening.of(call.session.tenant());
     let turn = opening.take_after(call.session.pay_for_turns()).await;
-    let (records, meter) = (records.clone(), call.session.meter());
+    let (records, meter) = (records.clone(), call.session.meter().cloned());
     let work = tokio::task::spawn_blocking(move || {
         // Kept until it is done: who hangs up meanwhile does not get another thread.
         let _turn = turn;

@@ -7,13 +7,11 @@
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::limits::{FAILED_HASH_REST, FAILED_LOGIN_PAUSE, FAILED_LOGINS_WAIT_MAX, GUESS_SLOTS};
+use super::limits::{FAILED_LOGIN_PAUSE, FAILED_LOGINS_WAIT_MAX, GUESS_SLOTS};
 use crate::places::network;
-use crate::tenant::Held;
 
 /// When the next log-in is told what became of it, by a hash of user and address: made-up names take no memory.
 pub(crate) struct Guesses {
@@ -58,42 +56,9 @@ impl Guesses {
     }
 }
 
-/// Keeps an address' turn to have a password hashed, after a wrong one that `took` so long: with ever new names nobody waits
-/// for a pause, and would have a processor to himself. Other addresses go on.
-pub(super) fn rest(mut turn: Held, took: Duration) {
-    turn.let_others();
-    let until = Instant::now() + (took * FAILED_HASH_REST).min(FAILED_LOGIN_PAUSE);
-    tokio::spawn(async move {
-        sleep_until(until).await;
-        drop(turn);
-    });
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tenant::{Room, Tenant};
-
-    #[tokio::test(start_paused = true)]
-    async fn after_a_wrong_password_its_address_waits_and_no_other() {
-        let hashing = Room::new(1, 1);
-        let take = async |last| {
-            let address = Tenant::Address(IpAddr::from([10, 0, 0, last]));
-            hashing.of(address).take().await.expect("a turn")
-        };
-        let short = Duration::from_millis(3);
-        for (took, wait) in [
-            (short, short * FAILED_HASH_REST),
-            (Duration::from_secs(1), FAILED_LOGIN_PAUSE),
-        ] {
-            let began = Instant::now();
-            rest(take(1).await, took);
-            take(2).await;
-            assert_eq!(began.elapsed(), Duration::ZERO);
-            take(1).await;
-            assert_eq!(began.elapsed(), wait);
-        }
-    }
 
     #[tokio::test(start_paused = true)]
     async fn guesses_at_one_user_from_one_address_are_answered_one_after_the_other() {

@@ -43,7 +43,8 @@ use options::{SecurityError, SecurityOptions};
 
 use access::Access;
 use acls::Acls;
-use guesses::{Guesses, rest};
+use guesses::Guesses;
+use limits::{FAILED_HASH_REST, FAILED_LOGIN_PAUSE, HASHING_MAX};
 pub(crate) use made::{forget_replaced, keep_secret};
 pub(crate) use tls::{check_name, told as tls_told};
 use users::Users;
@@ -51,8 +52,7 @@ pub(crate) use users::nonce;
 pub(crate) use verifier::{Hash, Verifier, is_same};
 
 use crate::aside::thread_time;
-use crate::places::network;
-use crate::tenant::{Room, Tenant};
+use crate::pace::Pace;
 
 /// The security of a running broker.
 pub(crate) struct Security {
@@ -61,8 +61,8 @@ pub(crate) struct Security {
     removed: Mutex<HashMap<Arc<str>, Instant>>,
     /// Held by whoever changes them.
     pub altering: tokio::sync::Mutex<()>,
-    /// Room for log-ins that are worked on; see [`limits::HASHING_MAX`].
-    hashing: Room,
+    /// For log-ins that are worked on; see [`HASHING_MAX`].
+    hashing: Pace,
     guesses: Guesses,
 }
 
@@ -240,7 +240,7 @@ impl Security {
             rules: RwLock::new(Arc::new(Rules::new(options, log, None)?)),
             removed: Mutex::default(),
             altering: tokio::sync::Mutex::default(),
-            hashing: Room::new(limits::HASHING_MAX, 1),
+            hashing: Pace::new(HASHING_MAX, 1),
             guesses: Guesses::default(),
         })
     }
@@ -350,13 +350,15 @@ impl Security {
         ip: IpAddr,
     ) -> (Login, Result<Step, LoginError>) {
         let users = self.read().users.clone();
-        let turn = self.hashing.of(Tenant::Address(network(ip))).take().await;
+        let ticket = self.hashing.take(ip).await;
         let work = move || {
             let began = thread_time();
             let step = login.step(&users, &message);
             // Kept until now, and beyond: who hangs up meanwhile does not get another thread.
-            if let (Some(turn), Err(LoginError::Wrong(_))) = (turn, &step) {
-                rest(turn, thread_time().saturating_sub(began));
+            if let Err(LoginError::Wrong(_)) = &step {
+                // With ever new names nobody waits for a pause, and would have a processor to himself.
+                let took = thread_time().saturating_sub(began);
+                ticket.rest((took * FAILED_HASH_REST).min(FAILED_LOGIN_PAUSE));
             }
             (login, step)
         };
