@@ -21,7 +21,7 @@ use crate::limits::{
 };
 use crate::pace::Rest;
 use crate::pipeline::{InFlight, Pipeline};
-use crate::quotas::{Taken, timed};
+use crate::quotas::{First, Taken, timed};
 use crate::security;
 use crate::session::Session;
 use crate::shared::Shared;
@@ -82,8 +82,11 @@ impl<W: Wire> Connection<W> {
             // Looked at once: if it ended behind this, what has come already would wait for more to come.
             let mut silent_until = self.session.silent_until();
             while self.pipeline.has_room() && silent_until.is_none() {
-                if self.session.principal().is_some() && self.reader.is_oversized() {
-                    Box::pin(self.refuse_oversized()).await?;
+                if self.session.principal().is_some()
+                    && let Some(bytes) = self.reader.oversized()
+                {
+                    Box::pin(self.refuse_oversized(bytes)).await?;
+                    silent_until = self.session.silent_until();
                     continue;
                 }
                 let Some(frame) = self.reader.next()? else {
@@ -130,19 +133,11 @@ impl<W: Wire> Connection<W> {
 
     /// Starts a Produce request, or runs another one to its end.
     async fn take(&mut self, frame: Frame) -> Result<(), ConnectionError> {
-        self.begins();
-        if let Err(error) = self.check_client() {
-            self.drain().await?;
-            return Err(error);
-        }
+        let first = self.hear().await?;
         let bytes = frame.bytes.len();
         match api::open(frame.bytes, &self.session)? {
             Opened::Produce(head, body) => {
-                if self.session.has_written_too_much() {
-                    Box::pin(self.wait_for_quota()).await?;
-                }
-                // Whether it is stored or refused: it was sent.
-                let written = self.session.takes(Taken::Written(bytes));
+                let written = self.pay_for_bytes(bytes).await?;
                 let call = Call::new(&self.shared, &self.session, &head);
                 let (started, worked) = timed(api::produce::start(&call, body)).await;
                 let mut started = started?;
@@ -160,15 +155,42 @@ impl<W: Wire> Connection<W> {
                     }
                     false => None,
                 };
+                // Nobody waits with it, for others or for the client.
+                let first = first.filter(|_| !api.waits());
                 let Some(reply) = self.run_alone(api, &head, body, frame.room).await? else {
                     return Ok(());
                 };
+                drop(first);
                 self.send_alone(reply, look).await
             }
             Opened::Refused(reply) => {
+                drop(first);
                 self.drain().await?;
                 send_reply(&mut self.wire, reply).await
             }
+        }
+    }
+
+    /// The client asks for something. Waits until it is heard, which takes its time where its user has no rights.
+    async fn hear(&mut self) -> Result<Option<First>, ConnectionError> {
+        if !std::mem::replace(&mut self.heard, true) {
+            self.session.begins();
+        }
+        let checked = self.check_client();
+        let powerless = self.session.meter().filter(|m| m.is_powerless()).cloned();
+        if checked.is_err() || powerless.is_some() {
+            self.drain().await?;
+        }
+        checked?;
+        let Some(meter) = powerless else {
+            return Ok(None);
+        };
+        let (shared, session) = (&*self.shared, &*self.session);
+        tokio::select! {
+            biased;
+            first = meter.stand_in_line(|| has_rights(shared, session)) => Ok(first),
+            () = self.wire.closed() => Err(ConnectionError::LeftLine),
+            () = shared.stop.cancelled() => Err(ConnectionError::Stopping),
         }
     }
 
@@ -199,32 +221,28 @@ impl<W: Wire> Connection<W> {
         }
     }
 
-    /// Holds a Produce request back until its user may write again.
+    /// Holds a Produce request back until its user may write again, and counts it: whether it is stored or refused, it was sent.
+    /// Answers for how long the client is to be silent, in ms.
     ///
     /// # Errors
     /// When its client has given it up: he sends it again, and would pay for both.
-    async fn wait_for_quota(&mut self) -> Result<(), ConnectionError> {
-        self.drain().await?;
+    async fn pay_for_bytes(&mut self, bytes: usize) -> Result<i32, ConnectionError> {
         while self.session.has_written_too_much() {
+            self.drain().await?;
             tokio::select! {
                 () = sleep(QUOTA_LOOK) => {}
                 () = self.wire.closed() => return Err(ConnectionError::GaveUpOnQuota),
                 () = self.shared.stop.cancelled() => return Err(ConnectionError::Stopping),
             }
         }
-        Ok(())
-    }
-
-    /// The client asks for something.
-    fn begins(&mut self) {
-        if !std::mem::replace(&mut self.heard, true) {
-            self.session.begins();
-        }
+        Ok(self.session.takes(Taken::Written(bytes)))
     }
 
     /// Answers a Produce request that is too large to be taken.
-    async fn refuse_oversized(&mut self) -> Result<(), ConnectionError> {
-        self.begins();
+    async fn refuse_oversized(&mut self, bytes: usize) -> Result<(), ConnectionError> {
+        let first = self.hear().await?;
+        let throttle_ms = self.pay_for_bytes(bytes).await?;
+        drop(first);
         self.shared.meters.request(ApiKey::Produce as i16);
         self.drain().await?;
         let deadline = self.reader.deadline();
@@ -233,7 +251,7 @@ impl<W: Wire> Connection<W> {
             () = self.shared.stop.cancelled() => return Err(ConnectionError::Stopping),
         };
         let skimmed = skimmed.map_err(|_| ConnectionError::ReceiveStalled(RECEIVE_TIME_MAX))??;
-        self.pipeline.push(InFlight::refused(skimmed));
+        self.pipeline.push(InFlight::refused(skimmed, throttle_ms));
         self.answer().await
     }
 

@@ -124,6 +124,11 @@ pub(crate) enum ConnectionError {
          write less, or raise the quota"
     )]
     GaveUpOnQuota,
+    /// The client did not wait to be refused.
+    #[error(
+        "the client went away while it waited behind other requests of its user, who has no rights"
+    )]
+    LeftLine,
     /// The request did not arrive in time.
     #[error("a request was not whole after {0:?}")]
     ReceiveStalled(Duration),
@@ -143,6 +148,9 @@ pub(crate) enum ConnectionError {
 impl ConnectionError {
     /// Whether this happens to honest clients, or in great numbers: it is not worth a warning.
     pub fn is_usual(&self) -> bool {
-        matches!(self, Self::Io(_) | Self::GaveWay | Self::Stopping)
+        matches!(
+            self,
+            Self::Io(_) | Self::GaveWay | Self::LeftLine | Self::Stopping
+        )
     }
 }

@@ -189,9 +189,11 @@ pub const FETCH_REST_MIN: Duration = Duration::from_millis(1);
 /// do with it is to be refused.
 pub const POWERLESS_PERCENTAGE: f64 = 5.0;
 
-/// The same of his `producer_byte_rate`. Time counts when a request is done, and bytes before it is begun: without it thousands
-/// of his connections have a Produce request in memory at once.
+/// The same of his `producer_byte_rate`: receiving takes time, too.
 pub const POWERLESS_BYTE_RATE: f64 = 1_048_576.0;
+
+/// What each of his requests counts for beside the time that is measured: it is received, waited for and answered.
+pub const POWERLESS_REQUEST_TIME: Duration = Duration::from_micros(200);
 
 /// What a user has not taken of his quota for so long he may take at once.
 pub const QUOTA_BURST: Duration = Duration::from_secs(1);

@@ -101,12 +101,12 @@ impl Pipeline {
 
 impl InFlight {
     /// One of which nothing is stored.
-    pub fn refused(skimmed: Skimmed) -> Self {
+    pub fn refused(skimmed: Skimmed, throttle_ms: i32) -> Self {
         Self {
             correlation_id: skimmed.correlation_id,
             version: skimmed.version,
             answered: skimmed.answered,
-            throttle_ms: 0,
+            throttle_ms,
             since: Instant::now(),
             bytes: 0,
             outcomes: skimmed.outcomes,

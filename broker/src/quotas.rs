@@ -9,10 +9,12 @@ use std::time::Duration;
 
 use outbox_log_broker::{AppendError, Log};
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
+use tokio::sync::OwnedMutexGuard;
+use tokio::time::{Instant, sleep};
 
 use crate::limits::{
-    POWERLESS_BYTE_RATE, POWERLESS_PERCENTAGE, QUOTA_BURST, SILENCE_FOR_WORK_MAX, SILENCE_MAX,
+    POWERLESS_BYTE_RATE, POWERLESS_PERCENTAGE, POWERLESS_REQUEST_TIME, QUOTA_BURST, QUOTA_LOOK,
+    SILENCE_FOR_WORK_MAX, SILENCE_MAX,
 };
 
 /// Where the log keeps the quota of all who have none of their own. Behind a `/` follows the user of another one.
@@ -65,11 +67,16 @@ pub(crate) struct Meter {
     quota: Mutex<Quota>,
     /// Whether no rule allows him anything: then he has [`POWERLESS_PERCENTAGE`] and [`POWERLESS_BYTE_RATE`] at most.
     is_powerless: AtomicBool,
+    /// Where his requests wait for each other then.
+    line: Arc<tokio::sync::Mutex<()>>,
     rates: Mutex<[Rate; 3]>,
     mutations: Mutex<Rate>,
     /// The part of his requests' time for which others wait.
     turns: Mutex<Rate>,
 }
+
+/// The first place in a user's line: none of his other requests is begun until this is dropped.
+pub(crate) type First = OwnedMutexGuard<()>;
 
 /// What is taken.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -198,6 +205,23 @@ impl Meter {
     /// See [`Meter::set_powerless`].
     pub fn is_powerless(&self) -> bool {
         self.is_powerless.load(Ordering::Relaxed)
+    }
+
+    /// Holds a request of a user without rights back until all before it are done and paid for, or until he `has_rights`. Silence would
+    /// not do: each of his connections gets a request through when it is over, and he may have thousands.
+    ///
+    /// Cancellation: he has left the line.
+    pub async fn stand_in_line(&self, has_rights: impl Fn() -> bool) -> Option<First> {
+        let first = self.line.clone().lock_owned().await;
+        while !has_rights() {
+            let debt = self.debt();
+            if debt.is_zero() {
+                self.take(Taken::Worked(POWERLESS_REQUEST_TIME));
+                return Some(first);
+            }
+            sleep(debt.min(QUOTA_LOOK)).await;
+        }
+        None
     }
 
     fn enforce(&self, quota: &Quota) {

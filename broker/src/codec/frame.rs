@@ -104,13 +104,12 @@ impl FrameReader {
         self.buffer.is_empty()
     }
 
-    /// Whether it has begun to receive a Produce request that is too large to be taken, but not to be answered.
-    pub fn is_oversized(&self) -> bool {
-        self.head().is_some_and(|(length, key)| {
-            let oversized = self.request_bytes_max + 1..=SKIMMED_BYTES_MAX;
-            let length = usize::try_from(length).unwrap_or(0);
-            key == ApiKey::Produce as i16 && oversized.contains(&length)
-        })
+    /// The bytes of a Produce request that it has begun to receive, if that is too large to be taken, but not to be answered.
+    pub fn oversized(&self) -> Option<usize> {
+        let (length, key) = self.head()?;
+        let length = usize::try_from(length).ok()?;
+        let oversized = self.request_bytes_max + 1..=SKIMMED_BYTES_MAX;
+        (key == ApiKey::Produce as i16 && oversized.contains(&length)).then_some(length)
     }
 
     /// Reads through such a request.
