@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::api::{self, Api, Call, Opened};
 use crate::aside::aside_if;
-use crate::codec::{ApiKey, Frame, FrameReader, Reply, RequestHead, TakenRoom};
+use crate::codec::{ApiKey, Frame, FrameReader, ProduceRequest, Reply, RequestHead, TakenRoom};
 use crate::error::ConnectionError;
 use crate::limits::{
     ANSWER_BYTES_FREE, ANSWER_BYTES_OF_ONE_MAX, BYTES_WITHOUT_TURN, FIRST_REQUEST_MAX,
@@ -138,12 +138,14 @@ impl<W: Wire> Connection<W> {
         match api::open(frame.bytes, &self.session)? {
             Opened::Produce(head, body) => {
                 let written = self.pay_for_bytes(bytes).await?;
-                let call = Call::new(&self.shared, &self.session, &head);
-                let (started, worked) = timed(api::produce::start(&call, body)).await;
-                let mut started = started?;
+                let (started, worked) = timed(self.start_produce(&head, body)).await;
+                let (mut started, room) = started?;
+                if let (Some(_), Some(meter)) = (&room, self.session.meter()) {
+                    meter.had_turn(worked);
+                }
                 started.throttle_ms = written.max(self.session.takes(Taken::Worked(worked)));
                 drop(frame.room);
-                self.pipeline.push(started);
+                self.pipeline.push(started, room);
                 Ok(())
             }
             Opened::Other(api, head, body) => {
@@ -169,6 +171,32 @@ impl<W: Wire> Connection<W> {
                 send_reply(&mut self.wire, reply).await
             }
         }
+    }
+
+    /// Starts a Produce request, once its user has room for its partitions, and time by his quota.
+    async fn start_produce(
+        &mut self,
+        head: &RequestHead,
+        body: Bytes,
+    ) -> Result<(InFlight, Option<Held>), ConnectionError> {
+        let decode = || ProduceRequest::decode(body.clone(), head.version);
+        let (mut request, mut room) = (decode()?, None);
+        let partitions = request.partitions.len();
+        if !self.pipeline.is_free(partitions) {
+            let share = self.shared.pipeline_room.of(self.session.tenant());
+            let is_due = self.session.until_next_turn().is_zero();
+            room = is_due.then(|| share.clone().try_take(partitions)).flatten();
+            if room.is_none() {
+                // It takes ten times its bytes. And what this connection holds may be what it would wait for.
+                drop(request);
+                self.drain().await?;
+                let paid = self.session.pay_for_turns();
+                room = share.take_much(partitions, paid).await;
+                request = decode()?;
+            }
+        }
+        let call = Call::new(&self.shared, &self.session, head);
+        Ok((api::produce::start(&call, request).await, room))
     }
 
     /// The client asks for something. Waits until it is heard, which takes its time where its user has no rights.
@@ -251,7 +279,8 @@ impl<W: Wire> Connection<W> {
             () = self.shared.stop.cancelled() => return Err(ConnectionError::Stopping),
         };
         let skimmed = skimmed.map_err(|_| ConnectionError::ReceiveStalled(RECEIVE_TIME_MAX))??;
-        self.pipeline.push(InFlight::refused(skimmed, throttle_ms));
+        self.pipeline
+            .push(InFlight::refused(skimmed, throttle_ms), None);
         self.answer().await
     }
 

@@ -127,6 +127,12 @@ pub const PIPELINE_REQUESTS_MAX: usize = 128;
 /// Bytes of those requests. The log bounds those of all connections together.
 pub const PIPELINE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
+/// Partitions of those requests that need no room: some 200 bytes of memory each until they are answered, also when they are refused.
+pub const PIPELINE_PARTITIONS_FREE: usize = PIPELINE_REQUESTS_MAX;
+
+/// The room for further ones that one user has, or one address, where nobody logs in. Who needs more waits for his answers.
+pub const PIPELINE_PARTITIONS_OF_ONE_MAX: usize = 4 * PRODUCE_PARTITIONS_MAX;
+
 /// Most bytes of records in one answer to Fetch, but for a single larger batch. A reader that does
 /// not take its answer holds so much memory.
 pub const FETCH_ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;

@@ -16,12 +16,15 @@ use crate::codec::{NO_ERROR, PartitionOutcome, ProduceAnswer, Published, Skimmed
 use crate::error::ConnectionError;
 use crate::limits;
 use crate::shared::Shared;
+use crate::tenant::Held;
 
 /// The requests that wait, oldest first.
 #[derive(Default)]
 pub(crate) struct Pipeline {
-    waiting: VecDeque<InFlight>,
+    /// Each with the room that its partitions have taken.
+    waiting: VecDeque<(InFlight, Option<Held>)>,
     bytes: usize,
+    partitions: usize,
 }
 
 /// One Produce request whose appends have been started.
@@ -64,16 +67,22 @@ impl Pipeline {
             && self.bytes < limits::PIPELINE_BYTES_MAX
     }
 
-    pub fn push(&mut self, request: InFlight) {
+    /// Whether a request about so many partitions may be started without room of its user's.
+    pub fn is_free(&self, partitions: usize) -> bool {
+        self.partitions + partitions <= limits::PIPELINE_PARTITIONS_FREE
+    }
+
+    pub fn push(&mut self, request: InFlight, room: Option<Held>) {
         self.bytes += request.bytes;
-        self.waiting.push_back(request);
+        self.partitions += request.outcomes.len();
+        self.waiting.push_back((request, room));
     }
 
     /// Waits until the oldest request is done.
     ///
     /// Cancellation: what is known already is kept.
     pub async fn oldest_done(&mut self, shared: &Shared) {
-        if let Some(oldest) = self.waiting.front_mut() {
+        if let Some((oldest, _)) = self.waiting.front_mut() {
             oldest.done(shared).await;
         }
     }
@@ -87,12 +96,13 @@ impl Pipeline {
         shared: &Shared,
         out: &mut BytesMut,
     ) -> Result<(), ConnectionError> {
-        while let Some(oldest) = self.waiting.front_mut()
+        while let Some((oldest, _)) = self.waiting.front_mut()
             && oldest.done(shared).now_or_never().is_some()
         {
             oldest.count(shared);
             oldest.answer(out)?;
             self.bytes -= oldest.bytes;
+            self.partitions -= oldest.outcomes.len();
             self.waiting.pop_front();
         }
         Ok(())

@@ -144,10 +144,16 @@ impl Session {
         self.meter.get()
     }
 
-    /// Waits until its user's quota has room for another turn: see [`Meter::until_next_turn`].
+    /// See [`Meter::until_next_turn`].
+    pub fn until_next_turn(&self) -> Duration {
+        let meter = self.meter.get();
+        meter.map_or(Duration::ZERO, |meter| meter.until_next_turn())
+    }
+
+    /// Waits until its user's quota has room for another turn.
     pub async fn pay_for_turns(&self) {
-        let wait = self.meter.get().map(|meter| meter.until_next_turn());
-        if let Some(wait) = wait.filter(|wait| !wait.is_zero()) {
+        let wait = self.until_next_turn();
+        if !wait.is_zero() {
             tokio::time::sleep(wait).await;
         }
     }

@@ -45,6 +45,8 @@ pub(crate) struct Shared {
     pub stop: CancellationToken,
     /// Room for requests in reception: [`limits::RECEIVE_SHARES`] times what one may have.
     pub receive_room: Room,
+    /// Room for partitions of Produce requests that are not answered yet; see [`limits::PIPELINE_PARTITIONS_OF_ONE_MAX`].
+    pub pipeline_room: Room,
     /// Room for records on their way out, in bytes; see [`limits::FETCH_BYTES_MAX`].
     pub fetch_room: Room,
     /// Room for partitions that Fetches wait for; see [`limits::WAITING_PARTITIONS_MAX`].
@@ -105,6 +107,10 @@ impl Shared {
             newcomers: Pace::new(Semaphore::MAX_PERMITS, limits::NEWCOMERS_OF_ONE_MAX),
             stop: CancellationToken::new(),
             receive_room: Room::new(limits::RECEIVE_SHARES * receive, receive),
+            pipeline_room: Room::new(
+                Semaphore::MAX_PERMITS,
+                limits::PIPELINE_PARTITIONS_OF_ONE_MAX,
+            ),
             fetch_room: Room::new(limits::FETCH_BYTES_MAX, limits::FETCH_BYTES_OF_ONE_MAX),
             waiting: Room::new(
                 limits::WAITING_PARTITIONS_MAX,

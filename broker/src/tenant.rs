@@ -22,6 +22,7 @@ pub(crate) struct Room {
 }
 
 /// The room of one tenant, the same for all of its connections.
+#[derive(Clone)]
 pub(crate) struct Share {
     /// To be taken first: who waits here keeps nobody else waiting.
     pub own: Arc<Semaphore>,
@@ -78,9 +79,14 @@ impl Share {
 
     /// The same, and for `pause` when it is his own turn: nobody else waits for that.
     pub async fn take_after(self, pause: impl Future<Output = ()>) -> Option<Held> {
-        let own = self.own.acquire_owned().await.ok()?;
+        self.take_much(1, pause).await
+    }
+
+    /// The same for so much, which is no more than his share.
+    pub async fn take_much(self, much: usize, pause: impl Future<Output = ()>) -> Option<Held> {
+        let own = self.own.acquire_many_owned(much as u32).await.ok()?;
         pause.await;
-        let all = self.all.acquire_owned().await.ok()?;
+        let all = self.all.acquire_many_owned(much as u32).await.ok()?;
         Some(Held { own, all })
     }
 

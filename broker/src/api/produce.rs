@@ -4,7 +4,6 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use bytes::Bytes;
 use outbox_log_broker::batch::BatchHeader;
 use outbox_log_broker::limits::TOPIC_BYTES_MAX;
 use outbox_log_broker::{Append, Slice};
@@ -14,7 +13,6 @@ use super::records::RequestRecords;
 use super::{Call, publish};
 use crate::aside::aside_if;
 use crate::codec::{ErrorCode, PartitionOutcome, PartitionRecords, ProduceRequest};
-use crate::error::ConnectionError;
 use crate::limits::BYTES_AT_ONCE_MAX;
 use crate::pipeline::InFlight;
 use crate::security::{Operation, Resource};
@@ -29,12 +27,11 @@ const ZSTD: i16 = 4;
 
 /// Checks a request and starts its appends, each partition on its own so that each fails on its
 /// own. Waits only while the log has no room for more.
-pub(crate) async fn start(call: &Call<'_>, body: Bytes) -> Result<InFlight, ConnectionError> {
+pub(crate) async fn start(call: &Call<'_>, request: ProduceRequest) -> InFlight {
     let (head, version) = (call.head, call.version);
-    let request = ProduceRequest::decode(body, version)?;
     if let Some(publication) = request.publication {
         let (acks, partitions) = (request.acks, request.partitions);
-        return Ok(publish::start(call, acks, partitions, publication).await);
+        return publish::start(call, acks, partitions, publication).await;
     }
     let mut started = InFlight {
         correlation_id: head.correlation_id,
@@ -82,7 +79,7 @@ pub(crate) async fn start(call: &Call<'_>, body: Bytes) -> Result<InFlight, Conn
         .meters
         .produced_bytes
         .increment(started.bytes as u64);
-    Ok(started)
+    started
 }
 
 async fn submit(
