@@ -17,7 +17,7 @@ use crate::codec::{ApiKey, Frame, FrameReader, ProduceRequest, Reply, RequestHea
 use crate::error::ConnectionError;
 use crate::limits::{
     ANSWER_BYTES_FREE, ANSWER_BYTES_OF_ONE_MAX, BYTES_WITHOUT_TURN, FIRST_REQUEST_MAX,
-    LOOK_BYTES_FREE, LOOK_SEND_MAX, QUOTA_LOOK, RECEIVE_TIME_MAX,
+    LOOK_BYTES_FREE, LOOK_SEND_MAX, POWERLESS_STEP_TIME, QUOTA_LOOK, RECEIVE_TIME_MAX,
 };
 use crate::pace::Rest;
 use crate::pipeline::{InFlight, Pipeline};
@@ -127,7 +127,12 @@ impl<W: Wire> Connection<W> {
             () = pipeline.oldest_done(shared), if !pipeline.is_empty() => Ok(Event::Done),
             () = shared.stop.cancelled() => Ok(Event::End),
             () = over(silent_until) => Ok(Event::Received),
-            event = receive(&mut self.reader, &mut self.wire, idle), if has_room => event,
+            event = receive(&mut self.reader, &mut self.wire, idle), if has_room => {
+                if self.session.meter().is_some_and(|meter| meter.is_powerless()) {
+                    self.session.takes(Taken::Worked(POWERLESS_STEP_TIME));
+                }
+                event
+            }
         }
     }
 

@@ -195,11 +195,12 @@ pub const FETCH_REST_MIN: Duration = Duration::from_millis(1);
 /// do with it is to be refused.
 pub const POWERLESS_PERCENTAGE: f64 = 5.0;
 
-/// The same of his `producer_byte_rate`: receiving takes time, too.
+/// The same of his `producer_byte_rate`.
 pub const POWERLESS_BYTE_RATE: f64 = 1_048_576.0;
 
-/// What each of his requests counts for beside the time that is measured: it is received, waited for and answered.
-pub const POWERLESS_REQUEST_TIME: Duration = Duration::from_micros(200);
+/// What each of his requests counts for beside the time that is measured, and each read of his sockets: what never becomes a request
+/// is received all the same.
+pub const POWERLESS_STEP_TIME: Duration = Duration::from_micros(100);
 
 /// What a user has not taken of his quota for so long he may take at once.
 pub const QUOTA_BURST: Duration = Duration::from_secs(1);

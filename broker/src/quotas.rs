@@ -13,7 +13,7 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{
-    POWERLESS_BYTE_RATE, POWERLESS_PERCENTAGE, POWERLESS_REQUEST_TIME, QUOTA_BURST, QUOTA_LOOK,
+    POWERLESS_BYTE_RATE, POWERLESS_PERCENTAGE, POWERLESS_STEP_TIME, QUOTA_BURST, QUOTA_LOOK,
     SILENCE_FOR_WORK_MAX, SILENCE_MAX,
 };
 
@@ -216,7 +216,7 @@ impl Meter {
         while !has_rights() {
             let debt = self.debt();
             if debt.is_zero() {
-                self.take(Taken::Worked(POWERLESS_REQUEST_TIME));
+                self.take(Taken::Worked(POWERLESS_STEP_TIME));
                 return Some(first);
             }
             sleep(debt.min(QUOTA_LOOK)).await;

@@ -13,7 +13,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::yield_now;
 use tokio::time::Instant;
 
-use super::skim::{Skim, Skimmed};
+use super::skim::{KEPT_BYTES_MAX, Skim, Skimmed};
 use super::{ApiKey, CodecError};
 use crate::aside::aside_if;
 use crate::error::ConnectionError;
@@ -125,10 +125,12 @@ impl FrameReader {
              of librdkafka), or raise broker.request_bytes_max",
             self.request_bytes_max
         );
+        take(&mut self.taken.own, &self.room.own, KEPT_BYTES_MAX).await?;
         self.buffer.advance(LENGTH_BYTES);
         let skim = Skim::new(wire, &mut self.buffer, length);
         let skimmed = skim.request(&text).await?;
         self.deadline = None;
+        self.taken = TakenRoom::default();
         self.release();
         Ok(skimmed)
     }

@@ -16,6 +16,10 @@ const FLEXIBLE: i16 = 9;
 /// The first version that names a transaction.
 const TRANSACTIONAL: i16 = 3;
 
+/// Most that is kept of one, in bytes: its names, and what is said of each partition.
+pub(super) const KEPT_BYTES_MAX: usize =
+    CONTROL_BYTES_MAX + PRODUCE_PARTITIONS_MAX * size_of::<PartitionOutcome>();
+
 /// What its answer is made of.
 pub(crate) struct Skimmed {
     pub correlation_id: i32,

@@ -1,14 +1,16 @@
 //! What one client takes, and others go on all the same.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::select_all;
+use futures_util::future::{join_all, select_all};
 use outbox_broker::limits::{
-    CONNECTIONS_LEAST, FETCH_BYTES_OF_ONE_MAX, FETCH_FILES_MAX, FETCH_FILES_SHARES,
-    OPENED_REQUEST_BYTES_MAX, RECEIVE_SHARES, RECEIVE_TIME_MAX, REQUEST_BYTES_MAX,
-    WAITING_PARTITIONS_MAX, WAITING_PARTITIONS_SHARES,
+    CONNECTIONS_LEAST, CONTROL_BYTES_MAX, FETCH_BYTES_OF_ONE_MAX, FETCH_FILES_MAX,
+    FETCH_FILES_SHARES, OPENED_REQUEST_BYTES_MAX, PIPELINE_PARTITIONS_OF_ONE_MAX,
+    PRODUCE_PARTITIONS_MAX, RECEIVE_BYTES_OF_ONE_MAX, RECEIVE_SHARES, RECEIVE_TIME_MAX,
+    REQUEST_BYTES_MAX, REQUEST_BYTES_MIN, WAITING_PARTITIONS_MAX, WAITING_PARTITIONS_SHARES,
 };
 use outbox_log_broker::limits::OPENED_BATCH_BYTES_MAX;
 use outbox_log_broker::{Cleanup, OffsetCommit, TopicOptions};
@@ -23,11 +25,11 @@ use proto_kafka::protocol::{Request, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::{Barrier, watch};
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::rig::{
-    Client, Rig, TOPIC, altered, batch, fetch_request, frame, only_fetched, produce_request,
-    topic_name,
+    Client, PATIENCE, Rig, TOPIC, altered, batch, empty_produce, fetch_request, frame,
+    only_fetched, produce_request, topic_name,
 };
 use crate::security::rig::{authenticate, guarded, handshake, logged_in};
 
@@ -91,6 +93,57 @@ async fn whoever_announces_much_and_sends_little_keeps_no_other_user_waiting() {
     let mut other = logged_in(&rig, "mail").await;
     let large = "x".repeat(1_000_000);
     assert_eq!(other.produce(0, batch(&[&large])).await.error_code, 0);
+}
+
+#[tokio::test]
+async fn few_requests_of_one_user_that_are_too_large_are_read_through_at_a_time() {
+    let rig = guarded(|options| options.request_bytes_max = REQUEST_BYTES_MIN).await;
+    let large = produce_request(-1, &[(0, batch(&[&"x".repeat(REQUEST_BYTES_MIN)]))]);
+    let mut slow = Vec::new();
+    for _ in 0..RECEIVE_BYTES_OF_ONE_MAX / CONTROL_BYTES_MAX {
+        let mut client = logged_in(&rig, "shop").await;
+        client.send_raw(&announcing(2 * REQUEST_BYTES_MIN)).await;
+        slow.push(client);
+    }
+    let mut late = logged_in(&rig, "shop").await;
+    let mut answered = pin!(late.call(9, &large));
+    let other = async {
+        let mut mail = logged_in(&rig, "mail").await;
+        for _ in 0..10 {
+            mail.call(9, &large).await;
+        }
+    };
+    tokio::select! {
+        _ = &mut answered => panic!("there was no room for it"),
+        () = other => drop(slow),
+    }
+    answered.await;
+}
+
+#[tokio::test]
+async fn who_writes_to_more_partitions_than_he_has_room_for_waits_for_his_answers_only() {
+    let rig = Rig::with_topic(1).await;
+    let mut wide = empty_produce(PRODUCE_PARTITIONS_MAX);
+    // So that each waits for the disk.
+    wide.topic_data[0].partition_data[0].records = Some(batch(&["a"]));
+    let ahead = PIPELINE_PARTITIONS_OF_ONE_MAX / PRODUCE_PARTITIONS_MAX + 1;
+    let requests = frame(9, 1, &wide).repeat(ahead);
+    let write = async || {
+        let mut client = rig.connect().await;
+        let (mut read, mut write) = client.stream.split();
+        let answers = async {
+            for _ in 0..ahead {
+                let mut answer = vec![0; read.read_i32().await.expect("an answer") as usize];
+                read.read_exact(&mut answer).await.expect("all of it");
+            }
+        };
+        let (sent, ()) = tokio::join!(write.write_all(&requests), answers);
+        sent.expect("sent");
+    };
+    let all = timeout(3 * PATIENCE, join_all((0..ahead).map(|_| write()))).await;
+    all.expect("nobody waits for himself");
+    let stored = rig.connect().await.fetch(0, 0).await.high_watermark;
+    assert_eq!(stored as usize, ahead * ahead);
 }
 
 #[tokio::test]

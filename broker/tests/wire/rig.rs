@@ -276,6 +276,12 @@ pub fn produce_request(acks: i16, partitions: &[(i32, Bytes)]) -> ProduceRequest
         ])
 }
 
+/// A request for so many of them, without records: small, and much to refuse.
+pub fn empty_produce(partitions: usize) -> ProduceRequest {
+    let nothing: Vec<_> = (0..partitions as i32).map(|n| (n, Bytes::new())).collect();
+    produce_request(-1, &nothing)
+}
+
 /// The answer for the one partition of a request.
 pub fn only_partition(mut answer: ProduceResponse) -> PartitionProduceResponse {
     let mut topic = answer.responses.pop().expect("a topic");

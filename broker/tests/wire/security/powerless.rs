@@ -1,6 +1,9 @@
 //! A log-in without any right: it changes nothing, learns nothing, and costs others little.
 
-use outbox_broker::limits::{ANSWER_BYTES_OF_ONE_MAX, SILENCE_FOR_WORK_MAX};
+use std::time::Instant;
+
+use futures_util::future::join_all;
+use outbox_broker::limits::{ANSWER_BYTES_OF_ONE_MAX, NEWCOMER_PACE, SILENCE_FOR_WORK_MAX};
 use outbox_broker::{BrokerOptions, Operation, Pattern, Rule, SecurityOptions};
 use proto_kafka::messages::create_topics_request::CreatableTopic;
 use proto_kafka::messages::metadata_request::MetadataRequestTopic;
@@ -12,10 +15,12 @@ use proto_kafka::messages::{
 };
 use proto_kafka::protocol::StrBytes;
 use tokio::io::AsyncReadExt;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::quotas::{NEXT_TO_NO_TIME, alter};
 use super::rig::*;
-use crate::rig::{Client, Rig, TOPIC, batch, produce_request, topic_name};
+use crate::rig::{Client, Rig, TOPIC, batch, empty_produce, produce_request, topic_name};
 
 const GROUP_REFUSED: i16 = 30;
 const CLUSTER_REFUSED: i16 = 31;
@@ -34,6 +39,59 @@ fn unequal(options: &mut BrokerOptions) {
         cluster: true,
         ..Rule::default()
     }];
+}
+
+/// Gives `shop` the same rights.
+async fn make_equal(rig: &Rig) {
+    let mut options = crate::rig::options(&rig.dir);
+    unequal(&mut options);
+    options.security.users = vec![user("shop"), user("mail")];
+    options.security.rules[0].users.push("shop".to_owned());
+    let reloaded = rig.broker.reload(options.security).await;
+    reloaded.expect("taken over");
+}
+
+#[tokio::test]
+async fn many_connections_give_a_user_without_rights_no_more_time_until_he_has_one() {
+    let rig = guarded(unequal).await;
+    let mut mail = logged_in(&rig, "mail").await;
+    assert_eq!(alter(&mut mail, ("user", "shop"), NEXT_TO_NO_TIME).await, 0);
+    let mut asking = JoinSet::new();
+    for _ in 0..8 {
+        let mut shop = logged_in(&rig, "shop").await;
+        asking.spawn(async move { shop.call(9, &empty_produce(1)).await });
+    }
+    let heard = timeout(3 * SILENCE_FOR_WORK_MAX, asking.join_next()).await;
+    assert!(heard.is_err(), "he has not paid for that");
+    make_equal(&rig).await;
+    asking.join_all().await;
+}
+
+#[tokio::test]
+async fn connections_that_come_to_nothing_have_a_pace_with_a_log_in_and_without() {
+    const AT_ONCE: u32 = 50;
+    const EACH: u32 = 20;
+    let rig = guarded(unequal).await;
+    let addr = rig.broker.local_addr();
+    for logs_in in [false, true] {
+        let come_and_go = async || {
+            for _ in 0..EACH {
+                let mut client = Client::connect(addr).await;
+                match logs_in {
+                    true => assert_eq!(plain(&mut client, "shop", PASSWORD).await, 0),
+                    false => assert_eq!(handshake(&mut client, "PLAIN").await.error_code, 0),
+                }
+            }
+        };
+        let began = Instant::now();
+        join_all((0..AT_ONCE).map(|_| come_and_go())).await;
+        let took = began.elapsed();
+        // Tickets that are back at the same moment begin shorter rests.
+        assert!(
+            took >= AT_ONCE * EACH * NEWCOMER_PACE / 2,
+            "all in {took:?}"
+        );
+    }
 }
 
 #[tokio::test]
@@ -80,14 +138,7 @@ async fn who_has_no_rights_has_little_time_though_no_quota_is_set_and_all_once_h
         heard += 1;
         assert!(heard < 100, "he is never silent");
     }
-    let mut options = crate::rig::options(&rig.dir);
-    unequal(&mut options);
-    options.security.users = vec![user("shop"), user("mail")];
-    options.security.rules[0].users.push("shop".to_owned());
-    rig.broker
-        .reload(options.security)
-        .await
-        .expect("taken over");
+    make_equal(&rig).await;
     // Were he held to it still, he would be told now.
     for _ in 0..3 {
         assert_eq!(shop.call(9, &costly).await.throttle_time_ms, 0);

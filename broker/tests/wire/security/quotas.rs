@@ -3,7 +3,10 @@
 use std::time::{Duration, Instant};
 
 use outbox_broker::Broker;
-use outbox_broker::limits::{PACKED_AT_ONCE_BYTES_MAX, SILENCE_FOR_WORK_MAX, SILENCE_MAX};
+use outbox_broker::limits::{
+    PACKED_AT_ONCE_BYTES_MAX, PIPELINE_PARTITIONS_FREE, REQUEST_BYTES_MIN, SILENCE_FOR_WORK_MAX,
+    SILENCE_MAX,
+};
 use proto_kafka::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use proto_kafka::messages::create_topics_request::CreatableTopic;
 use proto_kafka::messages::delete_topics_request::DeleteTopicState;
@@ -17,19 +20,24 @@ use proto_kafka::protocol::StrBytes;
 use tokio::task::JoinSet;
 
 use super::rig::*;
-use crate::rig::{Client, Rig, TOPIC, altered, batch, fetch_request, options, produce_request};
+use crate::rig::{
+    Client, Rig, TOPIC, altered, batch, empty_produce, fetch_request, options, produce_request,
+};
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 const INVALID_REQUEST: i16 = 42;
 const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
 
+/// A nanosecond in a second: every request takes more.
+pub const NEXT_TO_NO_TIME: (&str, f64) = ("request_percentage", 0.000_000_1);
+
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
 /// Sets a quota. Answers the error.
-async fn alter(client: &mut Client, of: (&str, &str), quota: (&str, f64)) -> i16 {
+pub async fn alter(client: &mut Client, of: (&str, &str), quota: (&str, f64)) -> i16 {
     let entity = EntityData::default()
         .with_entity_type(text(of.0))
         .with_entity_name(Some(text(of.1)));
@@ -168,9 +176,7 @@ async fn many_connections_give_nobody_more_turns_than_his_quota_of_time() {
     for _ in 0..MANY {
         clients.push(logged_in(&rig, "shop").await);
     }
-    // A microsecond in a second: every request takes more.
-    let quota = ("request_percentage", 0.000_1);
-    assert_eq!(alter(&mut mail, ("user", "shop"), quota).await, 0);
+    assert_eq!(alter(&mut mail, ("user", "shop"), NEXT_TO_NO_TIME).await, 0);
     let began = Instant::now();
     let ask = |mut client: Client| async move { name(&mut client, TOPIC).await };
     let mut asking: JoinSet<_> = clients.into_iter().map(ask).collect();
@@ -186,13 +192,36 @@ async fn many_connections_give_nobody_more_turns_than_his_quota_of_time() {
 }
 
 #[tokio::test]
+async fn requests_to_many_partitions_wait_for_a_quota_of_time_on_whichever_connection() {
+    let rig = guarded(|_| {}).await;
+    let mut mail = logged_in(&rig, "mail").await;
+    let (mut first, mut second) = (logged_in(&rig, "shop").await, logged_in(&rig, "shop").await);
+    assert_eq!(alter(&mut mail, ("user", "shop"), NEXT_TO_NO_TIME).await, 0);
+    let wide = empty_produce(PIPELINE_PARTITIONS_FREE + 1);
+    first.call(9, &wide).await;
+    let began = Instant::now();
+    second.call(9, &wide).await;
+    let waited = began.elapsed();
+    assert!(waited >= SILENCE_FOR_WORK_MAX, "after {waited:?}");
+}
+
+#[tokio::test]
+async fn a_request_that_is_too_large_counts_for_the_quota_like_any_other() {
+    let rig = guarded(|options| options.request_bytes_max = REQUEST_BYTES_MIN).await;
+    let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
+    let quota = ("producer_byte_rate", 1_000.0);
+    assert_eq!(alter(&mut mail, ("user", "shop"), quota).await, 0);
+    let write = produce_request(-1, &[(0, batch(&[&"x".repeat(REQUEST_BYTES_MIN)]))]);
+    let told = shop.call(9, &write).await.throttle_time_ms;
+    assert_eq!(told, SILENCE_MAX.as_millis() as i32);
+}
+
+#[tokio::test]
 async fn batches_are_opened_for_nobody_beyond_his_quota_of_time() {
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 3).await;
     let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
-    // A nanosecond in a second.
-    let quota = ("request_percentage", 0.000_000_1);
-    assert_eq!(alter(&mut mail, ("user", "shop"), quota).await, 0);
+    assert_eq!(alter(&mut mail, ("user", "shop"), NEXT_TO_NO_TIME).await, 0);
     // It says that it is packed by zstd.
     let large = batch(&[&"x".repeat(PACKED_AT_ONCE_BYTES_MAX)]);
     let batches = [0, 1, 2].map(|partition| (partition, altered(&large, 21, &[0, 4])));
