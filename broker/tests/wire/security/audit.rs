@@ -18,6 +18,23 @@ use proto_kafka::messages::{
 use super::rig::*;
 use crate::rig::{Client, Rig, TOPIC, batch, topic_name};
 
+/// A broker with the topic, whose audit log lies beside its log.
+async fn audited() -> Rig {
+    let rig = guarded(|options| {
+        let path = options.log.dir.with_file_name("audit.log");
+        options.audit = Some(AuditOptions { path, json: false });
+    })
+    .await;
+    rig.create_topic(TOPIC, 1).await;
+    rig
+}
+
+/// Stops it, and reads that.
+async fn written(rig: Rig) -> String {
+    rig.broker.stop().await;
+    std::fs::read_to_string(rig.dir.path().join("audit.log")).expect("written")
+}
+
 /// Looks at a transaction whose topic the client may not see, and at which others there are: it asks for nothing that it may
 /// not have.
 async fn see_transactions(rig: &Rig, shop: &mut Client) {
@@ -111,14 +128,7 @@ async fn who_logged_in_was_refused_and_changed_a_topic_is_written_down() {
 
 #[tokio::test]
 async fn offsets_that_a_transaction_sets_for_no_member_are_written_down() {
-    let elsewhere = tempfile::tempdir().expect("a folder");
-    let path = elsewhere.path().join("audit.log");
-    let rig = guarded(|options| {
-        let path = path.clone();
-        options.audit = Some(AuditOptions { path, json: false });
-    })
-    .await;
-    rig.create_topic(TOPIC, 1).await;
+    let rig = audited().await;
     let mut shop = logged_in(&rig, "shop").await;
     let (id, group) = (TransactionalId("shop".into()), GroupId("billing".into()));
     let begin = InitProducerIdRequest::default()
@@ -143,22 +153,14 @@ async fn offsets_that_a_transaction_sets_for_no_member_are_written_down() {
         .with_topics(vec![topic]);
     let answer = shop.call(3, &commit).await;
     assert_eq!(answer.topics[0].partitions[0].error_code, 0);
-    rig.broker.stop().await;
-    let written = std::fs::read_to_string(&path).expect("written");
+    let written = written(rig).await;
     let line = r#"user="shop" group_offsets_set on="billing""#;
     assert!(written.contains(line), "{written}");
 }
 
 #[tokio::test]
 async fn what_was_changed_of_a_topic_is_written_down() {
-    let elsewhere = tempfile::tempdir().expect("a folder");
-    let path = elsewhere.path().join("audit.log");
-    let rig = guarded(|options| {
-        let path = path.clone();
-        options.audit = Some(AuditOptions { path, json: false });
-    })
-    .await;
-    rig.create_topic(TOPIC, 1).await;
+    let rig = audited().await;
     let setting = AlterableConfig::default()
         .with_name("retention.ms".into())
         .with_value(Some("1".into()));
@@ -171,8 +173,7 @@ async fn what_was_changed_of_a_topic_is_written_down() {
     for _ in 0..2 {
         assert_eq!(shop.call(1, &alter).await.responses[0].error_code, 0);
     }
-    rig.broker.stop().await;
-    let written = std::fs::read_to_string(&path).expect("written");
+    let written = written(rig).await;
     let line = r#"user="shop" topic_altered on="orders" detail="retention.ms=1""#;
     assert_eq!(written.matches(line).count(), 1, "{written}");
 }
