@@ -28,6 +28,9 @@ use crate::shared::Shared;
 use crate::tenant::Held;
 use crate::wire::{Wire, send_reply};
 
+/// Room for some answers to Produce requests.
+const ANSWER_BYTES_USUAL: usize = 512;
+
 /// One client's connection.
 pub(crate) struct Connection<W> {
     shared: Arc<Shared>,
@@ -41,8 +44,6 @@ pub(crate) struct Connection<W> {
     asked_unknown: usize,
     /// Of the ticket that it was admitted by, until the client is known to have some right.
     rest: Option<Rest>,
-    /// Answers that have not been sent; used again and again.
-    out: BytesMut,
 }
 
 /// Why the waiting ended.
@@ -68,7 +69,6 @@ impl<W: Wire> Connection<W> {
             heard: false,
             asked_unknown: 0,
             rest: Some(rest),
-            out: BytesMut::new(),
         }
     }
 
@@ -366,9 +366,11 @@ impl<W: Wire> Connection<W> {
 
     /// Sends the answers that are there.
     async fn answer(&mut self) -> Result<(), ConnectionError> {
-        let answered = self.pipeline.answer_done(&self.shared, &mut self.out);
-        if !self.out.is_empty() {
-            let answers = Reply::from(self.out.split().freeze());
+        // Not kept for the next ones: every idle connection would have the room of its largest answer.
+        let mut out = BytesMut::with_capacity(ANSWER_BYTES_USUAL);
+        let answered = self.pipeline.answer_done(&self.shared, &mut out);
+        if !out.is_empty() {
+            let answers = Reply::from(out.freeze());
             let _room = self.room_for(answers.frame_bytes())?;
             send_reply(&mut self.wire, answers).await?;
         }
