@@ -193,7 +193,7 @@ pub const FETCH_REST_MIN: Duration = Duration::from_millis(1);
 
 /// The `request_percentage` that a user has at most whom no rule allows anything, also where no quota is set: all that he can
 /// do with it is to be refused.
-pub const POWERLESS_PERCENTAGE: f64 = 5.0;
+pub const POWERLESS_PERCENTAGE: f64 = 2.0;
 
 /// The same of his `producer_byte_rate`.
 pub const POWERLESS_BYTE_RATE: f64 = 1_048_576.0;
@@ -272,11 +272,11 @@ pub const FIRST_REQUEST_MAX: Duration = Duration::from_secs(30);
 /// until one of them has, or its time is over. More let more clients behind one proxy log in at once, and make floods longer.
 pub const NEWCOMERS_OF_ONE_MAX: usize = 16;
 
-/// Of all addresses together, one connection that never shows such a client is read in this time: ten times what it costs.
-pub const NEWCOMER_PACE: Duration = Duration::from_millis(2);
+/// Of all addresses together, one connection that never shows such a client is read in this time: some twenty times what it costs.
+pub const NEWCOMER_PACE: Duration = Duration::from_millis(4);
 
 /// The same where each begins with a handshake of TLS.
-pub const NEWCOMER_PACE_TLS: Duration = Duration::from_millis(8);
+pub const NEWCOMER_PACE_TLS: Duration = Duration::from_millis(10);
 
 /// An address waits no longer for what it has had done in vain, however many others do the same.
 pub const TICKET_REST_MAX: Duration = Duration::from_secs(20);

@@ -48,8 +48,8 @@ pub(crate) const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(100);
 
 /// After a wrong password nothing is hashed for its address for so many times as long as that took, up to
-/// [`FAILED_LOGIN_PAUSE`], for each address that waits so: all who guess have an eighth of a processor together.
-pub(crate) const FAILED_HASH_REST: u32 = 8;
+/// [`FAILED_LOGIN_PAUSE`], for each address that waits so: all who guess have a sixteenth of a processor together.
+pub(crate) const FAILED_HASH_REST: u32 = 16;
 
 /// When more than this is to be waited, log-ins come to nothing whether they are right or wrong.
 pub(crate) const FAILED_LOGINS_WAIT_MAX: Duration = Duration::from_secs(20);

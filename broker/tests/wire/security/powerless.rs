@@ -70,7 +70,7 @@ async fn many_connections_give_a_user_without_rights_no_more_time_until_he_has_o
 #[tokio::test]
 async fn connections_that_come_to_nothing_have_a_pace_with_a_log_in_and_without() {
     const AT_ONCE: u32 = 50;
-    const EACH: u32 = 20;
+    const EACH: u32 = 16;
     let rig = guarded(unequal).await;
     let addr = rig.broker.local_addr();
     for logs_in in [false, true] {
