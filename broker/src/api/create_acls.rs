@@ -139,6 +139,12 @@ fn read(wanted: &AclCreation) -> Result<Acl, Refusal> {
     if name.is_empty() || (kind == CLUSTER && ![CLUSTER_NAME, EVERY].contains(&name)) {
         return refuse("the resource has no name, or is a cluster other than kafka-cluster");
     }
+    // It would be about no topic, and deny nothing.
+    if kind == TOPIC && name != EVERY && name.contains('*') {
+        return refuse(
+            "no topic has * in its name: for a beginning, leave it out and make the pattern prefixed",
+        );
+    }
     if !matches!(wanted.resource_pattern_type, LITERAL | PREFIXED) {
         return refuse("the pattern must be literal or prefixed");
     }

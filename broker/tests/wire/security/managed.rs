@@ -228,6 +228,8 @@ async fn a_rule_is_in_force_at_once_and_after_a_restart_until_it_is_removed() {
     let nobody = acl("shop", TOPIC, WRITE, ALLOW).with_principal(text("shop"));
     let made = create(&mut admin, vec![write, nobody, acl("*", TOPIC, READ, DENY)]).await;
     assert_eq!(made, [0, 42, 0]);
+    let as_configured = acl("shop", "orders.*", WRITE, DENY);
+    assert_eq!(create(&mut admin, vec![as_configured]).await, [42]);
     assert_eq!(shop.call(4, &an_id).await.error_code, 0);
     assert_eq!(shop.produce(0, batch(&["x"])).await.error_code, 0);
     assert_eq!(shop.fetch(0, 0).await.error_code, TOPIC_REFUSED);
