@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Call;
 use super::describe_client_quotas::{PARTS, USER};
-use super::error::{Refusal, append_error, append_text};
+use super::error::{Refusal, append_error, append_text, no_right};
 use crate::codec::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use crate::codec::messages::alter_client_quotas_response as answer;
 use crate::codec::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
@@ -39,7 +39,7 @@ pub(super) async fn handle(
 
 async fn alter(call: &Call<'_>, entry: &EntryData, validate_only: bool) -> Result<(), Refusal> {
     if !call.authorize(Operation::AlterConfigs, Resource::Cluster) {
-        let text = "no right to change quotas".to_owned();
+        let text = no_right("change quotas", Operation::AlterConfigs, "cluster");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     let user = user(&entry.entity)?;

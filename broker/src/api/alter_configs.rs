@@ -4,7 +4,7 @@ use outbox_log_broker::TopicOptions;
 
 use super::Call;
 use super::describe_configs::{self, BROKER, TOPIC, check_node};
-use super::error::topic_error;
+use super::error::{no_right, topic_error};
 use super::once::counted;
 use crate::codec::messages::alter_configs_response::AlterConfigsResourceResponse;
 use crate::codec::messages::{AlterConfigsRequest, AlterConfigsResponse};
@@ -71,7 +71,11 @@ pub(super) async fn alter(
     match resource_type {
         TOPIC if call.authorize(Operation::AlterConfigs, Resource::Topic(name)) => {}
         TOPIC => {
-            let text = "no right to change how this topic is configured".to_owned();
+            let text = no_right(
+                "change how this topic is configured",
+                Operation::AlterConfigs,
+                "topic",
+            );
             return Err((ErrorCode::TopicAuthorizationFailed, text));
         }
         BROKER => {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Call;
 use super::create_acls::note;
-use super::error::Refusal;
+use super::error::{Refusal, no_right};
 use crate::codec::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use crate::codec::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use crate::codec::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
@@ -106,7 +106,7 @@ async fn alter(call: &Call<'_>, name: &str, changes: Changes) -> Result<(), Refu
 /// Whether this client may see, or change, users; and whether there can be any.
 pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal> {
     if !call.authorize(operation, Resource::Cluster) {
-        let text = "no right to the users of this broker".to_owned();
+        let text = no_right("the users of this broker", operation, "cluster");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     if call.shared.security.rules().users.is_empty() {

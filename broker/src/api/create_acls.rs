@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Call;
-use super::error::{Refusal, append_error, append_text};
+use super::error::{Refusal, append_error, append_text, no_right};
 use crate::codec::messages::create_acls_request::AclCreation;
 use crate::codec::messages::create_acls_response::AclCreationResult;
 use crate::codec::messages::{CreateAclsRequest, CreateAclsResponse};
@@ -57,7 +57,7 @@ async fn create(call: &Call<'_>, wanted: &[AclCreation]) -> Result<(), Refusal> 
 /// Whether this client may see, or change, the rules; and whether there can be any.
 pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal> {
     if !call.authorize(operation, Resource::Cluster) {
-        let text = "no right to the rules of this broker".to_owned();
+        let text = no_right("the rules of this broker", operation, "cluster");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     if call.shared.security.rules().access.open {

@@ -3,7 +3,7 @@
 use outbox_log_broker::{TopicError, TopicOptions};
 
 use super::Call;
-use super::error::topic_error;
+use super::error::{no_right, topic_error};
 use super::made_for::whoever_ordered_it;
 use super::once::counted;
 use crate::codec::messages::create_partitions_request::CreatePartitionsTopic;
@@ -48,7 +48,7 @@ async fn grow(
 ) -> Result<(), (ErrorCode, String)> {
     let name = &topic.name;
     if !call.authorize(Operation::Alter, Resource::Topic(name)) {
-        let text = "no right to change this topic".to_owned();
+        let text = no_right("change this topic", Operation::Alter, "topic");
         return Err((ErrorCode::TopicAuthorizationFailed, text));
     }
     let refuse = |e: TopicError| (topic_error(&e), e.to_string());

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use outbox_log_broker::{TopicOptions, check_topic_name};
 
 use super::Call;
-use super::error::{Refusal, topic_error};
+use super::error::{Refusal, no_right, topic_error};
 use super::made_for::{whoever_named_it, whoever_ordered_it};
 use super::once::counted;
 use crate::codec::messages::create_topics_request::CreatableTopic;
@@ -50,7 +50,7 @@ async fn create(
     let allowed = call.may(Operation::Create, Resource::Cluster)
         || call.authorize(Operation::Create, Resource::Topic(name));
     if !allowed {
-        let text = "no right to create this topic".to_owned();
+        let text = no_right("create this topic", Operation::Create, "topic");
         return Err((ErrorCode::TopicAuthorizationFailed, text));
     }
     let refuse = |e| (topic_error(&e), e.to_string());

@@ -6,7 +6,7 @@ use outbox_log_broker::TopicError;
 use uuid::Uuid;
 
 use super::Call;
-use super::error::{Refusal, topic_error};
+use super::error::{Refusal, no_right, topic_error};
 use crate::codec::messages::delete_topics_request::DeleteTopicState;
 use crate::codec::messages::delete_topics_response::DeletableTopicResult;
 use crate::codec::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
@@ -47,7 +47,7 @@ async fn delete(call: &Call<'_>, topic: DeleteTopicState) -> DeletableTopicResul
         return result.with_name(None).with_error_code(error);
     };
     if !call.authorize(Operation::Delete, Resource::Topic(&name)) {
-        let text = format!("no right to delete topic {}", &**name);
+        let text = no_right("delete this topic", Operation::Delete, "topic");
         return result
             .with_name(Some(name))
             .with_error_code(ErrorCode::TopicAuthorizationFailed.code())

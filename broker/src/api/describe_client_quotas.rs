@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Call;
+use super::error::no_right;
 use crate::codec::messages::describe_client_quotas_request::ComponentData;
 use crate::codec::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use crate::codec::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -37,9 +38,10 @@ pub(super) async fn handle(
 ) -> DescribeClientQuotasResponse {
     let response = DescribeClientQuotasResponse::default();
     if !call.authorize(Operation::DescribeConfigs, Resource::Cluster) {
+        let text = no_right("see quotas", Operation::DescribeConfigs, "cluster");
         return response
             .with_error_code(ErrorCode::ClusterAuthorizationFailed.code())
-            .with_error_message(Some(StrBytes::from_static_str("no right to see quotas")))
+            .with_error_message(Some(StrBytes::from_string(text)))
             .with_entries(None);
     }
     let quotas = call.shared.quotas.list().into_iter();

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use outbox_log_broker::TopicOptions;
 
 use super::Call;
-use super::error::Refusal;
+use super::error::{Refusal, no_right};
 use crate::codec::messages::describe_configs_request::DescribeConfigsResource;
 use crate::codec::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -80,7 +80,11 @@ fn describe(
     match resource.resource_type {
         TOPIC => {
             if !call.authorize(Operation::DescribeConfigs, Resource::Topic(name)) {
-                let text = "no right to see how this topic is configured".to_owned();
+                let text = no_right(
+                    "see how this topic is configured",
+                    Operation::DescribeConfigs,
+                    "topic",
+                );
                 return Err((ErrorCode::TopicAuthorizationFailed, text));
             }
             let options = call.shared.log.topic(name);
@@ -94,7 +98,11 @@ fn describe(
         }
         BROKER => {
             if !call.authorize(Operation::DescribeConfigs, Resource::Cluster) {
-                let text = "no right to see how this broker is configured".to_owned();
+                let text = no_right(
+                    "see how this broker is configured",
+                    Operation::DescribeConfigs,
+                    "cluster",
+                );
                 return Err((ErrorCode::ClusterAuthorizationFailed, text));
             }
             check_node(call, name)?;

@@ -4,9 +4,16 @@ use outbox_log_broker::batch::BatchError;
 use outbox_log_broker::{AppendError, FetchError, TopicError};
 
 use crate::codec::ErrorCode;
+use crate::security::Operation;
 
 /// Why something is not done for a client.
 pub(crate) type Refusal = (ErrorCode, String);
+
+/// What a client is told who may not do `what`, for which he needs an operation `on` something.
+pub(crate) fn no_right(what: &str, needs: Operation, on: &str) -> String {
+    let needs = needs.name();
+    format!("no right to {what}. Cure: a rule that allows this user \"{needs}\" on the {on}")
+}
 
 /// Why records were not stored, or a change not made.
 pub(crate) fn append_error(error: &AppendError) -> ErrorCode {

@@ -90,7 +90,10 @@ async fn who_logged_in_was_refused_and_changed_a_topic_is_written_down() {
     }
     let new = CreatableTopic::default().with_name(topic_name("new"));
     let create = CreateTopicsRequest::default().with_topics(vec![new]);
-    assert_eq!(shop.call(5, &create).await.topics[0].error_code, 29);
+    let refused = shop.call(5, &create).await.topics.remove(0);
+    let cure = refused.error_message.expect("a text");
+    assert_eq!(refused.error_code, 29);
+    assert!(cure.ends_with("\"create\" on the topic"), "{cure}");
     let relay = RelayClient::new(options(&rig, "shop"))
         .check_publishes()
         .await;
