@@ -17,7 +17,7 @@ use crate::codec::{ApiKey, Frame, FrameReader, ProduceRequest, Reply, RequestHea
 use crate::error::ConnectionError;
 use crate::limits::{
     ANSWER_BYTES_FREE, ANSWER_BYTES_OF_ONE_MAX, BYTES_WITHOUT_TURN, FIRST_REQUEST_MAX,
-    LOOK_BYTES_FREE, LOOK_SEND_MAX, POWERLESS_STEP_TIME, QUOTA_LOOK, RECEIVE_TIME_MAX,
+    LOOK_BYTES_FREE, LOOK_SEND_MAX, QUOTA_LOOK, READ_BYTES, RECEIVE_TIME_MAX,
 };
 use crate::pace::Rest;
 use crate::pipeline::{InFlight, Pipeline};
@@ -128,9 +128,7 @@ impl<W: Wire> Connection<W> {
             () = shared.stop.cancelled() => Ok(Event::End),
             () = over(silent_until) => Ok(Event::Received),
             event = receive(&mut self.reader, &mut self.wire, idle), if has_room => {
-                if self.session.meter().is_some_and(|meter| meter.is_powerless()) {
-                    self.session.takes(Taken::Worked(POWERLESS_STEP_TIME));
-                }
+                self.session.is_read(1);
                 event
             }
         }
@@ -275,6 +273,8 @@ impl<W: Wire> Connection<W> {
     async fn refuse_oversized(&mut self, bytes: usize) -> Result<(), ConnectionError> {
         let first = self.hear().await?;
         let throttle_ms = self.pay_for_bytes(bytes).await?;
+        // Before it is begun: he need not end it.
+        self.session.is_read(bytes.div_ceil(READ_BYTES));
         drop(first);
         self.shared.meters.request(ApiKey::Produce as i16);
         self.drain().await?;

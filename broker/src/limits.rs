@@ -195,9 +195,6 @@ pub const FETCH_REST_MIN: Duration = Duration::from_millis(1);
 /// do with it is to be refused.
 pub const POWERLESS_PERCENTAGE: f64 = 2.0;
 
-/// The same of his `producer_byte_rate`.
-pub const POWERLESS_BYTE_RATE: f64 = 1_048_576.0;
-
 /// What each of his requests counts for beside the time that is measured, and each read of his sockets: what never becomes a request
 /// is received all the same.
 pub const POWERLESS_STEP_TIME: Duration = Duration::from_micros(100);

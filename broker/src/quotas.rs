@@ -13,8 +13,8 @@ use tokio::sync::OwnedMutexGuard;
 use tokio::time::{Instant, sleep};
 
 use crate::limits::{
-    POWERLESS_BYTE_RATE, POWERLESS_PERCENTAGE, POWERLESS_STEP_TIME, QUOTA_BURST, QUOTA_LOOK,
-    SILENCE_FOR_WORK_MAX, SILENCE_MAX,
+    POWERLESS_PERCENTAGE, POWERLESS_STEP_TIME, QUOTA_BURST, QUOTA_LOOK, SILENCE_FOR_WORK_MAX,
+    SILENCE_MAX,
 };
 
 /// Where the log keeps the quota of all who have none of their own. Behind a `/` follows the user of another one.
@@ -65,7 +65,7 @@ pub(crate) struct Meter {
     is_bounded: AtomicBool,
     /// What is set for him.
     quota: Mutex<Quota>,
-    /// Whether no rule allows him anything: then he has [`POWERLESS_PERCENTAGE`] and [`POWERLESS_BYTE_RATE`] at most.
+    /// Whether no rule allows him anything: then he has [`POWERLESS_PERCENTAGE`] at most.
     is_powerless: AtomicBool,
     /// Where his requests wait for each other then.
     line: Arc<tokio::sync::Mutex<()>>,
@@ -225,14 +225,15 @@ impl Meter {
     }
 
     fn enforce(&self, quota: &Quota) {
-        let at_most = |set: Option<f64>, most: f64| match self.is_powerless() {
-            true => Some(set.map_or(most, |set| set.min(most))),
-            false => set,
-        };
-        let percent = at_most(quota.request_percentage, POWERLESS_PERCENTAGE);
+        let most = self.is_powerless().then_some(POWERLESS_PERCENTAGE);
+        let percent = quota
+            .request_percentage
+            .into_iter()
+            .chain(most)
+            .reduce(f64::min);
         let processor = percent.map(|percent| percent / 100.0);
         let bounds = [
-            at_most(quota.producer_byte_rate, POWERLESS_BYTE_RATE),
+            quota.producer_byte_rate,
             quota.consumer_byte_rate,
             processor,
         ];
@@ -412,13 +413,13 @@ mod tests {
     }
 
     #[test]
-    fn who_has_no_rights_is_held_back_by_his_bytes_until_he_has_one() {
+    fn what_was_taken_without_rights_is_forgotten_with_the_first_one() {
         let meter = Meter::default();
         meter.set_powerless(true);
-        meter.take(Taken::Written(60 * POWERLESS_BYTE_RATE as usize));
-        assert!(meter.has_written_too_much());
+        meter.take(Taken::Worked(Duration::from_secs(1)));
+        assert_eq!(meter.debt(), SILENCE_FOR_WORK_MAX);
         meter.set_powerless(false);
-        assert!(!meter.has_written_too_much());
+        assert_eq!(meter.debt(), Duration::ZERO);
     }
 
     #[test]

@@ -25,7 +25,6 @@ use crate::security::Principal;
 use crate::security::limits::LOGIN_TIME_MAX;
 use crate::session::Session;
 use crate::shared::Shared;
-use crate::wire::Wire;
 
 /// Accepts connections until the broker stops.
 pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener, connections: TaskTracker) {
@@ -138,18 +137,15 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
     }
 }
 
-/// Waits for a client's first byte, and then for a ticket of his address. `None` when he is gone, or stays silent.
+/// Waits for a client's first byte, and then for a ticket of his address. `None` when he says nothing, or the broker stops.
 async fn admit(shared: &Shared, stream: &TcpStream, peer: SocketAddr) -> Option<Ticket> {
     let admitted = async {
         let patience = shared.options.idle_time.min(FIRST_REQUEST_MAX);
         let Ok(Ok(1..)) = timeout(patience, stream.peek(&mut [0])).await else {
             return None;
         };
-        tokio::select! {
-            biased;
-            ticket = shared.newcomers.take(peer.ip()) => Some(ticket),
-            () = stream.closed() => None,
-        }
+        // Also when he has closed by now: what he has sent may be whole requests.
+        Some(shared.newcomers.take(peer.ip()).await)
     };
     shared.stop.run_until_cancelled(admitted).await.flatten()
 }

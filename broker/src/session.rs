@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::limits::POWERLESS_STEP_TIME;
 use crate::places::{Full, Place, network};
 use crate::quotas::{Meter, Taken};
 use crate::security::{Login, Principal};
@@ -126,6 +127,13 @@ impl Session {
         match meter.is_powerless() {
             true => 0,
             false => silence.as_millis() as i32,
+        }
+    }
+
+    /// Its socket is read so many times, which counts where its user has no rights.
+    pub fn is_read(&self, times: usize) {
+        if self.meter.get().is_some_and(|meter| meter.is_powerless()) {
+            self.takes(Taken::Worked(POWERLESS_STEP_TIME * times as u32));
         }
     }
 

@@ -8,9 +8,10 @@ use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
 use outbox_broker::limits::{
     CONNECTIONS_LEAST, CONTROL_BYTES_MAX, FETCH_BYTES_OF_ONE_MAX, FETCH_FILES_MAX,
-    FETCH_FILES_SHARES, OPENED_REQUEST_BYTES_MAX, PIPELINE_PARTITIONS_OF_ONE_MAX,
-    PRODUCE_PARTITIONS_MAX, RECEIVE_BYTES_OF_ONE_MAX, RECEIVE_SHARES, RECEIVE_TIME_MAX,
-    REQUEST_BYTES_MAX, REQUEST_BYTES_MIN, WAITING_PARTITIONS_MAX, WAITING_PARTITIONS_SHARES,
+    FETCH_FILES_SHARES, NEWCOMERS_OF_ONE_MAX, OPENED_REQUEST_BYTES_MAX,
+    PIPELINE_PARTITIONS_OF_ONE_MAX, PRODUCE_PARTITIONS_MAX, RECEIVE_BYTES_OF_ONE_MAX,
+    RECEIVE_SHARES, RECEIVE_TIME_MAX, REQUEST_BYTES_MAX, REQUEST_BYTES_MIN, WAITING_PARTITIONS_MAX,
+    WAITING_PARTITIONS_SHARES,
 };
 use outbox_log_broker::limits::OPENED_BATCH_BYTES_MAX;
 use outbox_log_broker::{Cleanup, OffsetCommit, TopicOptions};
@@ -144,6 +145,21 @@ async fn who_writes_to_more_partitions_than_he_has_room_for_waits_for_his_answer
     all.expect("nobody waits for himself");
     let stored = rig.connect().await.fetch(0, 0).await.high_watermark;
     assert_eq!(stored as usize, ahead * ahead);
+}
+
+#[tokio::test]
+async fn who_has_said_all_and_closed_is_heard_though_he_waits_behind_others_of_his_address() {
+    let rig = Rig::with_topic(1).await;
+    let mut others = Vec::new();
+    for _ in 0..4 * NEWCOMERS_OF_ONE_MAX {
+        let mut other = rig.connect().await;
+        other.send_raw(&[0]).await;
+        others.push(other);
+    }
+    let mut brief = rig.connect().await;
+    let id = brief.send(3, &ApiVersionsRequest::default()).await;
+    brief.stream.shutdown().await.expect("closed");
+    brief.receive::<ApiVersionsRequest>(3, id).await;
 }
 
 #[tokio::test]
