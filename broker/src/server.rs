@@ -157,7 +157,9 @@ async fn serve_encrypted(
     stream: TcpStream,
     rest: Rest,
 ) -> Result<(), ConnectionError> {
-    match timeout(LOGIN_TIME_MAX, tls.accept(stream)).await {
+    let shaken = timeout(LOGIN_TIME_MAX, tls.accept(stream));
+    let shaken = shared.stop.run_until_cancelled(shaken).await;
+    match shaken.ok_or(ConnectionError::Stopping)? {
         Ok(Ok(stream)) => {
             let identified = identify(&shared, &session, &stream);
             identified.inspect_err(|error| note_refused(&shared, &session, error))?;

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use outbox_broker::client::{Admin, ClientCertificate, ClientError, ClientOptions, ClientTls};
+use outbox_broker::limits::STOP_TIME_MAX;
 use outbox_broker::{
     AuditOptions, Broker, Operation, Pattern, Rule, SecurityOptions, StartError, TlsOptions,
 };
@@ -15,6 +16,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
 use super::rig::*;
@@ -396,4 +398,16 @@ async fn files_that_are_of_no_use_are_named_without_a_word_of_what_is_in_them() 
         };
         refuse(client_ca, &path).await;
     }
+}
+
+#[tokio::test]
+async fn a_handshake_that_is_never_ended_holds_up_no_stop() {
+    let papers = Papers::new();
+    let rig = Rig::start_with(|options| options.security.tls = Some(papers.options(false))).await;
+    let mut slow = rig.connect().await;
+    slow.send_raw(&[0x16]).await;
+    let mut later = Client::connect(papers.tunnel(rig.broker.local_addr(), false).await).await;
+    later.call(3, &ApiVersionsRequest::default()).await;
+    let stopped = timeout(STOP_TIME_MAX * 9 / 10, rig.broker.stop()).await;
+    stopped.expect("nothing is under way");
 }
