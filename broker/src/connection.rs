@@ -248,6 +248,7 @@ impl<W: Wire> Connection<W> {
         if has_rights(&self.shared, &self.session)
             && let Some(rest) = self.rest.take()
         {
+            self.shared.known.add(self.session.peer.ip());
             rest.end();
         }
     }

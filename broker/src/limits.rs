@@ -265,15 +265,21 @@ pub const IDLE_TIME: Duration = Duration::from_secs(600);
 /// does not takes somebody's place.
 pub const FIRST_REQUEST_MAX: Duration = Duration::from_secs(30);
 
-/// Connections of one address that have begun to speak, and have not yet shown a client with any right; further ones are not read
+/// Connections of one known address that have begun to speak, and have not yet shown a client with any right; further ones are not read
 /// until one of them has, or its time is over. More let more clients behind one proxy log in at once, and make floods longer.
 pub const NEWCOMERS_OF_ONE_MAX: usize = 16;
 
-/// Of all addresses together, one connection that never shows such a client is read in this time: some twenty times what it costs.
-pub const NEWCOMER_PACE: Duration = Duration::from_millis(4);
+/// The same of all addresses together that are not known: no client with a right has come from there yet. Each of them has one.
+pub const NEWCOMERS_UNKNOWN_MAX: usize = 32;
 
-/// The same where each begins with a handshake of TLS.
-pub const NEWCOMER_PACE_TLS: Duration = Duration::from_millis(10);
+/// Addresses that are remembered as known, some 36 bytes for each.
+pub const KNOWN_ADDRESSES_MAX: usize = 65_536;
+
+/// No more than one connection that never shows such a client is read in this time: some ten times what it costs.
+pub const NEWCOMER_PACE: Duration = Duration::from_millis(2);
+
+/// The same of one that begins with a handshake of TLS, for which a key of RSA takes up to 2 ms.
+pub const NEWCOMER_PACE_TLS: Duration = Duration::from_millis(16);
 
 /// An address waits no longer for what it has had done in vain, however many others do the same.
 pub const TICKET_REST_MAX: Duration = Duration::from_secs(20);

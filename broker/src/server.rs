@@ -19,12 +19,15 @@ use crate::limits::{
     ACCEPT_PAUSE, FIRST_REQUEST_MAX, KEEPALIVE, NEWCOMER_PACE, NEWCOMER_PACE_TLS,
     REFUSALS_SAID_EVERY,
 };
-use crate::pace::{Rest, Ticket};
+use crate::pace::Rest;
 use crate::places::{Full, Place};
 use crate::security::Principal;
 use crate::security::limits::LOGIN_TIME_MAX;
 use crate::session::Session;
 use crate::shared::Shared;
+
+/// The first byte of a handshake of TLS. Whatever else comes in its place is refused at little cost.
+const TLS_HANDSHAKE: u8 = 0x16;
 
 /// Accepts connections until the broker stops.
 pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener, connections: TaskTracker) {
@@ -100,15 +103,9 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
     drop(rules);
     let session = Arc::new(Session::new(peer, since, tls.is_some(), newcomer, place));
     let talk = async {
-        let each = match tls {
-            None => NEWCOMER_PACE,
-            Some(_) => NEWCOMER_PACE_TLS,
-        };
-        let Some(ticket) = Box::pin(admit(&shared, &stream, peer)).await else {
+        let Some(rest) = Box::pin(admit(&shared, &stream, peer, tls.is_some())).await else {
             return Ok(());
         };
-        // From the beginning: who never ends what he has begun pays, too, and keeps no ticket by it.
-        let rest = ticket.rest(each);
         match tls {
             None => {
                 Connection::new(shared, session.clone(), stream, rest)
@@ -138,14 +135,25 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
 }
 
 /// Waits for a client's first byte, and then for a ticket of his address. `None` when he says nothing, or the broker stops.
-async fn admit(shared: &Shared, stream: &TcpStream, peer: SocketAddr) -> Option<Ticket> {
+async fn admit(
+    shared: &Shared,
+    stream: &TcpStream,
+    peer: SocketAddr,
+    is_tls: bool,
+) -> Option<Rest> {
     let admitted = async {
         let patience = shared.options.idle_time.min(FIRST_REQUEST_MAX);
-        let Ok(Ok(1..)) = timeout(patience, stream.peek(&mut [0])).await else {
+        let mut first = [0];
+        let Ok(Ok(1..)) = timeout(patience, stream.peek(&mut first)).await else {
             return None;
         };
         // Also when he has closed by now: what he has sent may be whole requests.
-        Some(shared.newcomers.take(peer.ip()).await)
+        let ticket = shared.newcomers.take(peer.ip(), &shared.known).await;
+        // From the beginning: who never ends what he has begun pays, too, and keeps no ticket by it.
+        Some(ticket.rest(match is_tls && first == [TLS_HANDSHAKE] {
+            true => NEWCOMER_PACE_TLS,
+            false => NEWCOMER_PACE,
+        }))
     };
     shared.stop.run_until_cancelled(admitted).await.flatten()
 }

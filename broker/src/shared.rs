@@ -13,7 +13,7 @@ use crate::descriptors::Descriptors;
 use crate::group::Coordinator;
 use crate::limits;
 use crate::options::{Advertised, BrokerOptions};
-use crate::pace::Pace;
+use crate::pace::{KnownAddresses, Pace};
 use crate::places::Places;
 use crate::quotas::Quotas;
 use crate::security::Security;
@@ -31,6 +31,8 @@ pub(crate) struct Shared {
     pub places: Arc<Places>,
     /// For connections that may come to nothing; see [`limits::NEWCOMERS_OF_ONE_MAX`].
     pub newcomers: Pace,
+    /// Where clients with some right have come from.
+    pub known: KnownAddresses,
     /// The log's id: what tells clients this cluster from another.
     pub cluster_id: StrBytes,
     /// What users may take in a second.
@@ -104,7 +106,8 @@ impl Shared {
             options,
             advertised,
             places: Arc::new(Places::new(descriptors.connections)),
-            newcomers: Pace::new(Semaphore::MAX_PERMITS, limits::NEWCOMERS_OF_ONE_MAX),
+            newcomers: Pace::new(limits::NEWCOMERS_UNKNOWN_MAX, limits::NEWCOMERS_OF_ONE_MAX),
+            known: KnownAddresses::default(),
             stop: CancellationToken::new(),
             receive_room: Room::new(limits::RECEIVE_SHARES * receive, receive),
             pipeline_room: Room::new(

@@ -117,6 +117,11 @@ impl Held {
         drop(self.all.split(self.all.num_permits()));
     }
 
+    /// What is held of his own share, and of the room of all.
+    pub fn into_parts(self) -> (OwnedSemaphorePermit, OwnedSemaphorePermit) {
+        (self.own, self.all)
+    }
+
     /// Gives back all but so much.
     pub fn keep(&mut self, much: usize) {
         for permit in [&mut self.all, &mut self.own] {

@@ -14,7 +14,8 @@ pub(super) async fn handle(
     let session = call.session;
     let login = session.take_login();
     let (message, ip) = (request.auth_bytes, session.peer.ip());
-    let (login, step) = call.shared.security.step(login, message, ip).await;
+    let (security, known) = (&call.shared.security, &call.shared.known);
+    let (login, step) = security.step(login, message, ip, known).await;
     session.put_login(login);
     match step {
         Ok(Step::Continue(message)) => {

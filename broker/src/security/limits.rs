@@ -47,9 +47,9 @@ pub(crate) const LOGIN_TIME_MAX: Duration = Duration::from_secs(30);
 /// ten guesses a second.
 pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(100);
 
-/// After a wrong password nothing is hashed for its address for so many times as long as that took, up to
-/// [`FAILED_LOGIN_PAUSE`], for each address that waits so: all who guess have a sixteenth of a processor together.
-pub(crate) const FAILED_HASH_REST: u32 = 16;
+/// No more than one wrong password is hashed in so many times as long as that takes, or in [`FAILED_LOGIN_PAUSE`]: all who
+/// guess have an eighth of a processor together, and half of that unless they have hundreds of addresses.
+pub(crate) const FAILED_HASH_REST: u32 = 8;
 
 /// When more than this is to be waited, log-ins come to nothing whether they are right or wrong.
 pub(crate) const FAILED_LOGINS_WAIT_MAX: Duration = Duration::from_secs(20);
@@ -57,7 +57,7 @@ pub(crate) const FAILED_LOGINS_WAIT_MAX: Duration = Duration::from_secs(20);
 /// Users and addresses that are told apart for that, 24 bytes each. Those that share a place wait for one another.
 pub(crate) const GUESS_SLOTS: usize = 4_096;
 
-/// Passwords that are hashed at a time, one for each address; further log-ins wait. Others keep their processors, and
+/// Passwords that are hashed at a time, for known addresses and again for all others, one for each address; further log-ins wait. Others keep their processors, and
 /// whoever guesses on thousands of connections keeps nobody from logging in elsewhere.
 pub(crate) const HASHING_MAX: usize = 2;
 

@@ -52,7 +52,7 @@ pub(crate) use users::nonce;
 pub(crate) use verifier::{Hash, Verifier, is_same};
 
 use crate::aside::thread_time;
-use crate::pace::Pace;
+use crate::pace::{KnownAddresses, Pace};
 
 /// The security of a running broker.
 pub(crate) struct Security {
@@ -348,9 +348,10 @@ impl Security {
         mut login: Login,
         message: bytes::Bytes,
         ip: IpAddr,
+        known: &KnownAddresses,
     ) -> (Login, Result<Step, LoginError>) {
         let users = self.read().users.clone();
-        let ticket = self.hashing.take(ip).await;
+        let ticket = self.hashing.take(ip, known).await;
         let work = move || {
             let began = thread_time();
             let step = login.step(&users, &message);

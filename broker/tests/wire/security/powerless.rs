@@ -86,11 +86,7 @@ async fn connections_that_come_to_nothing_have_a_pace_with_a_log_in_and_without(
         let began = Instant::now();
         join_all((0..AT_ONCE).map(|_| come_and_go())).await;
         let took = began.elapsed();
-        // Tickets that are back at the same moment begin shorter rests.
-        assert!(
-            took >= AT_ONCE * EACH * NEWCOMER_PACE / 2,
-            "all in {took:?}"
-        );
+        assert!(took >= AT_ONCE * EACH * NEWCOMER_PACE, "all in {took:?}");
     }
 }
 
