@@ -73,7 +73,7 @@ impl Broker {
         })?;
         let addr = options.listen;
         let listen = |source| StartError::Listen { addr, source };
-        let listener = TcpListener::bind(addr).await.map_err(listen)?;
+        let listener = server::listen(addr).map_err(listen)?;
         let local_addr = listener.local_addr().map_err(listen)?;
         let advertised = match &options.advertised {
             // Port 0 stands for the one that was found.

@@ -296,6 +296,9 @@ pub const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 /// It is said so often that connections are refused, however many are.
 pub const REFUSALS_SAID_EVERY: Duration = Duration::from_secs(60);
 
+/// Connections that the system holds until they are accepted, as far as it allows (`net.core.somaxconn`).
+pub const ACCEPT_QUEUE: u32 = 4_096;
+
 /// Pause after a failed accept, which would otherwise fail again at once (no file descriptors).
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use socket2::{SockRef, TcpKeepalive};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -16,7 +16,7 @@ use crate::audit::Event;
 use crate::connection::Connection;
 use crate::error::ConnectionError;
 use crate::limits::{
-    ACCEPT_PAUSE, FIRST_REQUEST_MAX, KEEPALIVE, NEWCOMER_PACE, NEWCOMER_PACE_TLS,
+    ACCEPT_PAUSE, ACCEPT_QUEUE, FIRST_REQUEST_MAX, KEEPALIVE, NEWCOMER_PACE, NEWCOMER_PACE_TLS,
     REFUSALS_SAID_EVERY,
 };
 use crate::pace::Rest;
@@ -28,6 +28,17 @@ use crate::shared::Shared;
 
 /// The first byte of a handshake of TLS. Whatever else comes in its place is refused at little cost.
 const TLS_HANDSHAKE: u8 = 0x16;
+
+/// Listens, with room for many who connect at once: whom the system has no room for tries again after a second.
+pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
+    let socket = match addr {
+        SocketAddr::V4(_) => TcpSocket::new_v4()?,
+        SocketAddr::V6(_) => TcpSocket::new_v6()?,
+    };
+    socket.set_reuseaddr(true)?;
+    socket.bind(addr)?;
+    socket.listen(ACCEPT_QUEUE)
+}
 
 /// Accepts connections until the broker stops.
 pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener, connections: TaskTracker) {
