@@ -7,11 +7,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::{join_all, select_all};
 use outbox_broker::limits::{
-    CONNECTIONS_LEAST, CONTROL_BYTES_MAX, FETCH_BYTES_OF_ONE_MAX, FETCH_FILES_MAX,
-    FETCH_FILES_SHARES, NEWCOMERS_OF_ONE_MAX, OPENED_REQUEST_BYTES_MAX,
-    PIPELINE_PARTITIONS_OF_ONE_MAX, PRODUCE_PARTITIONS_MAX, RECEIVE_BYTES_OF_ONE_MAX,
-    RECEIVE_SHARES, RECEIVE_TIME_MAX, REQUEST_BYTES_MAX, REQUEST_BYTES_MIN, WAITING_PARTITIONS_MAX,
-    WAITING_PARTITIONS_SHARES,
+    CLOSE_LOOK, CONNECTIONS_LEAST, CONTROL_BYTES_MAX, FETCH_BYTES_OF_ONE_MAX, FETCH_FILES_MAX,
+    FETCH_FILES_SHARES, NEWCOMER_PACE, OPENED_REQUEST_BYTES_MAX, PIPELINE_PARTITIONS_OF_ONE_MAX,
+    PRODUCE_PARTITIONS_MAX, RECEIVE_BYTES_OF_ONE_MAX, RECEIVE_SHARES, RECEIVE_TIME_MAX,
+    REQUEST_BYTES_MAX, REQUEST_BYTES_MIN, WAITING_PARTITIONS_MAX, WAITING_PARTITIONS_SHARES,
 };
 use outbox_log_broker::limits::OPENED_BATCH_BYTES_MAX;
 use outbox_log_broker::{Cleanup, OffsetCommit, TopicOptions};
@@ -151,10 +150,12 @@ async fn who_writes_to_more_partitions_than_he_has_room_for_waits_for_his_answer
 async fn who_has_said_all_and_closed_is_heard_though_he_waits_behind_others_of_his_address() {
     let rig = Rig::with_topic(1).await;
     let mut others = Vec::new();
-    for _ in 0..4 * NEWCOMERS_OF_ONE_MAX {
-        let mut other = rig.connect().await;
+    // So many that he waits until it is looked whether he is gone.
+    for _ in 0..CLOSE_LOOK.as_millis() / NEWCOMER_PACE.as_millis() {
+        others.push(rig.connect().await);
+    }
+    for other in &mut others {
         other.send_raw(&[0]).await;
-        others.push(other);
     }
     let mut brief = rig.connect().await;
     let id = brief.send(3, &ApiVersionsRequest::default()).await;
