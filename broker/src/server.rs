@@ -99,10 +99,6 @@ impl Drop for Counted {
 }
 
 async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: Place) {
-    if let Err(error) = prepare(&stream) {
-        tracing::debug!(%peer, %error, "a connection was gone at once");
-        return;
-    }
     tracing::debug!(%peer, "connected");
     shared.meters.accepted.increment(1);
     shared.meters.connections.increment(1.0);
@@ -117,6 +113,8 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
         let Some(rest) = Box::pin(admit(&shared, &stream, peer, tls.is_some())).await else {
             return Ok(());
         };
+        // Not before: most connections of a flood give way while they wait, and each call of the system counts there.
+        prepare(&stream)?;
         match tls {
             None => {
                 Connection::new(shared, session.clone(), stream, rest)
