@@ -30,9 +30,9 @@ pub enum Exit {
     /// The schema is missing, older or newer than this program.
     Schema = 6,
     /// The store or the broker refuses, and a person has to decide: a copy, a sequence behind, in
-    /// recovery; a group that has members, a topic that is there already, a wrong password.
+    /// recovery; a damaged log, a group that has members, a topic that is there already, a wrong password.
     Refused = 7,
-    /// No such destination, message, topic or group.
+    /// No such destination, message, topic, group or log.
     NotFound = 8,
     /// Ended by SIGINT or SIGTERM before it was done. What was reported is done.
     Interrupted = 130,

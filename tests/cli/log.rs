@@ -130,7 +130,7 @@ fn verify_tells_whether_the_folder_is_whole() {
     let place = Place::new();
     let log = fill(&place);
     let open = place.run(&["log", "verify"]);
-    open.ended_with(7).complained("it is open already");
+    open.ended_with(7).complained("Cure: stop the broker");
     drop(log);
     let document = place.run(&["log", "verify", "--json"]).ended_with(0).json();
     assert_eq!(document["records"], 10);
@@ -151,6 +151,10 @@ fn verify_tells_whether_the_folder_is_whole() {
     assert!(text.contains("DAMAGED") && text.contains("cure"), "{text}");
     let nowhere = place.run(&["log", "verify", "--dir", "nowhere"]);
     nowhere.ended_with(8).complained("nowhere");
+    for command in ["verify", "repair"] {
+        let above = place.run(&["log", command, "--dir", "outbox-data"]);
+        above.ended_with(8).complained("there is no log");
+    }
 }
 
 #[test]
@@ -165,7 +169,7 @@ fn a_log_with_a_damaged_checkpoint_is_refused_repaired_and_served_with_all_its_r
     std::fs::write(&state, &whole[..whole.len() / 2]).expect("cut");
     place
         .run(&["broker", "--listen", "127.0.0.1:0"])
-        .ended_with(5)
+        .ended_with(7)
         .complained("outbox log repair --dir");
     let repaired = place.run(&repair).ended_with(0).json();
     assert_eq!(

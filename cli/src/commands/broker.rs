@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use outbox_broker::{AuditOptions, Broker, BrokerOptions, StartError};
-use outbox_log_broker::{Log, LogOptions};
+use outbox_log_broker::{Log, LogOptions, OpenError};
 use outbox_relay::{HttpError, HttpOptions, HttpServer, Monitored};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -170,6 +170,8 @@ fn unserved(error: HttpError) -> Problem {
 
 fn problem(error: StartError) -> Problem {
     let exit = match &error {
+        // Waiting does not mend it.
+        StartError::Log(OpenError::State { .. }) => Exit::Refused,
         StartError::Log(_) | StartError::Listen { .. } => Exit::Unreachable,
         StartError::Anonymous { .. }
         | StartError::Security(_)

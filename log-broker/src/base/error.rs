@@ -92,6 +92,15 @@ pub enum OpenError {
         /// What it must be.
         must: String,
     },
+    /// The folder has nothing of a log, where one is to be looked at.
+    #[error(
+        "open the log {dir}: there is no log in this folder. Cure: name the one that has `state` and `wal` in it, the \
+         broker's data_dir"
+    )]
+    NoLog {
+        /// The folder.
+        dir: PathBuf,
+    },
     /// The checkpoint is missing or damaged, so that nothing can be told about the rest.
     #[error(
         "open the log {dir}: {problem}. Nothing was changed. Cure: restore the folder from a \
@@ -402,7 +411,10 @@ pub enum FetchError {
         end: i64,
     },
     /// A stored batch does not read as it was written. It is not served.
-    #[error("read {topic}-{partition} at offset {offset}: {damage}")]
+    #[error(
+        "read {topic}-{partition} at offset {offset}: {damage}. Cure: stop whoever has the log open; `outbox log verify` \
+         tells what is damaged, and `outbox log repair` gives that up"
+    )]
     Corrupt {
         /// The topic.
         topic: Arc<str>,

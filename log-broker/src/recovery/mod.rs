@@ -107,24 +107,15 @@ fn wal_damage(
     Ok(damage.filter(|_| !goes_on))
 }
 
-/// Refuses a folder that has nothing of a log, before anything is made in it: it is a wrong path, and no damage. `doing`
-/// completes "failed to …".
-pub(crate) fn check_has_log(
-    storage: &dyn Storage,
-    layout: &Layout,
-    doing: &'static str,
-) -> Result<(), DiskError> {
+/// Refuses a folder that has nothing of a log, before anything is made in it: it is a wrong path, and no damage.
+pub(crate) fn check_has_log(storage: &dyn Storage, layout: &Layout) -> Result<(), OpenError> {
     let dir = &layout.dir;
     let list = |folder: &Path| storage.list(folder).during("list", folder);
     let has_state = list(dir)?.iter().any(|n| dir.join(n) == layout.state());
     if has_state || !list(&layout.topics())?.is_empty() || !list(&layout.wal())?.is_empty() {
         return Ok(());
     }
-    let none = std::io::Error::new(
-        std::io::ErrorKind::NotFound,
-        "there is no log in this folder. Cure: name the one that has `state` and `wal` in it, the broker's data_dir",
-    );
-    Err(DiskError::new(doing, dir, none))
+    Err(OpenError::NoLog { dir: dir.clone() })
 }
 
 /// As [`recover`], of a log that somebody else may have open, in memory alone; and whether no
@@ -133,7 +124,7 @@ pub(crate) fn survey(
     storage: &Arc<dyn Storage>,
     layout: &Layout,
 ) -> Result<(Recovered, bool), OpenError> {
-    check_has_log(&**storage, layout, "read")?;
+    check_has_log(&**storage, layout)?;
     let load = || {
         State::load(&**storage, layout)?.ok_or_else(|| OpenError::State {
             dir: layout.dir.clone(),

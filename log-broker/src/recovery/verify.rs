@@ -60,7 +60,7 @@ pub fn verify_on(storage: &dyn Storage, dir: &Path) -> Result<Verified, OpenErro
     let layout = Layout {
         dir: dir.to_owned(),
     };
-    check_has_log(storage, &layout, "verify")?;
+    check_has_log(storage, &layout)?;
     let _lock = match storage.lock(&layout.lock()) {
         Ok(lock) => Some(lock),
         Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {

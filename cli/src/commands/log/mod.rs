@@ -46,11 +46,18 @@ pub(super) fn view(dir: &Path) -> Result<Arc<Log>, Problem> {
 }
 
 pub(super) fn unopened(error: &OpenError) -> Problem {
-    let exit = match error {
-        OpenError::Locked { .. } => Exit::Refused,
-        _ => Exit::Failed,
-    };
-    Problem::new(exit, error.to_string())
+    match error {
+        // The log's own cure is for those who want to write to it.
+        OpenError::Locked { dir } => {
+            let text = format!(
+                "open the log {}: it is open already. Cure: stop the broker or relay that has it, and repeat this",
+                dir.display()
+            );
+            Problem::new(Exit::Refused, text)
+        }
+        OpenError::NoLog { .. } => Problem::new(Exit::NotFound, error.to_string()),
+        _ => Problem::new(Exit::Failed, error.to_string()),
+    }
 }
 
 fn unreadable(error: &ScanError) -> Problem {

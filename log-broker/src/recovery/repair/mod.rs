@@ -68,7 +68,7 @@ pub fn repair_on(storage: &dyn Storage, dir: &Path) -> Result<Option<Repaired>, 
     let layout = Layout {
         dir: dir.to_owned(),
     };
-    check_has_log(storage, &layout, "repair")?;
+    check_has_log(storage, &layout)?;
     let _lock = storage.lock(&layout.lock()).map_err(|e| match e.kind() {
         std::io::ErrorKind::WouldBlock => OpenError::Locked {
             dir: layout.dir.clone(),
