@@ -131,7 +131,7 @@ pub(super) async fn alter(
 }
 
 /// The settings that are not as they were, with their new values.
-fn differences(call: &Call<'_>, before: &TopicOptions, now: &TopicOptions) -> String {
+pub(super) fn differences(call: &Call<'_>, before: &TopicOptions, now: &TopicOptions) -> String {
     let [before, now] = [before, now].map(|options| describe_configs::topic(call, options));
     let changed = before.iter().zip(&now).filter(|(a, b)| a.value != b.value);
     let changed = changed.map(|(_, now)| format!("{}={}", now.name, now.value));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use outbox_log_broker::{TopicOptions, check_topic_name};
 
 use super::Call;
+use super::alter_configs::differences;
 use super::error::{Refusal, no_right, topic_error};
 use super::made_for::{whoever_named_it, whoever_ordered_it};
 use super::once::counted;
@@ -70,12 +71,14 @@ async fn create(
         let checked = call.search(|| log.check_topic(name, &options)).await;
         checked.map_err(refuse)?;
     } else {
+        let settings = differences(call, &call.shared.options.topic, &options);
+        let detail = format!("{} partitions {settings}", options.partitions);
         let turn = call.turn_to_mutate(options.partitions).await?;
         let id = log.create_new_topic(name, options).await;
         drop(turn);
         result.topic_id = id.map_err(refuse)?;
         tracing::info!(topic = &***name, "created a topic");
-        call.note("topic_created", name, "");
+        call.note("topic_created", name, detail.trim_end());
     }
     Ok(result)
 }

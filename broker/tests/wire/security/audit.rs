@@ -1,6 +1,6 @@
 //! Who did what.
 
-use outbox_broker::client::Client as RelayClient;
+use outbox_broker::client::{Admin, Client as RelayClient};
 use outbox_broker::{AuditOptions, Operation, Pattern, Rule};
 use proto_kafka::messages::create_topics_request::CreatableTopic;
 use proto_kafka::messages::incremental_alter_configs_request::{
@@ -179,6 +179,18 @@ async fn what_was_changed_of_a_topic_is_written_down() {
     let written = written(rig).await;
     let line = r#"user="shop" topic_altered on="orders" detail="retention.ms=1""#;
     assert_eq!(written.matches(line).count(), 1, "{written}");
+}
+
+#[tokio::test]
+async fn how_a_topic_was_made_is_written_down() {
+    let rig = audited().await;
+    let mut shop = Admin::connect(&options(&rig, "shop")).await.expect("in");
+    let brief = [("retention.ms".to_owned(), "1".to_owned())];
+    let made = shop.create_topic("brief", Some(3), &brief);
+    made.await.expect("made");
+    let written = written(rig).await;
+    let line = r#"topic_created on="brief" detail="3 partitions retention.ms=1""#;
+    assert!(written.contains(line), "{written}");
 }
 
 #[test]
