@@ -396,7 +396,37 @@ fn a_wrong_password_is_refused_and_the_right_one_is_not() {
     refused.ended_with(7).complained("ada");
     assert!(!refused.stderr.contains("wrong horse"), "{refused:?}");
     let anonymous = place.run(&["topic", "list", "--broker", &served.addr]);
-    assert_ne!(anonymous.code, Some(0), "{anonymous:?}");
+    anonymous.ended_with(5).complained("--user");
+}
+
+#[test]
+fn who_logs_in_where_nobody_has_a_password_is_told_to_leave_it() {
+    let place = Place::new();
+    let served = Served::start(&place, &[]);
+    let arguments = ["topic", "list", "--broker", &served.addr, "--user", "ada"];
+    let refused = place.run_with(&[("OUTBOX_BROKER_PASSWORD", "any")], &arguments);
+    refused.ended_with(7).complained("without a user");
+}
+
+#[test]
+fn a_check_tells_of_users_whom_no_rule_allows_anything() {
+    let place = Place::new();
+    let user = |name| format!("[[broker.user]]\nname = \"{name}\"\npassword = \"right horse\"\n");
+    let told = |allowed: Option<&str>| {
+        let rule = allowed.map(|name| {
+            format!(
+                "[[broker.allow]]\nusers = [\"{name}\"]\noperations = [\"all\"]\ncluster = true\n"
+            )
+        });
+        let all = user("ada") + &user("bob") + &rule.unwrap_or_default();
+        place.write("outbox.toml", all);
+        let checked = place.run(&["config", "check"]);
+        let lines = checked.ended_with(0).stderr.lines();
+        let lines = lines.filter(|line| line.contains("may do nothing"));
+        lines.map(|line| line.contains("bob")).collect::<Vec<_>>()
+    };
+    assert_eq!(told(Some("ada")), [true]);
+    assert!(told(Some("*")).is_empty() && told(None).is_empty());
 }
 
 #[test]

@@ -30,8 +30,8 @@ use crate::security::tls_told;
 const CLIENT_ID: &str = "outbox";
 
 /// What a broker does to whoever does not log in, or does not encrypt, where that is asked for.
-const HUNG_UP: &str = "it closed the connection without an answer. It may want a user and a password, or TLS: its own log \
-                       says which";
+const HUNG_UP: &str = "it closed the connection without an answer. It may want a user and a password (--user, or in a \
+                       destination's address), or TLS: its own log says which";
 
 /// A stream to a broker, encrypted or not.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}

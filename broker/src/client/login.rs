@@ -13,6 +13,9 @@ use crate::codec::{NO_ERROR, StrBytes};
 use crate::security::limits::{ITERATIONS_MAX, ITERATIONS_MIN};
 use crate::security::{Hash, is_same, nonce};
 
+const NO_PASSWORDS: &str = "it has no users with passwords: it asks nobody, or knows clients by their certificates. Cure: \
+                            connect without a user";
+
 pub(super) async fn log_in(
     connection: &mut Connection,
     credentials: &ClientLogin,
@@ -28,7 +31,10 @@ pub(super) async fn log_in(
         reason,
     };
     if shaken.error_code != NO_ERROR {
-        return Err(refused(format!("it does not offer {}", hash.mechanism())));
+        return Err(refused(match shaken.mechanisms.is_empty() {
+            true => NO_PASSWORDS.to_owned(),
+            false => format!("it does not offer {}", hash.mechanism()),
+        }));
     }
     let nonce = nonce().map_err(|error| refused(error.to_string()))?;
     let name = credentials.user.replace('=', "=3D").replace(',', "=2C");

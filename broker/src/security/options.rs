@@ -244,6 +244,16 @@ impl SecurityOptions {
         let named = self.rules.iter().flat_map(|rule| &rule.users);
         named.map(String::as_str).filter(move |name| !known(name))
     }
+
+    /// Configured users whom no rule here allows anything. None where there are no rules: then everybody may do everything.
+    pub fn powerless(&self) -> impl Iterator<Item = &str> {
+        let has_rights = |name: &str| {
+            let mut named = self.rules.iter().flat_map(|rule| &rule.users);
+            self.rules.is_empty() || named.any(|user| user == "*" || user == name)
+        };
+        let names = self.users.iter().map(|user| user.name.as_str());
+        names.filter(move |name| !has_rights(name))
+    }
 }
 
 /// As people read it.

@@ -133,7 +133,12 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityErr
 }
 
 /// Words of TLS, and what they mean: to a client or to the broker, whichever hears them.
-const EXPLAINED: [(&str, &str); 9] = [
+const EXPLAINED: [(&str, &str); 10] = [
+    (
+        "not valid for name",
+        "the broker is reached by a name that its certificate lacks. Cure: connect by one that it has, or have this one \
+         among its subjectAltName",
+    ),
     (
         "UnsupportedCertVersion",
         "the certificate is of X.509's version 1. Cure: sign it with extensions, as openssl does with -extfile",

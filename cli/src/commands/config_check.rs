@@ -72,6 +72,12 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
             "a rule of the broker names a user who is not in this file: only Kafka's tools can have made him"
         );
     }
+    for user in security.powerless() {
+        tracing::warn!(
+            user,
+            "no rule in this file names a user of the broker: he may do nothing, unless an ACL of Kafka's tools allows it"
+        );
+    }
     let (exit, connections, differences) = match args.connect {
         true => {
             let (exit, connections, differences) = connect(settings).await;

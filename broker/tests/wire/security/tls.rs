@@ -210,6 +210,11 @@ async fn whose_certificate_is_of_no_use_hears_what_to_do() {
         assert!(matches!(refused, ClientError::Tls { .. }), "{refused}");
         assert!(refused.to_string().contains(cure), "{refused}");
     }
+    let mut by_number = ClientOptions::new(rig.broker.local_addr().to_string());
+    let ca = Some(papers.path("ca.pem"));
+    by_number.tls = Some(ClientTls { ca, own: None });
+    let refused = Admin::connect(&by_number).await.expect_err("another name");
+    assert!(refused.to_string().contains("subjectAltName"), "{refused}");
 }
 
 #[tokio::test]
