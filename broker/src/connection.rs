@@ -249,6 +249,7 @@ impl<W: Wire> Connection<W> {
             && let Some(rest) = self.rest.take()
         {
             self.shared.known.add(self.session.peer.ip());
+            self.shared.gate.forget(self.session.peer.ip());
             rest.end();
         }
     }

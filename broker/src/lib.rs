@@ -37,6 +37,8 @@ mod codec;
 mod connection;
 mod descriptors;
 mod error;
+mod filter;
+mod gate;
 mod group;
 mod options;
 mod pace;

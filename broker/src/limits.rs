@@ -284,6 +284,26 @@ pub const NEWCOMER_PACE_TLS: Duration = Duration::from_millis(16);
 /// An address waits no longer for what it has had done in vain, however many others do the same.
 pub const TICKET_REST_MAX: Duration = Duration::from_secs(20);
 
+/// Of connections that never show a client with any right one is taken up in this time, some fifteen times what it costs until it has
+/// given way. Where more come there is a flood.
+pub const FLOOD_PACE: Duration = Duration::from_millis(1);
+
+/// So many may come at once before that, beyond as many as there are places.
+pub const FLOOD_BURST: usize = 8_192;
+
+/// In a flood a known address has so many more in a second, and any other has one.
+pub const FLOOD_OF_KNOWN_MAX: u32 = 64;
+
+/// Addresses that get this one in a second. A filter names no more, and takes up to 64 bytes of the system for each.
+pub const FLOOD_ADDRESSES_MAX: usize = 512;
+
+/// When so many connections have been closed as they came, none is accepted for [`CLOSED_REST`]. Some 20,000 are closed in a second
+/// then; of more the system drops some, whoever sends them.
+pub const CLOSED_WITHOUT_REST: usize = 128;
+
+/// See [`CLOSED_WITHOUT_REST`].
+pub const CLOSED_REST: Duration = Duration::from_millis(3);
+
 /// How often it is looked whether a client is gone that has sent more than it has been answered.
 pub const CLOSE_LOOK: Duration = Duration::from_secs(1);
 

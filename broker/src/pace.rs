@@ -66,8 +66,14 @@ impl KnownAddresses {
         known.insert(network(ip));
     }
 
-    fn has(&self, ip: IpAddr) -> bool {
+    pub fn has(&self, ip: IpAddr) -> bool {
         self.lock().contains(&network(ip))
+    }
+
+    /// All of them, unless they are more than `max`.
+    pub fn list(&self, max: usize) -> Option<Vec<IpAddr>> {
+        let known = self.lock();
+        (known.len() <= max).then(|| known.iter().copied().collect())
     }
 
     fn lock(&self) -> MutexGuard<'_, HashSet<IpAddr>> {

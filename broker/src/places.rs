@@ -4,6 +4,7 @@
 //! Until then it keeps its place only as long as nobody else needs one, so that silent connections lock nobody
 //! out, however many there are.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -12,7 +13,7 @@ use outbox_log_broker::share_of;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use crate::limits::CONNECTIONS_LEAST;
+use crate::limits::{CONNECTIONS_LEAST, NEWCOMERS_OF_ONE_MAX};
 
 /// The places of one broker.
 pub(crate) struct Places {
@@ -26,6 +27,8 @@ pub(crate) struct Places {
 #[derive(Default)]
 struct Taken {
     count: usize,
+    /// Those of them that have not begun, and were not told to go.
+    newcomers: usize,
     next: u64,
     addresses: HashMap<IpAddr, FromOne>,
     users: HashMap<Arc<str>, usize>,
@@ -37,6 +40,8 @@ struct FromOne {
     count: usize,
     /// Those that have not begun, oldest first, and how they are told to go.
     newcomers: BTreeMap<u64, CancellationToken>,
+    /// A client with a right has come from there.
+    is_known: bool,
 }
 
 /// The place of one connection, free again when this is dropped.
@@ -69,14 +74,14 @@ impl Places {
 
     /// A place for a client that has connected from `ip`, if need be that of another one which has not begun:
     /// the oldest from the same address if that has as many as it may have, and otherwise from the address
-    /// that has most of them. To be called by one task only.
+    /// that [has most of them](FromOne::crowd). To be called by one task only.
     ///
     /// # Cancellation
     /// Whoever was told to go goes.
-    pub async fn take(self: &Arc<Self>, ip: IpAddr) -> Result<Place, Full> {
+    pub async fn take(self: &Arc<Self>, ip: IpAddr, is_known: bool) -> Result<Place, Full> {
         let address = network(ip);
         loop {
-            if let Some(place) = self.try_take(address) {
+            if let Some(place) = self.try_take(address, is_known) {
                 return Ok(place);
             }
             // More than one, if the address has more than it may have by now.
@@ -86,7 +91,7 @@ impl Places {
         }
     }
 
-    fn try_take(self: &Arc<Self>, address: IpAddr) -> Option<Place> {
+    fn try_take(self: &Arc<Self>, address: IpAddr, is_known: bool) -> Option<Place> {
         let mut taken = self.lock();
         if taken.count >= self.max || taken.is_full(address, self.max) {
             return None;
@@ -94,8 +99,10 @@ impl Places {
         let (number, given_up) = (taken.next, CancellationToken::new());
         taken.next += 1;
         taken.count += 1;
+        taken.newcomers += 1;
         let from = taken.addresses.entry(address).or_default();
         from.count += 1;
+        from.is_known = is_known;
         from.newcomers.insert(number, given_up.clone());
         Some(Place {
             places: self.clone(),
@@ -115,8 +122,7 @@ impl Taken {
     /// Most connections of one user, or from one address, that has begun so many: half of what all others left who have begun. So
     /// however many take all that they can get, there is room for the next.
     fn limit(&self, max: usize, own: usize) -> usize {
-        let newcomers = self.addresses.values().map(|from| from.newcomers.len());
-        let others = self.count.saturating_sub(own + newcomers.sum::<usize>());
+        let others = self.count.saturating_sub(own + self.newcomers);
         share_of(max, others, 2).max(CONNECTIONS_LEAST).min(max)
     }
 
@@ -135,30 +141,46 @@ impl Taken {
             true => (held, self.addresses.get_mut(&address)),
             false => {
                 let most = self.addresses.values_mut();
-                (max, most.max_by_key(|from| from.newcomers.len()))
+                (max, most.max_by_key(|from| from.crowd()))
             }
         };
         let oldest = from.and_then(|from| from.newcomers.pop_first());
         let (_, given_up) = oldest.ok_or(Full { limit })?;
+        self.newcomers -= 1;
         given_up.cancel();
         Ok(())
     }
 
     fn keep(&mut self, place: &Place) {
-        if let Some(from) = self.addresses.get_mut(&place.address) {
-            from.newcomers.remove(&place.number);
+        if let Some(from) = self.addresses.get_mut(&place.address)
+            && from.newcomers.remove(&place.number).is_some()
+        {
+            self.newcomers -= 1;
         }
     }
 
     /// It no longer counts for its address.
     fn leave(&mut self, place: &Place) {
+        self.keep(place);
         if let Some(from) = self.addresses.get_mut(&place.address) {
             from.count -= 1;
-            from.newcomers.remove(&place.number);
             if from.count == 0 {
                 self.addresses.remove(&place.address);
             }
         }
+    }
+}
+
+impl FromOne {
+    /// The address with the greatest gives way: its newcomers for each ticket that it has, and among equals the age of its oldest. Without
+    /// the age, a flood from ever new addresses would have each connection give way to the next.
+    fn crowd(&self) -> (usize, Option<Reverse<u64>>) {
+        let weight = match self.is_known {
+            true => 1,
+            false => NEWCOMERS_OF_ONE_MAX,
+        };
+        let oldest = self.newcomers.keys().next().copied();
+        (weight * self.newcomers.len(), oldest.map(Reverse))
     }
 }
 
@@ -230,7 +252,7 @@ mod tests {
 
     /// What is known at once.
     fn take(places: &Arc<Places>, from: u8) -> Option<Result<Place, Full>> {
-        places.take(ip(from)).now_or_never()
+        places.take(ip(from), false).now_or_never()
     }
 
     fn taken(places: &Arc<Places>, from: u8) -> Place {
@@ -284,12 +306,29 @@ mod tests {
     }
 
     #[test]
+    fn among_ever_new_addresses_the_oldest_gives_way_and_not_those_of_a_known_one() {
+        let places = Arc::new(Places::new(100));
+        let known = |_| places.take(ip(0), true).now_or_never()?.ok();
+        let known: Vec<Place> = (1..NEWCOMERS_OF_ONE_MAX).filter_map(known).collect();
+        let mut addresses = 1..=u8::MAX;
+        let first = addresses.by_ref().take(100 - known.len());
+        let mut flood: Vec<Place> = first.map(|from| taken(&places, from)).collect();
+        for from in addresses {
+            assert!(take(&places, from).is_none(), "until one is gone");
+            assert!(flood.remove(0).given_up.is_cancelled(), "for {from}");
+            flood.push(taken(&places, from));
+        }
+        drop((known, flood));
+        assert_eq!(places.lock().newcomers, 0);
+    }
+
+    #[test]
     fn as_many_give_way_as_have_to_when_others_have_begun_since() {
         let places = Arc::new(Places::new(100));
         let mut silent: Vec<Place> = (0..45).map(|_| taken(&places, 1)).collect();
         let begun: Vec<Place> = (0..50).map(|_| taken(&places, 2)).collect();
         begun.iter().for_each(Place::keep);
-        let mut new = Box::pin(places.take(ip(1)));
+        let mut new = Box::pin(places.take(ip(1), false));
         let mut gone = 0;
         while new.as_mut().now_or_never().is_none() {
             let before = silent.len();

@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
-use tokio::time::timeout;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout, timeout_at};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::task::TaskTracker;
@@ -15,9 +16,10 @@ use tokio_util::task::TaskTracker;
 use crate::audit::Event;
 use crate::connection::Connection;
 use crate::error::ConnectionError;
+use crate::filter::Filter;
 use crate::limits::{
-    ACCEPT_PAUSE, ACCEPT_QUEUE, FIRST_REQUEST_MAX, KEEPALIVE, NEWCOMER_PACE, NEWCOMER_PACE_TLS,
-    REFUSALS_SAID_EVERY,
+    ACCEPT_PAUSE, ACCEPT_QUEUE, CLOSED_REST, CLOSED_WITHOUT_REST, FIRST_REQUEST_MAX, FLOOD_PACE,
+    KEEPALIVE, NEWCOMER_PACE, NEWCOMER_PACE_TLS, REFUSALS_SAID_EVERY,
 };
 use crate::pace::Rest;
 use crate::places::{Full, Place};
@@ -28,6 +30,17 @@ use crate::shared::Shared;
 
 /// The first byte of a handshake of TLS. Whatever else comes in its place is refused at little cost.
 const TLS_HANDSHAKE: u8 = 0x16;
+
+/// Why a connection is closed as it comes.
+#[derive(Debug, thiserror::Error)]
+enum Closed {
+    #[error("there are too many in all, or from one address: the limit is {}", .0.limit)]
+    Full(Full),
+    #[error(
+        "more than one in {FLOOD_PACE:?} comes to nothing. Cure: keep those who make them away by a firewall"
+    )]
+    Flood,
+}
 
 /// Listens, with room for many who connect at once: whom the system has no room for tries again after a second.
 pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
@@ -42,51 +55,92 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 
 /// Accepts connections until the broker stops.
 pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener, connections: TaskTracker) {
-    let mut said = None;
-    loop {
-        // Dropping `accept` loses no connection: it stays in the listener's queue. Dropped while it waits for a
-        // place, one is closed.
-        let accepted = tokio::select! {
-            accepted = accept(&shared, &listener) => accepted,
-            () = shared.stop.cancelled() => break,
-        };
-        match accepted {
-            Ok((stream, peer, Ok(place))) => {
-                connections.spawn(serve(shared.clone(), stream, peer, place));
-            }
-            Ok((_, peer, Err(full))) => {
-                shared.meters.refused.increment(1);
-                refused(peer, full, &mut said);
-            }
-            Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-            }
-        }
+    let flooded = Notify::new();
+    tokio::select! {
+        // Dropped while it waits for a place, one connection is closed.
+        () = accept_all(&shared, &listener, &connections, &flooded) => {}
+        () = filter_floods(&shared, &listener, &flooded) => {}
+        () = shared.stop.cancelled() => {}
     }
     connections.close();
 }
 
-/// The next connection, and its place if there is one.
+/// Never returns. `flooded` is told whenever many connections have been closed as they came.
+async fn accept_all(
+    shared: &Arc<Shared>,
+    listener: &TcpListener,
+    connections: &TaskTracker,
+    flooded: &Notify,
+) {
+    let (mut said, mut closed) = (None, 0);
+    loop {
+        match accept(shared, listener).await {
+            Ok((peer, Ok((stream, place)))) => {
+                connections.spawn(serve(shared.clone(), stream, peer, place));
+            }
+            Ok((peer, Err(why))) => {
+                shared.meters.refused.increment(1);
+                if is_due(&mut said) {
+                    tracing::warn!(%peer, "closing connections: {why}");
+                }
+                closed = (closed + 1) % CLOSED_WITHOUT_REST;
+                if closed == 0 {
+                    flooded.notify_one();
+                    sleep(CLOSED_REST).await;
+                }
+            }
+            Err(error) => {
+                tracing::warn!(%error, "a connection could not be accepted");
+                sleep(ACCEPT_PAUSE).await;
+            }
+        }
+    }
+}
+
+/// Has the system drop what the gate would close, for a round at a time. Never returns.
+async fn filter_floods(shared: &Shared, listener: &TcpListener, flooded: &Notify) {
+    let mut said = None;
+    loop {
+        flooded.notified().await;
+        let mut attached = None;
+        while let Some((filter, until)) = shared.gate.shut_out(&shared.known) {
+            if attached.as_ref() != Some(&filter)
+                && let Err(error) = filter.attach(listener.into())
+                && is_due(&mut said)
+            {
+                tracing::warn!(%error, "the system does not drop a flood: its connections are accepted and closed");
+            }
+            attached = Some(filter);
+            if timeout_at(until, flooded.notified()).await.is_err() {
+                break;
+            }
+        }
+        Filter::detach(listener.into());
+    }
+}
+
+/// The next connection and its place, or why it is closed.
 async fn accept(
     shared: &Shared,
     listener: &TcpListener,
-) -> io::Result<(TcpStream, SocketAddr, Result<Place, Full>)> {
+) -> io::Result<(SocketAddr, Result<(TcpStream, Place), Closed>)> {
     let (stream, peer) = listener.accept().await?;
-    let place = shared.places.take(peer.ip()).await;
-    Ok((stream, peer, place))
+    let is_known = shared.known.has(peer.ip());
+    if !shared.gate.lets_in(peer.ip(), is_known) {
+        return Ok((peer, Err(Closed::Flood)));
+    }
+    let place = shared.places.take(peer.ip(), is_known).await;
+    let taken = place.map(|place| (stream, place));
+    Ok((peer, taken.map_err(Closed::Full)))
 }
 
-/// Says that connections are refused, now and then.
-fn refused(peer: SocketAddr, Full { limit }: Full, said: &mut Option<Instant>) {
-    if said.is_none_or(|at| at.elapsed() > REFUSALS_SAID_EVERY) {
+/// Whether it is time to say again what goes on and on. Then it counts as said.
+fn is_due(said: &mut Option<Instant>) -> bool {
+    let is_due = said.is_none_or(|at| at.elapsed() > REFUSALS_SAID_EVERY);
+    if is_due {
         *said = Some(Instant::now());
-        tracing::warn!(
-            %peer,
-            limit,
-            "closing connections: there are too many in all, or from one address"
-        );
     }
+    is_due
 }
 
 /// An open connection, counted until it is dropped.
@@ -241,7 +295,7 @@ fn identify(
 /// Returns when a client should have logged in and has not.
 async fn overdue(session: &Session) {
     if session.principal().is_none() {
-        tokio::time::sleep(LOGIN_TIME_MAX).await;
+        sleep(LOGIN_TIME_MAX).await;
     }
     if session.principal().is_some() {
         std::future::pending().await
@@ -249,6 +303,7 @@ async fn overdue(session: &Session) {
 }
 
 fn prepare(stream: &TcpStream) -> io::Result<()> {
+    Filter::detach(stream.into());
     stream.set_nodelay(true)?;
     let keepalive = TcpKeepalive::new()
         .with_time(KEEPALIVE)

@@ -10,6 +10,7 @@ use crate::api::APIS;
 use crate::audit::Audit;
 use crate::codec::{StrBytes, frame_room};
 use crate::descriptors::Descriptors;
+use crate::gate::Gate;
 use crate::group::Coordinator;
 use crate::limits;
 use crate::options::{Advertised, BrokerOptions};
@@ -29,6 +30,8 @@ pub(crate) struct Shared {
     pub advertised: Advertised,
     /// Connections at a time: those configured, as far as the process may open files.
     pub places: Arc<Places>,
+    /// Which connections are given one.
+    pub gate: Gate,
     /// For connections that may come to nothing; see [`limits::NEWCOMERS_OF_ONE_MAX`].
     pub newcomers: Pace,
     /// Where clients with some right have come from.
@@ -105,6 +108,7 @@ impl Shared {
             groups: Arc::new(Coordinator::new(options.groups.clone())),
             options,
             advertised,
+            gate: Gate::new(descriptors.connections),
             places: Arc::new(Places::new(descriptors.connections)),
             newcomers: Pace::new(limits::NEWCOMERS_UNKNOWN_MAX, limits::NEWCOMERS_OF_ONE_MAX),
             known: KnownAddresses::default(),

@@ -31,7 +31,7 @@ macro_rules! metrics_table {
 metrics_table! {
     CONNECTIONS = "outbox_broker_connections", "gauge", &[], "Connections that are open.";
     ACCEPTED = "outbox_broker_accepted_total", "counter", &[], "Connections taken.";
-    REFUSED = "outbox_broker_refused_total", "counter", &[], "Connections closed at once because there were too many.";
+    REFUSED = "outbox_broker_refused_total", "counter", &[], "Connections closed at once because there were too many, or a flood.";
     MISBEHAVED = "outbox_broker_misbehaved_total", "counter", &[], "Connections closed because of what the client sent, or did not take.";
     FAILED_LOGINS = "outbox_broker_failed_logins_total", "counter", &[], "Log-ins that came to nothing.";
     THROTTLED = "outbox_broker_throttled_total", "counter", &[], "Requests after which a user had to be silent, for he had taken more than his quota.";

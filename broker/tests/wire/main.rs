@@ -7,6 +7,7 @@ mod client;
 mod crowding;
 mod disk;
 mod fetch;
+mod flood;
 mod groups;
 mod hostile;
 mod metadata;

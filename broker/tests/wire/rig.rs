@@ -159,6 +159,11 @@ impl Client {
         self.expect_closed_on("what was sent").await;
     }
 
+    /// Whether an answer begins, rather than that the other side closes the connection.
+    pub async fn is_answered(&mut self) -> bool {
+        self.stream.read_u8().await.is_ok()
+    }
+
     /// Whether the other side closes the connection in that time, without an answer.
     pub async fn is_closed_within(&mut self, time: Duration) -> bool {
         let mut rest = Vec::new();

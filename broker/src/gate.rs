@@ -1,0 +1,194 @@
+//! Which connections are taken up at all.
+//!
+//! One that is taken up costs a place and a task before anything is known of its client, many times as much as one that is
+//! closed as it comes. So each is counted, until its client shows a right, against what is allowed in a second. Beyond that there
+//! is a flood, and an address gets only a few more, which is enough for whoever has no part in it.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::filter::Filter;
+use crate::limits::{FLOOD_ADDRESSES_MAX, FLOOD_BURST, FLOOD_OF_KNOWN_MAX, FLOOD_PACE};
+use crate::pace::KnownAddresses;
+use crate::places::network;
+
+/// What addresses have had in a flood is forgotten so often.
+const ROUND: Duration = Duration::from_secs(1);
+
+/// The gate of one broker.
+pub(crate) struct Gate {
+    /// How far `paid_at` may lie ahead without a flood.
+    burst: Duration,
+    counted: Mutex<Counted>,
+}
+
+struct Counted {
+    /// When all that were let in would have been, at [`FLOOD_PACE`].
+    paid_at: Instant,
+    /// Those that were let in besides, in this round.
+    besides: HashMap<IpAddr, u32>,
+    round_ends: Instant,
+}
+
+impl Gate {
+    /// For a broker with so many places: all of them may be taken at once.
+    pub fn new(places: usize) -> Self {
+        let now = Instant::now();
+        Self {
+            burst: FLOOD_PACE * (places + FLOOD_BURST) as u32,
+            counted: Mutex::new(Counted {
+                paid_at: now,
+                besides: HashMap::new(),
+                round_ends: now,
+            }),
+        }
+    }
+
+    /// Whether a connection from `ip` is taken up. Then it is counted.
+    pub fn lets_in(&self, ip: IpAddr, is_known: bool) -> bool {
+        let (mut counted, now) = (self.lock(), Instant::now());
+        if counted.paid_at < now + self.burst {
+            counted.paid_at = counted.paid_at.max(now) + FLOOD_PACE;
+            return true;
+        }
+        if now >= counted.round_ends {
+            counted.besides.clear();
+            counted.round_ends = now + ROUND;
+        }
+        if !is_known && counted.besides.len() >= FLOOD_ADDRESSES_MAX {
+            return false;
+        }
+        let had = counted.besides.entry(network(ip)).or_default();
+        let has_room = *had < if is_known { FLOOD_OF_KNOWN_MAX } else { 1 };
+        *had += u32::from(has_room);
+        has_room
+    }
+
+    /// The client of a connection from `ip` has shown a right: it counts no longer.
+    pub fn forget(&self, ip: IpAddr) {
+        let (mut counted, now) = (self.lock(), Instant::now());
+        let is_this_round = now < counted.round_ends;
+        match counted.besides.get_mut(&network(ip)) {
+            Some(had @ 1..) if is_this_round => *had -= 1,
+            _ => counted.paid_at = counted.paid_at.checked_sub(FLOOD_PACE).unwrap_or(now),
+        }
+    }
+
+    /// The addresses that are not known and get no more in this round, and when that ends. `None` if there are none, or too many
+    /// to be told from the known ones.
+    pub fn shut_out(&self, known: &KnownAddresses) -> Option<(Filter, Instant)> {
+        let counted = self.lock();
+        let filter = if counted.besides.len() >= FLOOD_ADDRESSES_MAX {
+            Filter::AllBut(known.list(FLOOD_ADDRESSES_MAX)?)
+        } else {
+            let tried = counted.besides.keys().copied();
+            let unknown: Vec<IpAddr> = tried.filter(|ip| !known.has(*ip)).collect();
+            (!unknown.is_empty()).then_some(Filter::These(unknown))?
+        };
+        Some((filter, counted.round_ends)).filter(|(_, until)| *until > Instant::now())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Counted> {
+        self.counted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const PLACES: usize = 100;
+    const ROUNDS: u32 = 10;
+    /// Connections of a flood in each [`FLOOD_PACE`].
+    const TOO_MANY: u32 = 20;
+
+    fn ip(number: u32) -> IpAddr {
+        IpAddr::V4(number.into())
+    }
+
+    /// Addresses from 1 on flood, and `honest` is called all the while. Answers how many of theirs were let in beyond the pace.
+    async fn flood(addresses: u32, mut honest: impl FnMut(&Gate, u32)) -> usize {
+        let gate = Gate::new(PLACES);
+        let steps = (ROUND * ROUNDS).div_duration_f64(FLOOD_PACE) as u32;
+        let (mut from, mut let_in) = ((1..=addresses).cycle(), 0);
+        for step in 0..steps {
+            let come = from.by_ref().take(TOO_MANY as usize);
+            let_in += come.filter(|n| gate.lets_in(ip(*n), false)).count();
+            honest(&gate, step);
+            advance(FLOOD_PACE).await;
+        }
+        let_in - (PLACES + FLOOD_BURST + steps as usize - 1)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_from_however_many_addresses_has_its_pace_and_keeps_no_known_one_out() {
+        for addresses in [1, 250, 100_000] {
+            let besides = flood(addresses, |gate, _| {
+                assert!(gate.lets_in(ip(0), true), "among {addresses}");
+                gate.forget(ip(0));
+            });
+            let most = FLOOD_ADDRESSES_MAX.min(addresses as usize) * ROUNDS as usize;
+            assert!((1..=most).contains(&besides.await), "from {addresses}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_flood_from_hundreds_of_addresses_keeps_no_new_one_out() {
+        flood(250, |gate, step| {
+            let new = ip(1_000 + step);
+            if step % 10 == 0 {
+                assert!(gate.lets_in(new, false), "at {step}");
+                gate.forget(new);
+            }
+        })
+        .await;
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_known_address_is_bounded_too_and_not_for_longer_than_it_floods() {
+        let gate = Gate::new(PLACES);
+        let let_in = (0..100_000).filter(|_| gate.lets_in(ip(0), true)).count();
+        assert_eq!(let_in, PLACES + FLOOD_BURST + FLOOD_OF_KNOWN_MAX as usize);
+        advance(FLOOD_PACE).await;
+        assert!(gate.lets_in(ip(0), true));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_known_address_is_never_shut_out_and_no_other_beyond_the_round() {
+        let (gate, known) = (Gate::new(PLACES), KnownAddresses::default());
+        let shut_out = || gate.shut_out(&known).map(|(filter, _)| filter);
+        known.add(ip(0));
+        while gate.lets_in(ip(0), true) {}
+        assert_eq!(shut_out(), None);
+        while gate.lets_in(ip(1), false) {}
+        assert_eq!(shut_out(), Some(Filter::These(vec![ip(1)])));
+        let many = 2..=FLOOD_ADDRESSES_MAX as u32 + 1;
+        assert!(!many.clone().all(|n| gate.lets_in(ip(n), false)));
+        assert_eq!(shut_out(), Some(Filter::AllBut(vec![ip(0)])));
+        advance(ROUND).await;
+        assert_eq!(shut_out(), None);
+
+        while gate.lets_in(ip(1), false) {}
+        for n in many {
+            gate.lets_in(ip(n), false);
+            known.add(ip(n));
+        }
+        assert_eq!(shut_out(), None, "more are known than a filter holds");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn clients_with_rights_are_no_flood_however_often_they_come() {
+        let gate = Gate::new(PLACES);
+        for _ in 0..10 * FLOOD_BURST {
+            assert!(gate.lets_in(ip(0), false));
+            gate.forget(ip(0));
+        }
+        assert!((0..FLOOD_BURST).all(|_| gate.lets_in(ip(0), false)));
+    }
+}
