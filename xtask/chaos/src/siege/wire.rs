@@ -31,6 +31,14 @@ impl Wire {
         Ok(Self(stream))
     }
 
+    /// Its port is free at once when it is dropped.
+    ///
+    /// # Errors
+    /// When the system says no.
+    pub fn end_by_reset(&self) -> io::Result<()> {
+        self.0.set_zero_linger()
+    }
+
     /// Logs in by PLAIN.
     ///
     /// # Errors

@@ -1,5 +1,6 @@
 //! What is cheap by itself, as often as the broker lets one, by those who have no right to anything.
 
+use std::collections::VecDeque;
 use std::io;
 use std::net::Ipv4Addr;
 
@@ -15,7 +16,9 @@ use crate::siege::wire::{Wire, frame};
 
 /// Connections that come and go at a time.
 const RETURNING: usize = 8;
-/// Addresses that passwords are guessed from.
+/// Connections that have asked, and are left open.
+const HAILING: usize = 250;
+/// Addresses that passwords are guessed from, or connections made.
 const ADDRESSES: u8 = 250;
 /// Connections that ask for what is refused.
 const REFUSED: usize = 100;
@@ -67,6 +70,23 @@ pub async fn scattered(tools: &mut Tools) -> io::Result<()> {
         wire.log_in(&name, PASSWORD).await
     })
     .await
+}
+
+/// Asks, and hangs up only when so many newer connections are open.
+pub async fn hailing(tools: &mut Tools) -> io::Result<()> {
+    let question = frame(3, &ApiVersionsRequest::default());
+    let mut open = VecDeque::new();
+    loop {
+        let from = Ipv4Addr::new(127, 0, 3, tools.seed.random_range(1..=ADDRESSES));
+        let mut wire = Wire::connect(tools.broker, from).await?;
+        // He may be cut off already.
+        let _ = wire.write(&question).await;
+        wire.end_by_reset()?;
+        open.push_back(wire);
+        if open.len() > HAILING {
+            open.pop_front();
+        }
+    }
 }
 
 pub async fn refused(tools: &mut Tools) -> io::Result<()> {

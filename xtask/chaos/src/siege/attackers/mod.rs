@@ -87,6 +87,8 @@ pub enum Attacker {
     Oversized,
     /// Hundreds of connections write nothing to thousands of partitions, and read no answer.
     Empty,
+    /// Connects from hundreds of addresses as fast as he can, and waits for no answer.
+    Hailing,
 }
 
 impl Attacker {
@@ -103,6 +105,7 @@ impl Attacker {
                 | Self::Scattered
                 | Self::Refused
                 | Self::Oversized
+                | Self::Hailing
         )
     }
 
@@ -137,6 +140,7 @@ impl Attacker {
             Self::Refused => floods::refused(tools).await,
             Self::Oversized => floods::oversized(tools).await,
             Self::Empty => connections::empty(tools).await,
+            Self::Hailing => floods::hailing(tools).await,
         }
     }
 
