@@ -208,7 +208,11 @@ impl<W: Wire> Connection<W> {
             self.session.begins();
         }
         let checked = self.check_client();
-        let powerless = self.session.meter().filter(|m| m.is_powerless()).cloned();
+        let powerless = self
+            .session
+            .is_powerless()
+            .then(|| self.session.meter().cloned())
+            .flatten();
         if checked.is_err() || powerless.is_some() {
             self.drain().await?;
         }
@@ -219,7 +223,7 @@ impl<W: Wire> Connection<W> {
         let (shared, session) = (&*self.shared, &*self.session);
         tokio::select! {
             biased;
-            first = meter.stand_in_line(|| has_rights(shared, session)) => Ok(first),
+            first = meter.stand_in_line(|| session.check_rights(&shared.security)) => Ok(first),
             () = self.wire.closed() => Err(ConnectionError::LeftLine),
             () = shared.stop.cancelled() => Err(ConnectionError::Stopping),
         }
@@ -245,7 +249,7 @@ impl<W: Wire> Connection<W> {
 
     /// Notes whether the client has any right by now.
     fn note_rights(&mut self) {
-        if has_rights(&self.shared, &self.session)
+        if self.session.check_rights(&self.shared.security)
             && let Some(rest) = self.rest.take()
         {
             self.shared.known.add(self.session.peer.ip());
@@ -317,7 +321,8 @@ impl<W: Wire> Connection<W> {
         }
         if !was_known && self.session.principal().is_some() {
             if let Some(user) = call.user() {
-                self.session.measure(self.shared.quotas.meter(&user));
+                let meters = self.shared.quotas.meters(&user);
+                self.session.measure(meters, &self.shared.security);
             }
             let limit = request_bytes_max(&self.shared, &self.session);
             let room = self.shared.receive_room.of(self.session.tenant());
@@ -387,16 +392,6 @@ impl<W: Wire> Connection<W> {
         }
         Ok(())
     }
-}
-
-/// Whether any rule allows a client anything. His user's meter is told.
-fn has_rights(shared: &Shared, session: &Session) -> bool {
-    let who = session.principal();
-    let has_rights = who.is_some_and(|who| shared.security.lets_anything(who));
-    if let Some(meter) = session.meter() {
-        meter.set_powerless(!has_rights);
-    }
-    has_rights
 }
 
 /// Largest request that a client may send now.

@@ -45,7 +45,7 @@ type Table = BTreeMap<Option<Arc<str>>, Quota>;
 pub(crate) struct Quotas {
     table: Mutex<Table>,
     /// Of the users who are here, or have still to pay for what they took.
-    meters: Mutex<HashMap<Arc<str>, Arc<Meter>>>,
+    meters: Mutex<HashMap<Arc<str>, UserMeters>>,
     /// Held by whoever changes one.
     altering: tokio::sync::Mutex<()>,
 }
@@ -58,16 +58,20 @@ const WORKED: usize = 2;
 /// How long one is to be silent at most, for each of [`Meter::rates`].
 const SILENCES_MAX: [Duration; 3] = [SILENCE_MAX, SILENCE_MAX, SILENCE_FOR_WORK_MAX];
 
-/// What one user takes, on all his connections.
+/// The meters of one user. He may have rights from one address and none from another: what he takes there costs him nothing here.
+#[derive(Clone)]
+pub(crate) struct UserMeters {
+    pub with_rights: Arc<Meter>,
+    /// Has [`POWERLESS_PERCENTAGE`] at most.
+    pub powerless: Arc<Meter>,
+}
+
+/// What one user takes, on all his connections that have a right, or on all others.
 #[derive(Default)]
 pub(crate) struct Meter {
     /// Whether any of it is bounded: otherwise nothing is counted.
     is_bounded: AtomicBool,
-    /// What is set for him.
-    quota: Mutex<Quota>,
-    /// Whether no rule allows him anything: then he has [`POWERLESS_PERCENTAGE`] at most.
-    is_powerless: AtomicBool,
-    /// Where his requests wait for each other then.
+    /// Where his requests wait for each other, if he has no rights.
     line: Arc<tokio::sync::Mutex<()>>,
     rates: Mutex<[Rate; 3]>,
     mutations: Mutex<Rate>,
@@ -149,26 +153,30 @@ impl Quotas {
             true => table.insert(user, quota),
             false => table.remove(&user),
         };
-        for (user, meter) in &*lock(&self.meters) {
-            meter.set(&in_force(&table, user));
+        for (user, meters) in &*lock(&self.meters) {
+            meters.set(&in_force(&table, user));
         }
         Ok(())
     }
 
-    /// The meter of a user: the same for all of his connections.
-    pub fn meter(&self, user: &Arc<str>) -> Arc<Meter> {
+    /// The meters of a user: the same for all of his connections.
+    pub fn meters(&self, user: &Arc<str>) -> UserMeters {
         let table = lock(&self.table);
-        let mut meters = lock(&self.meters);
-        if let Some(meter) = meters.get(user) {
-            return meter.clone();
+        let mut all = lock(&self.meters);
+        if let Some(meters) = all.get(user) {
+            return meters.clone();
         }
         // Whoever is gone leaves nothing behind but his debts.
         let now = Instant::now();
-        meters.retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_settled(now));
-        let meter = Arc::<Meter>::default();
-        meter.set(&in_force(&table, user));
-        meters.insert(user.clone(), meter.clone());
-        meter
+        let is_needed = |meter: &Arc<Meter>| Arc::strong_count(meter) > 1 || !meter.is_settled(now);
+        all.retain(|_, meters| is_needed(&meters.with_rights) || is_needed(&meters.powerless));
+        let meters = UserMeters {
+            with_rights: Arc::default(),
+            powerless: Arc::default(),
+        };
+        meters.set(&in_force(&table, user));
+        all.insert(user.clone(), meters.clone());
+        meters
     }
 }
 
@@ -186,27 +194,18 @@ fn in_force(table: &Table, user: &Arc<str>) -> Quota {
     }
 }
 
-impl Meter {
+impl UserMeters {
     fn set(&self, quota: &Quota) {
-        let mut held = lock(&self.quota);
-        *held = *quota;
-        self.enforce(&held);
+        self.with_rights.set(quota);
+        let percent = quota.request_percentage.unwrap_or(POWERLESS_PERCENTAGE);
+        self.powerless.set(&Quota {
+            request_percentage: Some(percent.min(POWERLESS_PERCENTAGE)),
+            ..*quota
+        });
     }
+}
 
-    /// Notes whether no rule allows its user anything.
-    pub fn set_powerless(&self, is_powerless: bool) {
-        if self.is_powerless() != is_powerless {
-            let quota = lock(&self.quota);
-            self.is_powerless.store(is_powerless, Ordering::Relaxed);
-            self.enforce(&quota);
-        }
-    }
-
-    /// See [`Meter::set_powerless`].
-    pub fn is_powerless(&self) -> bool {
-        self.is_powerless.load(Ordering::Relaxed)
-    }
-
+impl Meter {
     /// Holds a request of a user without rights back until all before it are done and paid for, or until he `has_rights`. Silence would
     /// not do: each of his connections gets a request through when it is over, and he may have thousands.
     ///
@@ -224,14 +223,8 @@ impl Meter {
         None
     }
 
-    fn enforce(&self, quota: &Quota) {
-        let most = self.is_powerless().then_some(POWERLESS_PERCENTAGE);
-        let percent = quota
-            .request_percentage
-            .into_iter()
-            .chain(most)
-            .reduce(f64::min);
-        let processor = percent.map(|percent| percent / 100.0);
+    fn set(&self, quota: &Quota) {
+        let processor = quota.request_percentage.map(|percent| percent / 100.0);
         let bounds = [
             quota.producer_byte_rate,
             quota.consumer_byte_rate,
@@ -387,11 +380,11 @@ mod tests {
             altering: tokio::sync::Mutex::default(),
         };
         let [shop, mail, chat] = ["shop", "mail", "chat"].map(Arc::<str>::from);
-        let taken = quotas.meter(&shop).mutate(50, Duration::ZERO);
+        let taken = quotas.meters(&shop).with_rights.mutate(50, Duration::ZERO);
         assert_eq!(taken, Ok(Duration::ZERO));
-        drop(quotas.meter(&mail));
-        drop(quotas.meter(&chat));
-        let refused = quotas.meter(&shop).mutate(1, Duration::ZERO);
+        drop(quotas.meters(&mail));
+        drop(quotas.meters(&chat));
+        let refused = quotas.meters(&shop).with_rights.mutate(1, Duration::ZERO);
         assert!(refused.is_err(), "{refused:?}");
         assert!(!lock(&quotas.meters).contains_key(&mail), "he owed nothing");
     }
@@ -410,16 +403,6 @@ mod tests {
         }
         assert_eq!(meter.debt(), SILENCE_FOR_WORK_MAX, "on a new connection");
         assert_eq!(meter.take(Taken::Written(1_000)), SILENCE_MAX);
-    }
-
-    #[test]
-    fn what_was_taken_without_rights_is_forgotten_with_the_first_one() {
-        let meter = Meter::default();
-        meter.set_powerless(true);
-        meter.take(Taken::Worked(Duration::from_secs(1)));
-        assert_eq!(meter.debt(), SILENCE_FOR_WORK_MAX);
-        meter.set_powerless(false);
-        assert_eq!(meter.debt(), Duration::ZERO);
     }
 
     #[test]

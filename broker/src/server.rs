@@ -279,9 +279,9 @@ fn identify(
     let Some(user) = user else {
         return Ok(());
     };
-    session.measure(shared.quotas.meter(&user));
     let is_now = session.is_now(Principal::Certified(user.clone()));
     is_now.map_err(|full| ConnectionError::TooMany(full.limit))?;
+    session.measure(shared.quotas.meters(&user), &shared.security);
     shared.audit.note_repeated(&Event {
         user: &user,
         peer: session.peer,

@@ -9,8 +9,8 @@ use tokio::time::Instant;
 
 use crate::limits::POWERLESS_STEP_TIME;
 use crate::places::{Full, Place, network};
-use crate::quotas::{Meter, Taken};
-use crate::security::{Login, Principal};
+use crate::quotas::{Meter, Taken, UserMeters};
+use crate::security::{Login, Principal, Security};
 use crate::tenant::Tenant;
 
 /// One connection's client.
@@ -25,7 +25,9 @@ pub(crate) struct Session {
     principal: OnceLock<Principal>,
     place: Place,
     /// Of what its user takes, where users are told apart.
-    meter: OnceLock<Arc<Meter>>,
+    meters: OnceLock<UserMeters>,
+    /// No rule allowed it anything when that was last looked at.
+    is_powerless: AtomicBool,
     /// Its user has taken more than his quota: it is not heard until then.
     silent_until: Mutex<Option<Instant>>,
     login: Mutex<LoginState>,
@@ -61,7 +63,8 @@ impl Session {
             private: encrypted || peer.ip().is_loopback(),
             principal: known,
             place,
-            meter: OnceLock::new(),
+            meters: OnceLock::new(),
+            is_powerless: AtomicBool::new(true),
             silent_until: Mutex::default(),
             login: Mutex::default(),
             reads_much: AtomicBool::new(false),
@@ -100,10 +103,24 @@ impl Session {
         Ok(())
     }
 
-    /// What its user takes is measured by this. What he took on other connections he pays for on this one, too.
-    pub fn measure(&self, meter: Arc<Meter>) {
-        self.be_silent(meter.debt());
-        let _ = self.meter.set(meter);
+    /// What its user takes is measured by these. What he took on other connections he pays for on this one, too.
+    pub fn measure(&self, meters: UserMeters, security: &Security) {
+        self.check_rights(security);
+        let _ = self.meters.set(meters);
+        self.be_silent(self.meter().map(|meter| meter.debt()).unwrap_or_default());
+    }
+
+    /// Looks whether it may do anything by now, and goes on with the meter for that.
+    pub fn check_rights(&self, security: &Security) -> bool {
+        let who = self.principal();
+        let has_rights = who.is_some_and(|who| security.lets_anything(who, self.peer.ip()));
+        self.is_powerless.store(!has_rights, Ordering::Relaxed);
+        has_rights
+    }
+
+    /// Whether it had no right when that was last looked at.
+    pub fn is_powerless(&self) -> bool {
+        self.is_powerless.load(Ordering::Relaxed)
     }
 
     /// Whether its last answer had more records than a reader finds who has caught up.
@@ -118,13 +135,13 @@ impl Session {
 
     /// Its user takes something. Answers for how long it is to be silent, in ms.
     pub fn takes(&self, taken: Taken) -> i32 {
-        let Some(meter) = self.meter.get() else {
+        let Some(meter) = self.meter() else {
             return 0;
         };
         let silence = meter.take(taken);
         self.be_silent(silence);
         // Who has no rights is told the same by every broker: not how long his requests took.
-        match meter.is_powerless() {
+        match self.is_powerless() {
             true => 0,
             false => silence.as_millis() as i32,
         }
@@ -132,29 +149,32 @@ impl Session {
 
     /// Its socket is read so many times, which counts where its user has no rights.
     pub fn is_read(&self, times: usize) {
-        if self.meter.get().is_some_and(|meter| meter.is_powerless()) {
+        if self.is_powerless() {
             self.takes(Taken::Worked(POWERLESS_STEP_TIME * times as u32));
         }
     }
 
     /// See [`Meter::has_written_too_much`].
     pub fn has_written_too_much(&self) -> bool {
-        self.meter.get().is_some_and(|m| m.has_written_too_much())
+        self.meter().is_some_and(|m| m.has_written_too_much())
     }
 
     /// See [`Meter::has_read_too_much`].
     pub fn has_read_too_much(&self) -> bool {
-        self.meter.get().is_some_and(|m| m.has_read_too_much())
+        self.meter().is_some_and(|m| m.has_read_too_much())
     }
 
     /// Of what its user takes, where users are told apart.
     pub fn meter(&self) -> Option<&Arc<Meter>> {
-        self.meter.get()
+        self.meters.get().map(|meters| match self.is_powerless() {
+            true => &meters.powerless,
+            false => &meters.with_rights,
+        })
     }
 
     /// See [`Meter::until_next_turn`].
     pub fn until_next_turn(&self) -> Duration {
-        let meter = self.meter.get();
+        let meter = self.meter();
         meter.map_or(Duration::ZERO, |meter| meter.until_next_turn())
     }
 
@@ -168,7 +188,7 @@ impl Session {
 
     /// Its user is to make or delete so many partitions: see [`Meter::mutate`].
     pub fn mutates(&self, partitions: u32, patience: Duration) -> Result<Duration, Duration> {
-        let meter = self.meter.get();
+        let meter = self.meter();
         meter.map_or(Ok(Duration::ZERO), |meter| {
             meter.mutate(partitions, patience)
         })

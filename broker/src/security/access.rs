@@ -6,7 +6,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use super::acls::Acls;
+use super::limits::GRANTS_TRIED_MAX;
 use super::options::{Operation, Pattern, Rule};
+
+/// What can be asked for, the likeliest first.
+const OPERATIONS: [Operation; 8] = [
+    Operation::Describe,
+    Operation::Read,
+    Operation::Write,
+    Operation::Create,
+    Operation::Delete,
+    Operation::Alter,
+    Operation::DescribeConfigs,
+    Operation::AlterConfigs,
+];
 
 /// Who a client is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -109,9 +122,38 @@ impl Access {
         }
     }
 
-    /// Whether any rule allows somebody anything.
-    pub fn lets_anything(&self, who: &Principal) -> bool {
-        self.open || self.rules(who).next().is_some() || self.acls.lets_anything(who.name())
+    /// Whether somebody may do anything at all from there: a rule for another host is no right, nor is what another one forbids. Who has
+    /// more than [`GRANTS_TRIED_MAX`] is taken to have one.
+    pub fn lets_anything(&self, who: &Principal, ip: IpAddr) -> bool {
+        let may = |to: Resource<'_>| OPERATIONS.iter().any(|op| self.allows(who, ip, *op, to));
+        let configured = self.rules(who).flat_map(|rule| {
+            let kinds: [(_, fn(&str) -> Resource<'_>); 4] = [
+                (&rule.topics, |name| Resource::Topic(name)),
+                (&rule.groups, |name| Resource::Group(name)),
+                (&rule.transactional_ids, |name| {
+                    Resource::TransactionalId(name)
+                }),
+                (&rule.publishers, |name| Resource::Publisher(name)),
+            ];
+            let named = kinds.into_iter().flat_map(move |(patterns, resource)| {
+                patterns.iter().map(move |pattern| match pattern {
+                    Pattern::Exact(name) => may(resource(name)),
+                    Pattern::Prefix(prefix) => may(resource(&one_of(prefix))),
+                })
+            });
+            let cluster = rule.cluster.then(|| may(Resource::Cluster));
+            cluster.into_iter().chain(named)
+        });
+        let made = self.acls.grants(who.name()).map(|acl| {
+            acl.is_from(ip)
+                && match acl.prefixed {
+                    true => may(acl.resource(&one_of(&acl.name))),
+                    // `*` stands for itself: no other rule is about that name alone.
+                    false => may(acl.resource(&acl.name)),
+                }
+        });
+        let mut grants = configured.chain(made).enumerate();
+        self.open || grants.any(|(tried, holds)| holds || tried >= GRANTS_TRIED_MAX)
     }
 
     /// Whether any rule lets somebody write to some topic.
@@ -137,6 +179,11 @@ impl Access {
         };
         own.iter().chain(&self.everybody)
     }
+}
+
+/// A name that begins so, and that no rule is about but by this beginning or a shorter one.
+fn one_of(prefix: &str) -> String {
+    format!("{prefix}\0")
 }
 
 impl Rule {
@@ -180,6 +227,7 @@ impl fmt::Display for Principal {
 mod tests {
     use std::net::Ipv4Addr;
 
+    use super::super::acls::{Acl, TOPIC};
     use super::*;
 
     const HERE: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
@@ -240,6 +288,58 @@ mod tests {
             Resource::Topic("orders")
         ));
         assert!(!access.allows(&certified, HERE, Operation::Write, Resource::Topic("audit")));
+    }
+
+    /// For all operations. A name that ends with `~` is a beginning.
+    fn acl(user: &str, name: &str, host: &str, allows: bool) -> Acl {
+        let prefix = name.strip_suffix('~');
+        Acl {
+            kind: TOPIC,
+            name: prefix.unwrap_or(name).into(),
+            prefixed: prefix.is_some(),
+            user: user.into(),
+            host: host.into(),
+            operation: 2,
+            allows,
+        }
+    }
+
+    fn has_rights(made: impl IntoIterator<Item = Acl>) -> bool {
+        let mut acls = Acls::default();
+        made.into_iter().for_each(|acl| acls.add(acl));
+        let rules = [rule(&["admin"], &[Operation::All], &["*"])];
+        Access::new(&rules, acls).lets_anything(&user("eve"), HERE)
+    }
+
+    #[test]
+    fn somebody_has_a_right_exactly_if_there_is_something_that_he_may_do() {
+        let names = ["a", "a~", "ab", "ab~", "*"];
+        let mut all = Vec::new();
+        for (user, host) in [("eve", "*"), ("*", "127.0.0.1"), ("eve", "10.9.9.9")] {
+            let both = |name| [true, false].map(|allows| acl(user, name, host, allows));
+            all.extend(names.into_iter().flat_map(both));
+        }
+        let pairs = all.iter().flat_map(|a| all.iter().map(move |b| [a, b]));
+        for pair in pairs {
+            for topics in [&[][..], &["a"], &["ab*"], &["*"]] {
+                let mut acls = Acls::default();
+                pair.into_iter().for_each(|acl| acls.add(acl.clone()));
+                let access = Access::new(&[rule(&["eve"], &[Operation::Create], topics)], acls);
+                let may = |name| {
+                    access.allows(&user("eve"), HERE, Operation::Create, Resource::Topic(name))
+                };
+                let expected = ["a", "ax", "ab", "abx", "x"].into_iter().any(may);
+                let found = access.lets_anything(&user("eve"), HERE);
+                assert_eq!(found, expected, "{topics:?} and {pair:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn who_has_more_rules_than_are_tried_is_not_held_back() {
+        let elsewhere = |count| (0..count).map(|n| acl("eve", &format!("t{n}"), "10.9.9.9", true));
+        assert!(!has_rights(elsewhere(GRANTS_TRIED_MAX)));
+        assert!(has_rights(elsewhere(GRANTS_TRIED_MAX + 1)));
     }
 
     #[test]

@@ -59,8 +59,8 @@ struct Names {
     lengths: BTreeSet<usize>,
     /// Whether one of them lets him write to a topic.
     writes: bool,
-    /// Whether one of them allows anything.
-    allows: bool,
+    /// Those that allow.
+    grants: Vec<Acl>,
 }
 
 impl Acls {
@@ -74,9 +74,11 @@ impl Acls {
         acls
     }
 
-    fn add(&mut self, acl: Acl) {
+    pub(super) fn add(&mut self, acl: Acl) {
         let names = self.users.entry(acl.user.clone()).or_default();
-        names.allows |= acl.allows;
+        if acl.allows {
+            names.grants.push(acl.clone());
+        }
         names.writes |= acl.allows && acl.kind == TOPIC && acl.is_about(Operation::Write);
         let found = match acl.prefixed {
             true => {
@@ -95,10 +97,10 @@ impl Acls {
         self.all.iter()
     }
 
-    /// Whether any of them allows somebody anything.
-    pub fn lets_anything(&self, user: &str) -> bool {
-        let allows = |user| self.users.get(user).is_some_and(|names| names.allows);
-        allows(user) || allows(EVERY)
+    /// Those that allow somebody something, from wherever, and whether or not another one forbids it.
+    pub fn grants(&self, user: &str) -> impl Iterator<Item = &Acl> {
+        let users = [user, EVERY].map(|user| self.users.get(user));
+        users.into_iter().flatten().flat_map(|names| &names.grants)
     }
 
     /// Whether any of them lets somebody write to some topic.
@@ -145,7 +147,17 @@ impl Acl {
         format!("{KEY}{json}").into()
     }
 
-    fn is_from(&self, ip: IpAddr) -> bool {
+    /// What it is about, given one of its names.
+    pub fn resource<'a>(&self, name: &'a str) -> Resource<'a> {
+        match self.kind {
+            TOPIC => Resource::Topic(name),
+            GROUP => Resource::Group(name),
+            TRANSACTIONAL_ID => Resource::TransactionalId(name),
+            _ => Resource::Cluster,
+        }
+    }
+
+    pub fn is_from(&self, ip: IpAddr) -> bool {
         // Either may be an address of IPv4 that is written as one of IPv6.
         let is_it = |host: IpAddr| host.to_canonical() == ip.to_canonical();
         &*self.host == EVERY || self.host.parse().is_ok_and(is_it)

@@ -61,5 +61,9 @@ pub(crate) const GUESS_SLOTS: usize = 4_096;
 /// whoever guesses on thousands of connections keeps nobody from logging in elsewhere.
 pub(crate) const HASHING_MAX: usize = 2;
 
+/// Names in a user's rules that are tried, at each request, for one with which he may do something; some microseconds for each that
+/// is forbidden.
+pub const GRANTS_TRIED_MAX: usize = 64;
+
 const _: () = assert!(TOKEN_BYTES_MAX < REQUEST_BYTES_MAX);
 const _: () = assert!(FAILED_LOGINS_WAIT_MAX.as_secs() < LOGIN_TIME_MAX.as_secs());

@@ -289,8 +289,8 @@ impl Security {
     }
 
     /// Whether any rule allows somebody anything.
-    pub fn lets_anything(&self, who: &Principal) -> bool {
-        self.read().access.lets_anything(who)
+    pub fn lets_anything(&self, who: &Principal, ip: IpAddr) -> bool {
+        self.read().access.lets_anything(who, ip)
     }
 
     /// Whether any rule lets somebody write to some topic.

@@ -20,9 +20,9 @@ use crate::rig::{Client, Rig, TOPIC, batch, produce_request};
 const SALT: &[u8] = b"as good as any other";
 const TOPIC_REFUSED: i16 = 29;
 const SECURITY_DISABLED: i16 = 54;
-const READ: i8 = 3;
+pub const READ: i8 = 3;
 const WRITE: i8 = 4;
-const ALLOW: i8 = 3;
+pub const ALLOW: i8 = 3;
 const DENY: i8 = 2;
 
 fn text(text: &str) -> StrBytes {
@@ -172,7 +172,7 @@ async fn an_old_password_is_not_right_again_when_its_user_is_no_longer_configure
     assert_ne!(sha256.log_in(&mut client, "new", "leaked").await, 0);
 }
 
-fn acl(user: &str, topic: &str, operation: i8, permission: i8) -> AclCreation {
+pub fn acl(user: &str, topic: &str, operation: i8, permission: i8) -> AclCreation {
     AclCreation::default()
         .with_resource_type(2)
         .with_resource_name(text(topic))
@@ -183,7 +183,7 @@ fn acl(user: &str, topic: &str, operation: i8, permission: i8) -> AclCreation {
         .with_permission_type(permission)
 }
 
-async fn create(client: &mut Client, acls: Vec<AclCreation>) -> Vec<i16> {
+pub async fn create(client: &mut Client, acls: Vec<AclCreation>) -> Vec<i16> {
     let request = CreateAclsRequest::default().with_creations(acls);
     let results = client.call(3, &request).await.results;
     results.iter().map(|result| result.error_code).collect()

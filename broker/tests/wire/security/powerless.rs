@@ -18,6 +18,7 @@ use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use super::managed::{ALLOW, READ, acl, create};
 use super::quotas::{NEXT_TO_NO_TIME, alter};
 use super::rig::*;
 use crate::rig::{Client, Rig, TOPIC, batch, empty_produce, produce_request, topic_name};
@@ -65,6 +66,27 @@ async fn many_connections_give_a_user_without_rights_no_more_time_until_he_has_o
     assert!(heard.is_err(), "he has not paid for that");
     make_equal(&rig).await;
     asking.join_all().await;
+}
+
+#[tokio::test]
+async fn who_has_a_right_from_another_address_has_none_from_here_and_costs_that_one_nothing() {
+    let rig = guarded(unequal).await;
+    let mut mail = logged_in(&rig, "mail").await;
+    let elsewhere = acl("shop", TOPIC, READ, ALLOW).with_host(text("127.0.0.2"));
+    assert_eq!(create(&mut mail, vec![elsewhere]).await, [0]);
+    assert_eq!(alter(&mut mail, ("user", "shop"), NEXT_TO_NO_TIME).await, 0);
+    let mut asking = JoinSet::new();
+    for _ in 0..8 {
+        let mut shop = logged_in(&rig, "shop").await;
+        asking.spawn(async move { shop.call(9, &empty_produce(1)).await });
+    }
+    let mut there = Client::connect_from([127, 0, 0, 2], rig.broker.local_addr()).await;
+    assert_eq!(plain(&mut there, "shop", PASSWORD).await, 0);
+    // Each answer is followed by a silence, which those who had a right would not have outlasted.
+    for _ in 0..3 {
+        there.call(9, &empty_produce(1)).await;
+    }
+    assert!(asking.try_join_next().is_none(), "they stand in line");
 }
 
 #[tokio::test]
