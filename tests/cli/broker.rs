@@ -379,6 +379,10 @@ fn a_broker_that_is_not_there_and_a_password_that_is_missing_are_told() {
         .run(&nobody)
         .ended_with(3)
         .complained("OUTBOX_BROKER_PASSWORD");
+    let gone = "[[broker.user]]\nname = \"ada\"\npassword = { file = \"gone\" }\n";
+    place.write("outbox.toml", gone);
+    let told = place.run(&nobody);
+    told.ended_with(3).complained("failed to log in as \"ada\"");
 }
 
 #[test]

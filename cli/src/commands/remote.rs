@@ -37,11 +37,14 @@ pub fn options(remote: &Remote, settings: &Settings) -> Result<ClientOptions, Pr
             None => broker.password_of(user, variable),
             given => Ok(given),
         };
-        let password = password.map_err(|text| Problem::new(Exit::Config, text))?;
+        let password = password.map_err(|why| {
+            let text = format!("log in as {user:?}: {why}. Cure: set {BROKER_PASSWORD_VARIABLE}");
+            Problem::new(Exit::Config, text)
+        })?;
         let password = password.ok_or_else(|| {
             let text = format!(
                 "log in as {user:?}: no password. Cure: set {BROKER_PASSWORD_VARIABLE}, or name \
-                 the user in outbox.toml"
+                 the user in outbox.toml; where a certificate says who it is, leave --user out"
             );
             Problem::new(Exit::Config, text)
         })?;

@@ -110,7 +110,7 @@ impl Log {
         };
         match &recovered.damage {
             Some(damage) => {
-                tracing::error!(%damage, dir = %dir.display(), "the log is damaged: read-only");
+                tracing::error!(%damage, dir = %dir.display(), "the log is damaged, and takes no records. Cure: `outbox log repair`, or a backup");
             }
             None => tracing::info!(
                 dir = %dir.display(),
