@@ -53,8 +53,8 @@ async fn init(call: &Call<'_>, request: &InitProducerIdRequest) -> Result<Produc
 
 /// As with Kafka, who may write nowhere gets no id: each is a frame of the log, and tells how many others have got.
 fn check_writes(call: &Call<'_>) -> Result<(), ErrorCode> {
-    let who = call.session.principal();
-    if who.is_some_and(|who| call.shared.security.lets_write(who)) {
+    let (who, ip) = (call.session.principal(), call.session.peer.ip());
+    if who.is_some_and(|who| call.shared.security.lets_write(who, ip)) {
         return Ok(());
     }
     call.note_refused(Operation::Write, Resource::Topic("*"));

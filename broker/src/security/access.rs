@@ -122,10 +122,16 @@ impl Access {
         }
     }
 
-    /// Whether somebody may do anything at all from there: a rule for another host is no right, nor is what another one forbids. Who has
-    /// more than [`GRANTS_TRIED_MAX`] is taken to have one.
+    /// Whether somebody may do anything at all from there.
     pub fn lets_anything(&self, who: &Principal, ip: IpAddr) -> bool {
-        let may = |to: Resource<'_>| OPERATIONS.iter().any(|op| self.allows(who, ip, *op, to));
+        self.has_grant(who, ip, &|to| {
+            OPERATIONS.iter().any(|op| self.allows(who, ip, *op, to))
+        })
+    }
+
+    /// Whether somebody's rules name something that he `may` use: one for another host is no right, nor is what another one forbids. Who
+    /// has more than [`GRANTS_TRIED_MAX`] is taken to have one.
+    fn has_grant(&self, who: &Principal, ip: IpAddr, may: &impl Fn(Resource<'_>) -> bool) -> bool {
         let configured = self.rules(who).flat_map(|rule| {
             let kinds: [(_, fn(&str) -> Resource<'_>); 4] = [
                 (&rule.topics, |name| Resource::Topic(name)),
@@ -156,12 +162,17 @@ impl Access {
         self.open || grants.any(|(tried, holds)| holds || tried >= GRANTS_TRIED_MAX)
     }
 
-    /// Whether any rule lets somebody write to some topic.
-    pub fn lets_write(&self, who: &Principal) -> bool {
+    /// Whether somebody may write to some topic from there.
+    pub fn lets_write(&self, who: &Principal, ip: IpAddr) -> bool {
         let mut rules = self.rules(who);
-        self.open
+        // Or any rules would do, if they are too many to be tried.
+        let is_named = self.open
             || rules.any(|r| r.allows(Operation::Write) && !r.topics.is_empty())
-            || self.acls.lets_write(who.name())
+            || self.acls.lets_write(who.name());
+        is_named
+            && self.has_grant(who, ip, &|to| {
+                matches!(to, Resource::Topic(_)) && self.allows(who, ip, Operation::Write, to)
+            })
     }
 
     /// Whether somebody may publish as any publisher at all.

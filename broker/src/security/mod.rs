@@ -293,9 +293,9 @@ impl Security {
         self.read().access.lets_anything(who, ip)
     }
 
-    /// Whether any rule lets somebody write to some topic.
-    pub fn lets_write(&self, who: &Principal) -> bool {
-        self.read().access.lets_write(who)
+    /// Whether somebody may write to some topic from there.
+    pub fn lets_write(&self, who: &Principal, ip: IpAddr) -> bool {
+        self.read().access.lets_write(who, ip)
     }
 
     /// Whether somebody may publish as any publisher at all.

@@ -21,9 +21,9 @@ const SALT: &[u8] = b"as good as any other";
 const TOPIC_REFUSED: i16 = 29;
 const SECURITY_DISABLED: i16 = 54;
 pub const READ: i8 = 3;
-const WRITE: i8 = 4;
+pub const WRITE: i8 = 4;
 pub const ALLOW: i8 = 3;
-const DENY: i8 = 2;
+pub const DENY: i8 = 2;
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())

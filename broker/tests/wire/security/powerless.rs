@@ -18,7 +18,7 @@ use tokio::io::AsyncReadExt;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::managed::{ALLOW, READ, acl, create};
+use super::managed::{ALLOW, DENY, READ, WRITE, acl, create};
 use super::quotas::{NEXT_TO_NO_TIME, alter};
 use super::rig::*;
 use crate::rig::{Client, Rig, TOPIC, batch, empty_produce, produce_request, topic_name};
@@ -244,6 +244,22 @@ async fn whoever_may_write_nowhere_is_no_producer_and_has_the_log_write_nothing(
     assert!(!frames.has_changed().expect("it is open"));
     let given = logged_in(&rig, "mail").await.call(4, &ask).await;
     assert_eq!(given.error_code, 0);
+}
+
+#[tokio::test]
+async fn nor_is_he_one_who_may_write_only_from_elsewhere_or_is_banned() {
+    let write = || acl("shop", TOPIC, WRITE, ALLOW);
+    for acls in [
+        vec![write().with_host(text("127.0.0.2"))],
+        vec![write(), acl("shop", "*", WRITE, DENY)],
+    ] {
+        let rig = guarded(unequal).await;
+        let made = create(&mut logged_in(&rig, "mail").await, acls).await;
+        assert!(made.iter().all(|error| *error == 0), "{made:?}");
+        let ask = InitProducerIdRequest::default().with_transactional_id(None);
+        let refused = logged_in(&rig, "shop").await.call(4, &ask).await;
+        assert_eq!(refused.error_code, CLUSTER_REFUSED);
+    }
 }
 
 #[tokio::test]
