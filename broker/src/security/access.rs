@@ -45,6 +45,9 @@ pub(crate) enum Resource<'a> {
     Cluster,
 }
 
+/// Makes a resource of a name.
+type Kind = fn(&str) -> Resource<'_>;
+
 /// The rules, by user.
 #[derive(Debug, Default)]
 pub(crate) struct Access {
@@ -133,7 +136,7 @@ impl Access {
     /// has more than [`GRANTS_TRIED_MAX`] is taken to have one.
     fn has_grant(&self, who: &Principal, ip: IpAddr, may: &impl Fn(Resource<'_>) -> bool) -> bool {
         let configured = self.rules(who).flat_map(|rule| {
-            let kinds: [(_, fn(&str) -> Resource<'_>); 4] = [
+            let kinds: [(_, Kind); 4] = [
                 (&rule.topics, |name| Resource::Topic(name)),
                 (&rule.groups, |name| Resource::Group(name)),
                 (&rule.transactional_ids, |name| {
