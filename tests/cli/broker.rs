@@ -501,7 +501,7 @@ fn publishers_are_listed_released_and_forgotten_over_the_network_and_in_the_fold
     assert_eq!(listed(served.run(&["publisher", "list"])), [Some(0)]);
     folder(&["forget", PUBLISHER])
         .ended_with(7)
-        .complained("another process");
+        .complained("Cure: stop the broker");
     served
         .run(&["publisher", "release", PUBLISHER])
         .ended_with(0);
