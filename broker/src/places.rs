@@ -314,9 +314,10 @@ mod tests {
         let first = addresses.by_ref().take(100 - known.len());
         let mut flood: Vec<Place> = first.map(|from| taken(&places, from)).collect();
         for from in addresses {
-            assert!(take(&places, from).is_none(), "until one is gone");
+            let mut new = Box::pin(places.take(ip(from), false));
+            assert!(new.as_mut().now_or_never().is_none(), "until one is gone");
             assert!(flood.remove(0).given_up.is_cancelled(), "for {from}");
-            flood.push(taken(&places, from));
+            flood.push(new.now_or_never().expect("at once").expect("a place"));
         }
         drop((known, flood));
         assert_eq!(places.lock().newcomers, 0);
