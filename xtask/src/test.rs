@@ -28,7 +28,12 @@ pub fn everything() -> Result<bool> {
     let mut passed = step("format", &mut cargo(["fmt", "--all", "--check"]))?;
     passed &= step(
         "format of the fuzz targets",
-        &mut cargo(["fmt", "--manifest-path", "fuzz/Cargo.toml", "--check"]),
+        &mut cargo([
+            "fmt",
+            "--manifest-path",
+            "log-broker/fuzz/Cargo.toml",
+            "--check",
+        ]),
     )?;
     let Some(built) = build_tests()? else {
         return report(Totals::default(), false);
