@@ -9,7 +9,7 @@
 //! - `session`: one leader's conversation. `reading` decides what is new and in which order it goes out, by
 //!   `snapshot`s and `gaps`, and `unsettled` what the store may hold of that; `page` reads it (its
 //!   statements in `page_statement`, its rows in `page_rows`); then `settle`, `session_waiting`,
-//!   `session_routes`.
+//!   `routes`.
 //! - `prepared`: messages that are enqueued once a service elsewhere has committed.
 //! - `sql`: every statement, one file each.
 //! - [`PostgresInbox`]: the consumer's side.
@@ -37,8 +37,8 @@ mod reading;
 #[cfg(test)]
 mod reading_simulation;
 mod role;
+mod routes;
 mod session;
-mod session_routes;
 mod session_waiting;
 mod settle;
 mod snapshot;

@@ -20,7 +20,7 @@ use crate::error::{OrStoreError, damaged};
 use crate::identity::Identity;
 use crate::page_rows::Interner;
 use crate::reading::{Reading, Stored};
-use crate::session_routes::Routes;
+use crate::routes::Routes;
 use crate::snapshot::Snapshot;
 use crate::sql::{OPEN_KEYS, OPEN_LEASE, OPEN_SESSION, POLL, SESSION_HOLDS};
 use crate::store::PostgresStore;

@@ -1,5 +1,15 @@
 //! The operator's side: each call is one short transaction.
 
+mod adopt;
+mod audit;
+mod declare;
+pub(crate) mod edit;
+mod ledger;
+pub(crate) mod migrate;
+pub(crate) mod operate;
+pub(crate) mod request;
+pub(crate) mod status;
+
 use async_trait::async_trait;
 use outbox_core::{
     Admin, Adoption, AuditFilter, Decision, Destination, Edit, ExceptionFilter, ExceptionPage,
@@ -11,7 +21,7 @@ use uuid::Uuid;
 use crate::error::failed;
 use crate::row::get;
 use crate::store::{SqliteStore, commit};
-use crate::{adopt, audit, declare, doctor, edit, enqueue, migrate, report, request, status};
+use crate::{doctor, enqueue, report};
 
 #[async_trait]
 impl Admin for SqliteStore {

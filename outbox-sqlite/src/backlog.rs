@@ -3,8 +3,8 @@
 use outbox_core::{Backlog, Sample, Seq, StoreError};
 use sqlx::SqliteConnection;
 
-use crate::coverage::Routes;
 use crate::error::failed;
+use crate::routes::Routes;
 use crate::row::{get, now, shown};
 
 const CONTEXT: &str = "count what waits";

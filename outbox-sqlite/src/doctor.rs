@@ -3,14 +3,15 @@
 use outbox_core::{Finding, Seq, Served, Severity, StoreError, delivery_findings};
 use sqlx::SqliteConnection;
 
+use crate::admin::operate::served;
+use crate::admin::{migrate, status};
 use crate::error::failed;
+use crate::library;
 use crate::limits::WAL_BYTES_ALARM;
 use crate::maintain::wal_bytes;
 use crate::opening::sequence_cure;
-use crate::operate::served;
 use crate::row::get;
 use crate::store::{Home, SqliteStore, last_seq};
-use crate::{library, migrate, status};
 
 const CONTEXT: &str = "examine the store";
 

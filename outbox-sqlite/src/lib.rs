@@ -29,7 +29,6 @@
 //! holds a read transaction open.
 
 mod connect;
-mod edit;
 mod enqueue;
 mod error;
 mod identity;
@@ -41,30 +40,22 @@ mod witness;
 
 mod store;
 
-mod coverage;
 mod filling;
 mod opening;
 mod parking;
 mod requested;
+mod routes;
 mod session;
 mod settle;
 mod unrouted;
 
 mod admin;
-mod adopt;
 mod backlog;
-mod declare;
 mod doctor;
-mod ledger;
 mod maintain;
-mod migrate;
-mod operate;
 mod report;
-mod request;
-mod status;
 
 mod applied;
-mod audit;
 mod dead_letters;
 mod inbox;
 mod prune;

@@ -36,7 +36,7 @@ pub(crate) async fn load(
 ) -> Result<Opened, StoreError> {
     // Before the first read, which fixes what `tx` sees: others go on handing out.
     let handed_out = store.witness().highest()?;
-    crate::migrate::check_version(tx).await?;
+    crate::admin::migrate::check_version(tx).await?;
     if !holds(tx, lease).await? {
         return Err(lost(lease));
     }

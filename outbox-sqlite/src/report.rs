@@ -5,8 +5,8 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
+use crate::admin::request::check_name;
 use crate::error::{failed, other};
-use crate::request::check_name;
 use crate::row::{get, now};
 use crate::store::{SqliteStore, commit};
 

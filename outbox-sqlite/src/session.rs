@@ -9,14 +9,14 @@ use outbox_core::{
 };
 use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 
+use crate::admin::edit;
 use crate::connect::options;
-use crate::coverage::Routes;
-use crate::edit;
 use crate::error::failed;
 use crate::filling::Filling;
 use crate::opening::load;
 use crate::parking::{Behind, followers, marker, parked_rows};
 use crate::requested::requests;
+use crate::routes::Routes;
 use crate::row::{
     DELIVERY, Strings, delivery_columns, from_micros, get, message_columns, pending, to_micros,
     with_row,

@@ -11,12 +11,13 @@ use outbox_core::{
 use sqlx::sqlite::{SqlitePool, SqliteRow};
 use sqlx::{Row, Sqlite, SqliteConnection, Transaction};
 
+use crate::admin::migrate;
 use crate::connect::{check_folder, open_pool, options};
 use crate::error::failed;
 use crate::row::{get, now};
 use crate::session::SqliteSession;
 use crate::witness::Witness;
-use crate::{backlog, identity, library, limits, maintain, migrate, report};
+use crate::{backlog, identity, library, limits, maintain, report};
 
 /// A store in one SQLite file. Cheap to clone; safe from any task.
 #[derive(Clone, Debug)]

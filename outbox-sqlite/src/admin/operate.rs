@@ -5,13 +5,13 @@ use outbox_core::{Operate, Removal, RequestAction, Selection, Seq, Served, Store
 use sqlx::sqlite::{SqliteArguments, SqliteRow};
 use sqlx::{AssertSqlSafe, Sqlite, SqliteConnection};
 
-use crate::audit;
-use crate::coverage::Routes;
-use crate::declare::{check_former, check_name};
+use super::audit;
+use super::declare::{check_former, check_name};
+use super::request;
 use crate::error::failed;
 use crate::limits::RELAY_SILENCE_MAX;
 use crate::opening::config;
-use crate::request;
+use crate::routes::Routes;
 use crate::row::{get, now};
 use crate::store::{SqliteStore, commit, last_seq};
 

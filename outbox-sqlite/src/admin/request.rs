@@ -6,10 +6,10 @@ use outbox_core::{RequestAction, Selection, Seq, StoreError};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
-use crate::audit;
-use crate::coverage::Routes;
+use super::audit;
 use crate::error::{failed, other};
 use crate::limits::REQUEST_MESSAGES_MAX;
+use crate::routes::Routes;
 use crate::row::{get, now, to_micros};
 use crate::store::{SqliteStore, commit};
 

@@ -9,14 +9,14 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
+use super::edit::edits;
+use super::request::check_name;
 use crate::backlog::measure;
-use crate::coverage::Routes;
-use crate::edit::edits;
 use crate::error::failed;
 use crate::limits::{BACKLOG_ROWS_ASKED, EXCEPTIONS_DEFAULT, EXCEPTIONS_MAX};
 use crate::opening::config;
 use crate::report::relays;
-use crate::request::check_name;
+use crate::routes::Routes;
 use crate::row::{Strings, from_micros, get, message_columns, pending, state, uuid};
 use crate::store::last_seq;
 

@@ -5,9 +5,9 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 use uuid::Uuid;
 
-use crate::audit;
+use super::audit;
+use super::migrate;
 use crate::error::failed;
-use crate::migrate;
 use crate::opening::set_sequence;
 use crate::row::get;
 use crate::store::{Home, SqliteStore, commit, last_seq};

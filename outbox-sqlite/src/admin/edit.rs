@@ -5,10 +5,10 @@ use outbox_core::{Edit, Edited, Headers, RequestAction, Seq, StoreError, Waiting
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
+use super::{audit, request};
 use crate::error::{corrupt, failed, other};
 use crate::row::{from_micros, get, now};
 use crate::store::{SqliteStore, commit};
-use crate::{audit, request};
 
 const CONTEXT: &str = "edit messages";
 

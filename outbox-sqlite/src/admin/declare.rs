@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use outbox_core::{Destination, Seq, Start, StoreError, limits};
 use sqlx::SqliteConnection;
 
-use crate::audit;
+use super::audit;
 use crate::error::{failed, other};
 use crate::opening::config;
 use crate::row::{get, now, to_micros};

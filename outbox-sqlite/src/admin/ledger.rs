@@ -6,9 +6,9 @@ use outbox_core::{CommitLedger, Committed, Extent, Fate, Seq, StoreError};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
-use crate::coverage::Routes;
+use super::request::check_name;
 use crate::error::{corrupt, failed};
-use crate::request::check_name;
+use crate::routes::Routes;
 use crate::row::{Strings, from_micros, get, shown, to_micros, uuid};
 use crate::store::{SqliteStore, last_seq};
 
