@@ -16,8 +16,8 @@ pub type Headers = BTreeMap<String, String>;
 /// Content type of a message when nothing else was said.
 const JSON: &str = "application/json";
 
-/// Headers that are written from a message's own fields, whatever broker it goes to. One of the message's own
-/// of such a name would be dropped, so it is refused.
+/// Headers that the relay writes from a message's own fields, for every broker. A message may have
+/// headers with these names: they are stored, and left out when it is published.
 pub const RESERVED_HEADERS: [&str; 5] = [
     "ce_id",
     "ce_time",
@@ -170,9 +170,6 @@ fn check_headers(headers: &Headers) -> Result<(), InvalidMessage> {
         if name.is_empty() || !name.bytes().all(|b| b.is_ascii_graphic()) {
             return Err(InvalidMessage::HeaderName { name: name.clone() });
         }
-        if RESERVED_HEADERS.contains(&name.as_str()) {
-            return Err(InvalidMessage::HeaderReserved { name: name.clone() });
-        }
         if value.contains('\0') {
             return Err(InvalidMessage::Nul {
                 field: "header value",
@@ -247,7 +244,7 @@ pub enum InvalidMessage {
         /// The topic.
         topic: String,
     },
-    /// A header that is written from one of the message's fields.
+    /// No longer returned: headers in [`RESERVED_HEADERS`] are accepted.
     #[error(
         "header {name:?} is written by the outbox itself: set the message's own field, or use another \
          name"
@@ -340,10 +337,9 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_would_be_dropped_is_refused() {
+    fn reserved_headers_are_accepted() {
         for name in RESERVED_HEADERS {
-            let error = Message::bytes("t", "").header(name, "x").validate();
-            assert!(error.unwrap_err().to_string().contains(name));
+            assert_eq!(Message::bytes("t", "").header(name, "x").validate(), Ok(()));
         }
         let own = Message::bytes("t", "").header("ce_type", "x");
         assert_eq!(own.validate(), Ok(()), "this one may be set");

@@ -21,7 +21,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use chrono::{DateTime, SecondsFormat, Utc};
-use outbox_core::{Headers, Pending};
+use outbox_core::{Headers, Pending, RESERVED_HEADERS};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -85,7 +85,9 @@ impl<'a> Envelope<'a> {
     /// `message` for a transport in which names of attributes begin with `prefix`.
     pub fn of(message: &'a Pending, format: Format, prefix: &str) -> Self {
         let own = message.headers.iter().flat_map(|headers| headers.iter());
-        let plain = own.filter(|(name, _)| attribute_of(name).is_none());
+        let plain = own.filter(|(name, _)| {
+            attribute_of(name).is_none() && !RESERVED_HEADERS.contains(&name.as_str())
+        });
         let mut headers: Vec<(Cow<'a, str>, Cow<'a, str>)> = plain
             .map(|(name, value)| (name.as_str().into(), value.as_str().into()))
             .collect();
@@ -318,6 +320,22 @@ mod tests {
             payload: Bytes::from_static(payload),
             headers: Some(Arc::new(headers.into())),
             ..pending(7, "orders.placed", Some("c-7"))
+        }
+    }
+
+    #[test]
+    fn reserved_headers_of_a_message_are_not_published() {
+        let plain = pending(7, "orders.placed", Some("c-7"));
+        let headers = RESERVED_HEADERS.map(|name| (name.to_owned(), Uuid::max().to_string()));
+        let message = Pending {
+            headers: Some(Arc::new(headers.into())),
+            ..plain.clone()
+        };
+        for format in [Format::Binary, Format::Structured] {
+            for prefix in ["ce_", "ce-"] {
+                let expected = Envelope::of(&plain, format, prefix);
+                assert_eq!(Envelope::of(&message, format, prefix), expected);
+            }
         }
     }
 
