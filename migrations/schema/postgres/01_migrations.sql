@@ -1,0 +1,23 @@
+-- The schema and its migration history (migrations/README.md).
+
+create schema {schema};
+
+-- Breaking migrations. A binary rejects the schema if it does not know one of them.
+create table {schema}._migrations (
+    version        bigint      not null constraint _migrations_pkey primary key,
+    description    text        not null,
+    installed_on   timestamptz not null default now(),
+    success        boolean     not null,
+    checksum       bytea       not null,
+    execution_time bigint      not null
+);
+
+-- Additive migrations. A binary ignores those that it does not know.
+create table {schema}._additive_migrations (
+    version        bigint      not null constraint _additive_migrations_pkey primary key,
+    description    text        not null,
+    installed_on   timestamptz not null default now(),
+    success        boolean     not null,
+    checksum       bytea       not null,
+    execution_time bigint      not null
+);

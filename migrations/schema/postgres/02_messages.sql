@@ -1,0 +1,141 @@
+-- The message table, its partitions, and the settings of topics.
+
+-- The log. The order of the columns matters:
+--   xid stands before seq, so that its default is evaluated first. A transaction therefore has its
+--   xid before it takes a seq, which is what makes a fence of a gap sound (docs/gaps.md).
+--   seq is GENERATED ALWAYS with CACHE 1: a cached or hand-picked seq would commit below a fence.
+--   created_at is clock_timestamp(), not now(): it is taken beside the seq, so that it grows with
+--   seq up to the concurrency of the writers, and "start at time T" can search the log by seq. now() is
+--   the start of the transaction, hours old in a long one.
+-- NULL stands for the usual value (content type application/json, no headers) to save WAL.
+-- Topic and key compare by bytes (COLLATE "C"): cheaper, and safe from a collation upgrade.
+create table {schema}.message (
+    xid           xid8        not null default pg_current_xact_id(),
+    seq           bigint      not null generated always as identity
+                              (sequence name {schema}.message_seq increment by 1 cache 1 no cycle),
+    id            uuid        not null,
+    topic         text        collate "C" not null,
+    key           text        collate "C",
+    payload       bytea       not null,
+    content_type  text        collate "C",
+    headers       jsonb,
+    created_at    timestamptz not null default clock_timestamp(),
+    deliver_after timestamptz,
+    expires_at    timestamptz,
+    constraint message_pkey primary key (seq)
+) partition by range (seq);
+
+comment on table {schema}.message is
+    'Append-only log of enqueued messages, partitioned by seq. Written by the enqueue functions only.';
+
+-- The net: an insert never fails because a partition is missing. Its first row is an alert.
+create table {schema}.message_default
+    (like {schema}.message including all excluding identity);
+alter table {schema}.message attach partition {schema}.message_default default;
+
+-- The first partitions, 1,000,000 seqs each; house-keeping attaches more, well ahead. Made by LIKE
+-- and ATTACH, because CREATE … PARTITION OF would lock the log against writers.
+do $$
+declare
+    width constant bigint := 1000000;
+    lo bigint;
+begin
+    for i in 0..7 loop
+        lo := i * width + 1;
+        execute format('create table %I.%I (like {schema_in_text}.message including all excluding identity)',
+                       {schema_literal}, 'message_p' || lo);
+        execute format('alter table {schema_in_text}.message attach partition %I.%I for values from (%s) to (%s)',
+                       {schema_literal}, 'message_p' || lo, lo, lo + width);
+    end loop;
+end
+$$;
+
+-- Messages that outlive their partition: something (a schedule, a parked key, a dead letter) still
+-- needs them. Same columns; no defaults, for it holds copies.
+create table {schema}.kept (
+    xid           xid8        not null,
+    seq           bigint      not null constraint kept_pkey primary key,
+    id            uuid        not null,
+    topic         text        collate "C" not null,
+    key           text        collate "C",
+    payload       bytea       not null,
+    content_type  text        collate "C",
+    headers       jsonb,
+    created_at    timestamptz not null,
+    deliver_after timestamptz,
+    expires_at    timestamptz
+);
+
+-- Declared topics. A strict topic has a total order for each key: enqueue locks the row of (topic,
+-- key) in strict_key before it takes a seq.
+create table {schema}.topic (
+    name   text    collate "C" not null constraint topic_pkey primary key,
+    strict boolean not null default false
+);
+
+-- Keys of strict topics that were locked: by hash, so that two keys that collide wait for each
+-- other, and nothing worse. A row says nothing but that it can be locked; it may go whenever nobody
+-- holds it.
+create table {schema}.strict_key (
+    hash bigint not null constraint strict_key_pkey primary key
+);
+
+-- How far a file was imported: moves in the transaction that enqueues its lines.
+create table {schema}.import (
+    source   text   not null constraint import_pkey primary key,
+    position bigint not null
+);
+
+-- The partitions of the log, with lo included and hi not; both are NULL for the default partition.
+-- detaching: left over from a DETACH CONCURRENTLY that did not finish; its rows are invisible.
+create function {schema}.partitions()
+returns table (name text, oid oid, lo bigint, hi bigint, is_default boolean, detaching boolean)
+language sql stable
+set search_path = pg_catalog, pg_temp
+as $$
+    select c.relname::text, c.oid, b.bound[1]::bigint, b.bound[2]::bigint, b.bound is null,
+           i.inhdetachpending
+      from pg_inherits i
+      join pg_class c on c.oid = i.inhrelid
+     cross join lateral (select regexp_match(pg_get_expr(c.relpartbound, c.oid),
+           '^FOR VALUES FROM \(''?(-?\d+)''?\) TO \(''?(-?\d+)''?\)$')) b(bound)
+     where i.inhparent = '{schema_in_text}.message'::regclass
+$$;
+
+-- Rows in the default partition, counted up to 1,000,000: the first one is an alert.
+create function {schema}.default_rows() returns bigint
+language sql stable security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    select count(*) from (select from {schema}.message_default limit 1000000) r
+$$;
+
+-- The first seq whose message was created at that time or later, or the next one to come. By
+-- halves, for created_at grows with seq: it is taken beside it, so the two differ by no more than
+-- the writers' concurrency (and by what the server's clock was set back). Callers allow some
+-- seconds.
+create function {schema}.seq_at(at timestamptz) returns bigint
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    lo bigint := 1;
+    hi bigint;
+    middle bigint;
+    found record;
+begin
+    select s.last_value + 1 into hi from {schema}.message_seq s;
+    while lo < hi loop
+        middle := lo + (hi - lo) / 2;
+        select m.seq, m.created_at into found from {schema}.message m
+         where m.seq >= middle and m.seq < hi order by m.seq limit 1;
+        if found.seq is null or found.created_at >= at then
+            hi := middle;
+        else
+            lo := found.seq + 1;
+        end if;
+    end loop;
+    return lo;
+end
+$$;

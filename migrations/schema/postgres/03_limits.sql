@@ -1,0 +1,99 @@
+-- Message validation. The limits are those of outbox_core::limits; errors have SQLSTATE 22023.
+
+-- Returns the first problem with these headers, or NULL. Names that the relay writes itself
+-- (ce_id, content-type, …) are accepted: the relay publishes its own values in their place.
+create function {schema}.headers_problem(headers jsonb) returns text
+language plpgsql immutable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    entry record;
+    entries int := 0;
+    bytes int := 0;
+begin
+    if headers is null then
+        return null;
+    end if;
+    if jsonb_typeof(headers) <> 'object' then
+        return format('headers is a JSON %s: give an object of names and texts', jsonb_typeof(headers));
+    end if;
+    for entry in select h.key as name, h.value as value from jsonb_each(headers) h loop
+        entries := entries + 1;
+        if entry.name collate "C" !~ '^[!-~]+$' then
+            return format('header name %s must be printable ASCII without spaces, and not empty',
+                          to_json(entry.name));
+        end if;
+        if jsonb_typeof(entry.value) <> 'string' then
+            return format('header %s is a JSON %s: give a text', to_json(entry.name),
+                          jsonb_typeof(entry.value));
+        end if;
+        bytes := bytes + octet_length(entry.name) + octet_length(entry.value #>> '{}');
+    end loop;
+    if entries > 64 then
+        return format('headers: %s of them, the limit is 64', entries);
+    end if;
+    if bytes > 16384 then
+        return format('headers is %s bytes long, the limit is 16384', bytes);
+    end if;
+    return null;
+end
+$$;
+
+-- The first thing wrong with this message, or NULL. Slow and thorough: called only for a message
+-- that failed the one-expression check of the enqueue functions, to say why.
+create function {schema}.message_problem(
+    topic text, key text, payload bytea, content_type text, headers jsonb,
+    deliver_after timestamptz, expires_at timestamptz
+) returns text
+language plpgsql stable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    at int;
+begin
+    if topic is null then
+        return 'topic is null: give one';
+    elsif topic = '' then
+        return 'topic is empty: give at least one character, or leave it out';
+    elsif octet_length(topic) > 249 then
+        return format('topic is %s bytes long, the limit is 249', octet_length(topic));
+    elsif topic in ('.', '..') then
+        return format('topic %s is the name of a folder to brokers: use another one', to_json(topic));
+    elsif topic collate "C" ~ '[^A-Za-z0-9._-]' then
+        at := length(substring(topic collate "C" from '^[A-Za-z0-9._-]*'));
+        return format('topic %s has %s at byte %s: allowed are A-Z a-z 0-9 . _ -', to_json(topic),
+                      quote_literal(substring(topic from at + 1 for 1)), at);
+    elsif key = '' then
+        return 'key is empty: give at least one character, or leave it out';
+    elsif octet_length(key) > 512 then
+        return format('key is %s bytes long, the limit is 512', octet_length(key));
+    elsif payload is null then
+        return 'payload is null: give one (an empty one is allowed)';
+    elsif octet_length(payload) > 1048576 then
+        return format('payload is %s bytes long, the limit is 1048576', octet_length(payload));
+    elsif content_type = '' then
+        return 'content_type is empty: give at least one character, or leave it out';
+    elsif octet_length(content_type) > 127 then
+        return format('content_type is %s bytes long, the limit is 127', octet_length(content_type));
+    elsif deliver_after >= timestamptz '10000-01-01 00:00+00' or not isfinite(deliver_after) then
+        return format('deliver_after is %s: give a time before the year 10000', deliver_after);
+    elsif expires_at >= timestamptz '10000-01-01 00:00+00' or not isfinite(expires_at) then
+        return format('expires_at is %s: give a time before the year 10000', expires_at);
+    elsif expires_at <= deliver_after then
+        return format('expires_at %s is not after deliver_after %s: it could never be delivered',
+                      expires_at, deliver_after);
+    end if;
+    return {schema}.headers_problem(headers);
+end
+$$;
+
+-- Raises SQLSTATE 22023 for a message that exceeds a limit.
+create function {schema}.refuse(problem text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    raise exception using errcode = '22023', message = coalesce(problem, 'the message breaks a limit'),
+        hint = 'Nothing was written.';
+end
+$$;

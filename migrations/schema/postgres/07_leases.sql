@@ -1,0 +1,161 @@
+-- Relays, their leases and sessions, and the identity of the store.
+
+-- Heart beats. A relay is dead when its beat has not changed for the TTL on the observer's clock;
+-- the store's clock is never compared, beat_at is for people.
+create table {schema}.relay (
+    instance text        collate "C" not null constraint relay_pkey primary key,
+    beat     bigint      not null,
+    beat_at  timestamptz not null default now(),
+    -- The state of each destination, for `outbox status` and `outbox doctor`.
+    report   jsonb       not null default '{}',
+    constraint relay_beat_at_finite check (isfinite(beat_at))
+) with (fillfactor = 50);
+
+-- The leader of each destination. Every claim increases epoch. A settle locks this row and is
+-- guarded by epoch and route_version.
+create table {schema}.lease (
+    destination   text   collate "C" not null constraint lease_pkey primary key
+                  references {schema}.destination (name) on update cascade on delete cascade,
+    owner         text   collate "C",
+    epoch         bigint not null default 0,
+    route_version bigint not null default 0,
+    changed_at    timestamptz not null default clock_timestamp(),
+    login         text   collate "C"
+) with (fillfactor = 50);
+
+-- Records when the owner of a lease changed.
+create function {schema}.lease_changed() returns trigger
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    new.changed_at := clock_timestamp();
+    return new;
+end
+$$;
+create trigger lease_changed before update of owner on {schema}.lease
+    for each row when (new.owner is distinct from old.owner) execute function {schema}.lease_changed();
+
+-- Brokers remember the last epoch of each destination name. A destination that is declared or
+-- renamed continues after that name's last epoch.
+create function {schema}.lease_goes_on() returns trigger
+language plpgsql security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if tg_op = 'UPDATE' then
+        insert into {schema}.removed as r (name, epoch) values (old.destination, old.epoch)
+            on conflict on constraint removed_pkey do update set epoch = greatest(r.epoch, excluded.epoch);
+    end if;
+    new.epoch := greatest(new.epoch, (select r.epoch from {schema}.removed r where r.name = new.destination));
+    return new;
+end
+$$;
+create trigger lease_goes_on before insert or update of destination on {schema}.lease
+    for each row execute function {schema}.lease_goes_on();
+
+-- Records the login that claimed a lease. Only that login can settle or release it.
+create function {schema}.lease_login() returns trigger
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    new.login := session_user;
+    return new;
+end
+$$;
+create trigger lease_login before insert or update of epoch on {schema}.lease
+    for each row execute function {schema}.lease_login();
+
+-- A change of routes voids what sessions have read ahead under the old ones: their next settle
+-- finds another route_version, changes nothing, and they open again at the cursor. Whoever changes
+-- routes locks the lease row first, then reads the last seq, then writes the routes, in one
+-- transaction: the lock keeps the cursor from passing that seq under the old routes.
+create function {schema}.route_changed() returns trigger
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    update {schema}.lease set route_version = route_version + 1
+     where destination = coalesce(new.destination, old.destination);
+    return null;
+end
+$$;
+create trigger route_changed after insert or update or delete on {schema}.route
+    for each row execute function {schema}.route_changed();
+
+-- The next epoch of a lease that is still as it was seen; NULL when somebody else was faster. Waits
+-- for a settle of the old owner, so that none commits after this.
+create function {schema}.claim(destination text, instance text, seen_owner text, seen_epoch bigint)
+returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    claimed bigint;
+begin
+    insert into {schema}.lease as l (destination, owner, epoch)
+    select d.name, instance, seen_epoch + 1 from {schema}.destination d
+     where d.name = claim.destination and not d.paused
+        on conflict on constraint lease_pkey do update set owner = instance, epoch = l.epoch + 1
+            where l.epoch = seen_epoch and l.owner is not distinct from seen_owner
+    returning l.epoch into claimed;
+    return claimed;
+end
+$$;
+
+-- Gives a lease back, unless it was lost.
+create function {schema}.release(destination text, instance text, held_epoch bigint) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+    update {schema}.lease l set owner = null
+     where l.destination = release.destination and l.owner = instance and coalesce(l.login, session_user) = session_user and l.epoch = held_epoch
+$$;
+
+-- The living relay that leads a destination. The store's clock is not compared to decide who leads,
+-- only to tell people, and to keep an operator from taking a destination from under a relay.
+create function {schema}.led_by(wanted text) returns text
+language sql stable
+set search_path = pg_catalog, pg_temp
+as $$
+    select l.owner from {schema}.lease l join {schema}.relay r on r.instance = l.owner
+     where l.destination = wanted and r.beat_at > clock_timestamp() - interval '1 minute'
+$$;
+
+-- One row for each open session. Unlogged, so that a crash or a promotion empties it: a session
+-- that no longer finds its row must not trust what it remembers, even if a pooler hid the restart.
+create unlogged table {schema}.session (
+    destination text   collate "C" not null constraint session_pkey primary key,
+    token       uuid   not null,
+    epoch       bigint not null,
+    -- The row survives a clean shutdown and a cold backup. It must not count for another server.
+    started_at  timestamptz not null default pg_postmaster_start_time()
+) with (fillfactor = 50);
+
+-- Which history of seqs this is, and where the store was last at home.
+--
+-- Whatever a database holds is copied with it, so no number in it can tell a copy from the
+-- original: only where it runs can. The row is made by the first relay that opens the store, and
+-- compared by each that opens it later (outbox-postgres/src/identity.rs). history is random:
+-- brokers know the store's messages by it, and `outbox adopt` gives a copy one of its own.
+create table {schema}.identity (
+    one        boolean     not null default true constraint identity_pkey primary key check (one),
+    history    uuid        not null,
+    -- The cluster, the database and the table `message`: a dump that is restored has others.
+    system     bigint      not null,
+    database   bigint      not null,
+    relation   bigint      not null,
+    -- Another one: a standby was promoted, or a backup was restored to a point in time.
+    timeline   integer     not null,
+    -- The same: it is the very server that was running then.
+    started_at timestamptz not null,
+    -- How relays reach it, the latest last: host:port/database.
+    places     text[]      not null,
+    constraint identity_started_at_finite check (isfinite(started_at)),
+    constraint identity_started_at_in_time
+        check (started_at < timestamptz '10000-01-01 00:00:00+00'),
+    constraint identity_places_plain check (
+        cardinality(places) between 1 and 32 and array_ndims(places) = 1
+        and array_lower(places, 1) = 1 and array_position(places, null) is null)
+);

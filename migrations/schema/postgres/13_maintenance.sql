@@ -1,0 +1,233 @@
+-- Maintenance of partitions and progress tables. Each call is one short READ COMMITTED transaction.
+-- It waits at most 50 ms for a lock, and the next round retries it.
+
+-- True when this transaction is the one maintainer of the schema.
+create function {schema}.maintain_begin() returns boolean
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if current_setting('transaction_isolation') <> 'read committed' then
+        raise exception using errcode = '25000',
+            message = format('house-keeping needs read committed, this transaction is %s',
+                             current_setting('transaction_isolation'));
+    end if;
+    perform from {schema}.turn t where t.name = 'maintenance' for update skip locked;
+    return found;
+end
+$$;
+
+-- Attaches one partition ahead of the sequence; answers its name, or NULL when enough are there.
+--
+-- ATTACH lets inserts go on; it locks only the default partition, which is empty as a rule. When
+-- rows fell into that one, because nobody attached in time, it is read as a whole for each
+-- partition that is attached, and inserts into it wait for that. So the next partition is as wide
+-- as all that are to stand ahead: inserts wait once, and go there when the next one comes. It
+-- starts some way ahead, so that running inserts do not reach it while it is attached; the stretch
+-- between stays in the default partition until its retention is over.
+create function {schema}.maintain_attach() returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    width_min constant bigint := 1000000;
+    ahead_min constant int := 8;
+    head_start constant bigint := 100000;
+    last_seq bigint;
+    bound bigint;
+    passed int;
+    width bigint;
+    partition text;
+begin
+    if not {schema}.maintain_begin() then
+        return null;
+    end if;
+    select s.last_value into last_seq from {schema}.message_seq s;
+    select coalesce(max(p.hi), 1), count(*) filter (where p.hi <= last_seq)
+      into bound, passed
+      from {schema}.partitions() p;
+    -- The more are retained the wider the next: a busy log keeps a few hundred, not thousands.
+    width := width_min * (1 << least(passed / 50, 10));
+    if bound > last_seq + width * ahead_min then
+        return null;
+    end if;
+    if bound <= last_seq then
+        bound := last_seq + head_start;
+        width := width * ahead_min;
+    end if;
+    partition := 'message_p' || bound;
+    execute format('create table %I.%I (like {schema_in_text}.message including all excluding identity)',
+                   {schema_literal}, partition);
+    execute format('alter table {schema_in_text}.message attach partition %I.%I for values from (%s) to (%s)',
+                   {schema_literal}, partition, bound, bound + width);
+    return partition;
+end
+$$;
+
+-- Moves the sequence on to the next partition, when the oldest message of the one that takes
+-- inserts is older than the margin; answers how many seqs were left out.
+--
+-- They are taken one by one, for nextval never goes back, whoever takes seqs at the same time.
+-- setval would need a lock against every writer, or give seqs out twice. At most 1,000,000 in a
+-- round, which cost about a second and no lock; a wider partition takes some rounds. To readers
+-- they look like a transaction that was rolled back.
+create function {schema}.maintain_advance(retention interval) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    seqs_max constant bigint := 1000000;
+    last_seq bigint;
+    from_seq bigint;
+    next_seq bigint;
+    oldest timestamptz;
+begin
+    retention := {schema}.maintain_retention(retention);
+    if not {schema}.maintain_begin() then
+        return 0;
+    end if;
+    select s.last_value into last_seq from {schema}.message_seq s;
+    -- Between two partitions the default one takes inserts.
+    select max(bound) filter (where bound <= last_seq), min(bound) filter (where bound > last_seq)
+      into from_seq, next_seq
+      from {schema}.partitions() p cross join lateral (values (p.lo), (p.hi)) b(bound);
+    -- Behind the last one there is nothing to move on to: maintain_attach comes first.
+    if next_seq is null or next_seq - 1 <= last_seq
+       or not exists (select from {schema}.partitions() p where p.lo >= next_seq) then
+        return 0;
+    end if;
+    select m.created_at into oldest from {schema}.message m
+     where m.seq >= coalesce(from_seq, 0) and m.seq <= last_seq order by m.seq limit 1;
+    if oldest is null or oldest > clock_timestamp() - {schema}.retention_margin(retention) then
+        return 0;
+    end if;
+    return (select count(nextval('{schema_in_text}.message_seq'))
+              from generate_series(1, least(next_seq - 1 - last_seq, seqs_max)));
+end
+$$;
+
+-- Drops the oldest empty partition that the sequence has passed, when more than four stand; answers
+-- its name, or NULL. Dropping locks the whole log, for at most 50 ms: so one in a round, and the
+-- last few are left alone, which cost nothing.
+create function {schema}.maintain_drop() returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    shells_max constant int := 4;
+    shells text[] := '{}';
+    candidate record;
+    filled boolean;
+begin
+    if not {schema}.maintain_begin() then
+        return null;
+    end if;
+    for candidate in
+        select p.name from {schema}.partitions() p
+         where not p.detaching and p.hi <= {schema}.retention_floor()
+           and p.hi <= (select s.last_value from {schema}.message_seq s)
+         order by p.lo
+    loop
+        execute format('select exists (select from %I.%I)', {schema_literal}, candidate.name)
+           into filled;
+        if not filled then
+            shells := shells || candidate.name;
+        end if;
+        exit when cardinality(shells) > shells_max;
+    end loop;
+    if cardinality(shells) <= shells_max then
+        return null;
+    end if;
+    -- The log before its partition, as everybody else does; ONLY, or it would lock every partition.
+    lock table only {schema}.message in access exclusive mode;
+    execute format('lock table %I.%I in access exclusive mode', {schema_literal}, shells[1]);
+    execute format('select exists (select from %I.%I)', {schema_literal}, shells[1]) into filled;
+    if filled then
+        return null;
+    end if;
+    execute format('drop table %I.%I', {schema_literal}, shells[1]);
+    return shells[1];
+end
+$$;
+
+-- Lets the other progress table take the inserts, once the active one has grown: copies out of the
+-- idle table what is newest for its destination, under its own id, so that a settle that is being
+-- written now stays newer, and truncates it. Answers whether it did.
+create function {schema}.maintain_rotate() returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    bytes_max constant bigint := 1048576;
+    active smallint;
+    idle smallint;
+begin
+    if not {schema}.maintain_begin() then
+        return false;
+    end if;
+    select r.active, 1 - r.active into active, idle from {schema}.rotation r;
+    if pg_relation_size(format('{schema_in_text}.%I', 'progress_' || active)) < bytes_max then
+        return false;
+    end if;
+    execute format('lock table {schema_in_text}.%I in access exclusive mode', 'progress_' || idle);
+    execute format('insert into {schema_in_text}.%1$I
+                    select old.* from {schema_in_text}.%2$I old
+                     where old.id = (select max(o.id) from {schema_in_text}.%2$I o
+                                      where o.destination = old.destination)
+                       and old.id > coalesce((select max(n.id) from {schema_in_text}.%1$I n
+                                               where n.destination = old.destination), 0)',
+                   'progress_' || active, 'progress_' || idle);
+    perform {schema}.keep_history(idle);
+    execute format('truncate table {schema_in_text}.%I', 'progress_' || idle);
+    update {schema}.rotation set active = idle, rotated_at = now();
+    return true;
+end
+$$;
+
+-- Keeps what a table of progress says before it is emptied.
+create function {schema}.keep_history(idle smallint) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    execute format('insert into {schema_in_text}.progress_history
+                           (destination, id, cursor, settled_at, snapshot, gaps, look, look_through)
+                    select distinct on (p.destination, date_bin(''10 seconds'', p.settled_at, timestamptz ''epoch''))
+                           p.destination, p.id, p.cursor, p.settled_at, p.snapshot, p.gaps, p.look, p.look_through
+                      from {schema_in_text}.%I p
+                      join {schema_in_text}.destination d on d.name = p.destination
+                     order by p.destination, date_bin(''10 seconds'', p.settled_at, timestamptz ''epoch''), p.id desc
+                        on conflict on constraint progress_history_pkey do nothing', 'progress_' || idle);
+end
+$$;
+
+-- Lets go of rows of strict keys, some at a time, once there are very many; answers how many went.
+-- Locked ones are left out, and whoever waits for one that went makes it anew.
+create function {schema}.maintain_keys() returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    bytes_max constant bigint := 16777216;
+    rows_max constant int := 50000;
+    removed bigint;
+begin
+    if pg_relation_size('{schema_in_text}.strict_key') < bytes_max or not {schema}.maintain_begin() then
+        return 0;
+    end if;
+    delete from {schema}.strict_key k
+     where k.hash in (select s.hash from {schema}.strict_key s limit rows_max for update skip locked);
+    get diagnostics removed = row_count;
+    return removed;
+end
+$$;

@@ -1,0 +1,93 @@
+-- The audit trail of operators' decisions (docs/operations.md).
+
+-- Who decided what, when, and about how many messages. Triggers and functions of the schema write
+-- it, with the rights of its owner: whoever decides can neither leave it out nor say that it was
+-- somebody else (docs/operations.md).
+create table {schema}.audit (
+    id       bigint      not null generated always as identity constraint audit_pkey primary key,
+    at       timestamptz not null default clock_timestamp(),
+    xid      xid8        not null default pg_current_xact_id(),
+    login    text        not null default session_user,
+    address  inet        default inet_client_addr(),
+    action   text        not null,
+    subject  text        not null,
+    messages bigint      not null default 0,
+    -- The start of the transaction. With xid, it finds the earlier parts of a decision.
+    begun_at timestamptz not null default now()
+);
+create index audit_transaction on {schema}.audit (begun_at, xid, id);
+
+-- Writes an audit row. Consecutive parts of one decision in one transaction share a row.
+create function {schema}.note_decision(action text, subject text, messages bigint) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    update {schema}.audit a set messages = a.messages + note_decision.messages, at = clock_timestamp()
+     where a.id = (select max(l.id) from {schema}.audit l where l.begun_at = now() and l.xid = pg_current_xact_id())
+       and a.action = note_decision.action and a.subject = note_decision.subject;
+    if not found then
+        insert into {schema}.audit (action, subject, messages)
+        values (note_decision.action, note_decision.subject, note_decision.messages);
+    end if;
+end
+$$;
+
+-- Audits requests and their cancellation.
+create function {schema}.audit_request() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if tg_op = 'INSERT' then
+        perform {schema}.note_decision(new.action, new.destination, cardinality(new.seqs));
+    else
+        perform {schema}.note_decision('cancel', old.destination, cardinality(old.seqs));
+    end if;
+    return null;
+end
+$$;
+create trigger audit_request after insert on {schema}.request
+    for each row execute function {schema}.audit_request();
+create trigger audit_cancel after delete on {schema}.request
+    for each row when (old.applied_at is null) execute function {schema}.audit_request();
+
+-- Audits changes to destinations.
+create function {schema}.audit_destination() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if tg_op = 'DELETE' then
+        perform {schema}.note_decision('remove', old.name, 0);
+    elsif tg_op = 'INSERT' then
+        perform {schema}.note_decision('declare', new.name, 0);
+    else
+        if new.name <> old.name then
+            perform {schema}.note_decision('rename', old.name || ' to ' || new.name, 0);
+        elsif new.config <> old.config then
+            perform {schema}.note_decision('declare', new.name, 0);
+        end if;
+        if new.paused <> old.paused then
+            perform {schema}.note_decision(case when new.paused then 'pause' else 'resume' end, new.name, 0);
+        end if;
+    end if;
+    return null;
+end
+$$;
+create trigger audit_destination after insert or delete or update of name, config, paused on {schema}.destination
+    for each row execute function {schema}.audit_destination();
+
+-- Audits changes to the retention.
+create function {schema}.audit_retention() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform {schema}.note_decision('retention', new.retention::text, 0);
+    return null;
+end
+$$;
+create trigger audit_retention after update on {schema}.keeping
+    for each row when (new.retention::text is distinct from old.retention::text)
+    execute function {schema}.audit_retention();

@@ -1,0 +1,181 @@
+-- The consumer's side (docs/consumer.md). The inbox tables and their trigger can also be created
+-- alone, in the consumer's own database.
+
+-- The ids of the messages that each consumer has applied.
+create table {schema}.inbox (
+    consumer    text        collate "C" not null,
+    message_id  uuid        not null,
+    accepted_at timestamptz not null default clock_timestamp(),
+    constraint inbox_pkey primary key (consumer, message_id)
+);
+
+-- The records that a consumer could not apply.
+create table {schema}.inbox_dead (
+    id           bigint      not null generated always as identity constraint inbox_dead_pkey primary key,
+    consumer     text        collate "C" not null,
+    message_id   uuid,
+    topic        text        collate "C" not null,
+    "partition"  integer     not null,
+    "offset"     bigint      not null,
+    key          bytea,
+    payload      bytea       not null,
+    content_type text,
+    headers      jsonb       not null default '{}',
+    attempts     integer     not null,
+    error        text        not null,
+    dead_at      timestamptz not null default clock_timestamp(),
+    constraint inbox_dead_record
+        unique nulls not distinct (consumer, message_id, topic, "partition", "offset")
+);
+
+-- How far the processes of each consumer are: they say so every few seconds, for `outbox status`
+-- and for relays that watch them. It lies beside the inbox, in the consumer's own database; so it
+-- can be created alone, before or after.
+create table {schema}.inbox_consumer (
+    consumer           text        collate "C" not null,
+    instance           text        collate "C" not null,
+    -- When the oldest message was enqueued that is there and not applied; null: nothing waits.
+    waits_since        timestamptz constraint inbox_consumer_waits_since_finite check (isfinite(waits_since)),
+    -- Messages that wait; null: nobody can tell.
+    waiting            bigint      constraint inbox_consumer_waiting_whole check (waiting >= 0),
+    applied_per_second float8,
+    arrived_per_second float8,
+    reported_at        timestamptz not null default clock_timestamp(),
+    -- The login that created the row. Each login may use only a share of the names.
+    login              text        collate "C" default session_user,
+    constraint inbox_consumer_pkey primary key (consumer, instance)
+);
+
+-- Up to when ids of a consumer were forgotten: what is not newer and not there may have been
+-- applied.
+create table {schema}.inbox_pruned (
+    consumer text        collate "C" not null constraint inbox_pruned_pkey primary key,
+    up_to    timestamptz not null
+);
+
+-- With an id goes the letter of its message: nobody could tell any more that this was applied
+-- since, and it would be put back. Whoever forgets ids needs no right but that, and may do it by a
+-- DELETE of his own.
+create function {schema}.inbox_forgotten() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    delete from {schema}.inbox_dead d using forgotten f
+     where d.consumer = f.consumer and d.message_id = f.message_id;
+    insert into {schema}.inbox_pruned as p (consumer, up_to)
+    select f.consumer, max(f.accepted_at) from forgotten f group by f.consumer order by f.consumer
+        on conflict on constraint inbox_pruned_pkey do update set up_to = greatest(p.up_to, excluded.up_to);
+    return null;
+end
+$$;
+create trigger inbox_forgotten after delete on {schema}.inbox
+    referencing old table as forgotten for each statement execute function {schema}.inbox_forgotten();
+
+-- Consumers that are one role's. Whoever may accept for a consumer can make it skip a message, and
+-- every writer may accept: so the owner of the schema names the role whose members may do so for
+-- this one.
+create table {schema}.consumer (
+    name text collate "C" not null constraint consumer_pkey primary key,
+    role text collate "C" not null
+);
+
+-- Refuses what is no consumer's name, and whoever must not speak for it. session_user, because a
+-- function of another owner sees no other name of its caller.
+create function {schema}.check_consumer(consumer text) returns void
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    its_role text;
+begin
+    if (octet_length(consumer) between 1 and 63) is not true then
+        perform {schema}.refuse(format('consumer is %s bytes long, the limits are 1 and 63',
+            coalesce(octet_length(consumer)::text, 'null, not 1 to 63')));
+    end if;
+    select c.role into its_role from {schema}.consumer c where c.name = check_consumer.consumer;
+    if found and not exists (select from pg_roles r
+                              where r.rolname = its_role and pg_has_role(session_user, r.oid, 'member'))
+    then
+        raise exception using errcode = '42501',
+            message = format('consumer %s is for members of role %s, and %s is none', check_consumer.consumer, its_role,
+                             session_user),
+            hint = format('grant %I to %I', its_role, session_user);
+    end if;
+end
+$$;
+
+-- Records that a consumer applied a message, in the consumer's own transaction. Returns true the
+-- first time and false for a duplicate. Waits for a concurrent transaction that accepts the same
+-- id. The commit is made durable even if synchronous_commit is off, because the broker does not
+-- deliver the message again.
+create function {schema}.accept(consumer text, message_id uuid) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if message_id is null then
+        perform {schema}.refuse('message_id is null: give the id of the message');
+    end if;
+    perform {schema}.check_consumer(consumer);
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    insert into {schema}.inbox (consumer, message_id) values (consumer, message_id)
+        on conflict on constraint inbox_pkey do nothing;
+    return found;
+end
+$$;
+
+-- Leaves how far a consumer is, as the library's do by themselves. Each of several processes gives
+-- a name of its own. Every writer may call it, so names that nobody has registered are bounded, and
+-- a call never waits for another one: what is not noted now is with the next.
+create function {schema}.report_consumer(consumer text, waits_since timestamptz default null,
+                                         waiting bigint default null, instance text default '') returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '100ms'
+as $$
+declare
+    consumers_max constant bigint := 1000;
+    instances_max constant bigint := 100;
+begin
+    perform {schema}.check_consumer(consumer);
+    if (octet_length(instance) <= 63) is not true then
+        perform {schema}.refuse(format('instance is %s bytes long, the limit is 63',
+            coalesce(octet_length(instance)::text, 'null, not up to 63')));
+    end if;
+    if waiting < 0 then
+        perform {schema}.refuse(format('waiting is %s: give how many messages wait, or null', waiting));
+    end if;
+    if not exists (select from {schema}.inbox_consumer c
+                    where c.consumer = report_consumer.consumer and c.instance = report_consumer.instance)
+    then
+        if (select count(*) from {schema}.inbox_consumer c where c.consumer = report_consumer.consumer and c.login = session_user) >= instances_max then
+            perform {schema}.refuse(format('consumer %s has %s instances, which is the limit: give a process the same name '
+                'when it starts again', consumer, instances_max));
+        end if;
+        if not exists (select from {schema}.consumer c where c.name = report_consumer.consumer)
+           and not exists (select from {schema}.inbox_consumer c where c.consumer = report_consumer.consumer)
+           and greatest((select count(distinct c.consumer) from {schema}.inbox_consumer c),
+                        (select 4 * count(distinct c.consumer) from {schema}.inbox_consumer c
+                          where c.login = session_user)) >= consumers_max
+        then
+            perform {schema}.refuse(format('%s consumers are known here, or a quarter of them from this login, which is the limit for those that are not in '
+                '%I.consumer: delete old ones from inbox_consumer, or register this one', consumers_max, {schema_literal}));
+        end if;
+    end if;
+    begin
+        delete from {schema}.inbox_consumer c
+         where c.consumer = report_consumer.consumer and c.instance <> report_consumer.instance
+           and c.reported_at < clock_timestamp() - interval '1 day';
+        insert into {schema}.inbox_consumer as c (consumer, instance, waits_since, waiting)
+        values (report_consumer.consumer, report_consumer.instance, report_consumer.waits_since, report_consumer.waiting)
+            on conflict on constraint inbox_consumer_pkey do update
+               set waits_since = excluded.waits_since, waiting = excluded.waiting, reported_at = clock_timestamp();
+    exception when lock_not_available then
+        -- Somebody else says something of it in a transaction that is not over.
+        null;
+    end;
+end
+$$;

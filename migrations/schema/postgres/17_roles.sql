@@ -1,0 +1,169 @@
+-- How roles are created, privileges are granted, and objects get their owner.
+
+-- Every right of every role, in one place, and again whenever `outbox migrate` runs.
+--
+-- A role may be missing when a migration runs, or may not be acted for: on a managed server nobody
+-- is a superuser. So each right is written down as the statement that gives it, and given when it
+-- can be. What a later migration hands to grant_if() is written down as well.
+create table {schema}.rights (
+    id        integer not null generated always as identity constraint rights_pkey primary key,
+    role      text    collate "C" not null,
+    statement text    collate "C" not null constraint rights_statement unique
+);
+
+-- Roles belong to the cluster. `outbox migrate` and `outbox doctor` say which could not be made.
+create function {schema}.ensure_role(name text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if not exists (select from pg_roles where rolname = name) then
+        execute format('create role %I nologin', name);
+    end if;
+exception
+    when insufficient_privilege then
+        null;
+    when duplicate_object or unique_violation then
+        null; -- Another database of the cluster was faster.
+end
+$$;
+
+-- Invisible means lost: the relay would rather fail than be shown only some of the rows. A login
+-- role does not inherit these settings, so each session sets them again.
+create function {schema}.set_up_relay() returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if exists (select from pg_roles r where r.rolname = 'outbox_relay')
+       and not exists (select from pg_db_role_setting s join pg_roles r on r.oid = s.setrole
+                        where r.rolname = 'outbox_relay' and s.setdatabase = 0
+                          and s.setconfig @> array['row_security=off', 'plan_cache_mode=force_custom_plan'])
+    then
+        alter role outbox_relay set row_security = off;
+        alter role outbox_relay set plan_cache_mode = force_custom_plan;
+        alter role outbox_relay set default_transaction_isolation = 'read committed';
+    end if;
+exception
+    when insufficient_privilege then
+        null;
+end
+$$;
+
+-- Runs one statement of the table rights, if its role exists. `outbox migrate` calls this with its
+-- own privileges, so only a grant on an object of this schema to an outbox role is allowed.
+create function {schema}.give(role text, statement text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    plain constant text := replace(statement, '{schema_in_text}', '@');
+begin
+    if (role ~ '^outbox_[a-z]+$'
+        and plain ~ ('^grant [a-z_, ()]+ on (schema @|@[.][a-z0-9_]+(, @[.][a-z0-9_]+)*'
+                     '|function @[.][a-z0-9_]+[(][][a-z0-9_, ]*[)]) to ' || role || '$')) is not true
+    then
+        raise exception using errcode = '22023',
+            message = format('table {schema_in_text}.rights has %L for role %s, which is no right on this outbox',
+                             statement, role),
+            hint = 'look who may write into this table, and delete the row';
+    end if;
+    if not exists (select from pg_roles where rolname = role) then
+        return;
+    end if;
+    begin
+        execute statement;
+    exception
+        when insufficient_privilege then
+            null; -- `outbox migrate` and `outbox doctor` look at what is there, and say what to do about it.
+        when undefined_table or undefined_function or undefined_column or undefined_object then
+            delete from {schema}.rights r where r.statement = give.statement;
+    end;
+end
+$$;
+
+-- Records a grant in the table rights and runs it.
+create function {schema}.write_down(role text, statement text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    insert into {schema}.rights as r (role, statement) values (write_down.role, write_down.statement)
+        on conflict on constraint rights_statement do nothing;
+    perform {schema}.give(role, statement);
+end
+$$;
+
+-- Grants a privilege now, or in a later `outbox migrate` if the role does not exist yet.
+create function {schema}.grant_if(role text, what text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform {schema}.write_down(role, format('grant %s to %I', what, role));
+end
+$$;
+
+-- Has everything in the schema belong to one role: whoever made the schema, or outbox_owner, as
+-- which nobody logs in, where that was a superuser. So no function of the outbox runs with rights
+-- that the owner of its tables does not have: his triggers would have them too, and with those of
+-- one role for all outboxes of the cluster, every outbox.
+--
+-- Only what belongs to somebody else is changed, for a new owner takes a lock that every writer is
+-- in the way of. The sequence of a column goes with its table.
+create function {schema}.own_all() returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    keeper name;
+    alteration text;
+begin
+    select r.rolname into keeper
+      from pg_class c
+      join pg_namespace n on n.oid = c.relnamespace
+     cross join lateral (values (1, n.nspowner), (2, c.relowner)) o(place, oid)
+      join pg_roles r on r.oid = o.oid and not r.rolsuper
+     where c.oid = '{schema_in_text}._migrations'::regclass
+     order by o.place limit 1;
+    if keeper is null then
+        keeper := 'outbox_owner';
+        perform {schema}.ensure_role(keeper);
+        perform {schema}.grant_if(keeper, 'usage, create on schema {schema_in_text}');
+    end if;
+    for alteration in
+        select format('alter %s %s owner to %I',
+                      case c.relkind when 'v' then 'view' when 'S' then 'sequence' else 'table' end,
+                      c.oid::regclass, keeper)
+          from pg_class c
+         where c.relnamespace = '{schema_in_text}'::regnamespace and c.relkind in ('r', 'p', 'v', 'S')
+           and pg_get_userbyid(c.relowner) <> keeper
+           and not exists (select from pg_depend d where d.classid = 'pg_class'::regclass and d.objid = c.oid
+                              and d.refclassid = 'pg_class'::regclass and d.deptype in ('a', 'i') and d.refobjsubid > 0)
+        union all
+        select format('alter function %s owner to %I', p.oid::regprocedure, keeper)
+          from pg_proc p
+         where p.pronamespace = '{schema_in_text}'::regnamespace and pg_get_userbyid(p.proowner) <> keeper
+    loop
+        execute alteration;
+    end loop;
+exception
+    when insufficient_privilege then
+        null; -- `outbox doctor` says which functions belong to another role than the tables.
+end
+$$;
+
+-- Gives every right that is written down. `outbox migrate` calls it each time, so that roles which
+-- were missing have theirs once they are there.
+create function {schema}.give_rights() returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform {schema}.ensure_role(r.role) from (select distinct role from {schema}.rights order by 1) r;
+    perform {schema}.set_up_relay();
+    perform {schema}.give(r.role, r.statement)
+       from (select * from {schema}.rights order by id) r;
+    perform {schema}.own_all();
+end
+$$;

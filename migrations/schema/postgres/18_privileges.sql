@@ -1,0 +1,112 @@
+-- The privileges of each role (docs/operations.md).
+
+do $$
+begin
+    execute 'revoke all on all functions in schema {schema_in_text} from public';
+
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay', 'outbox_writer']) r, unnest(array[
+        'usage on schema {schema_in_text}']) g;
+
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on {schema_in_text}.message, {schema_in_text}.kept, {schema_in_text}.topic, '
+            '{schema_in_text}.consumer, {schema_in_text}.destination, {schema_in_text}.route, '
+            '{schema_in_text}.relay, {schema_in_text}.lease, {schema_in_text}.progress_0, '
+            '{schema_in_text}.progress_1, {schema_in_text}.progress, {schema_in_text}.rotation, '
+            '{schema_in_text}.delivery, {schema_in_text}.parked_key, {schema_in_text}.request, '
+            '{schema_in_text}.unrouted, {schema_in_text}.import, {schema_in_text}.identity, '
+            '{schema_in_text}.keeping, {schema_in_text}._migrations, {schema_in_text}.message_seq',
+        'execute on function {schema_in_text}.partitions()',
+        'execute on function {schema_in_text}.default_rows()',
+        'execute on function {schema_in_text}.seq_at(timestamptz)',
+        'execute on function {schema_in_text}.led_by(text)',
+        'select on {schema_in_text}.progress_history, {schema_in_text}.sent_late, '
+            '{schema_in_text}.edited',
+        'select on {schema_in_text}.inbox_consumer',
+        'select on {schema_in_text}.prepared',
+        'select on {schema_in_text}._additive_migrations']) g;
+
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader']) r, unnest(array[
+        'select on {schema_in_text}.inbox',
+        'select on {schema_in_text}.audit',
+        'select on {schema_in_text}.inbox_pruned']) g;
+
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_relay']) r, unnest(array[
+        'execute on function {schema_in_text}.declare_begin()',
+        'execute on function {schema_in_text}.declared_now(text[])']) g;
+
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_writer']) r, unnest(array[
+        'execute on function {schema_in_text}.enqueue(text, jsonb, text, jsonb, timestamptz, '
+            'timestamptz, uuid)',
+        'execute on function {schema_in_text}.enqueue_bytes(text, bytea, text, text, jsonb, '
+            'timestamptz, timestamptz, uuid)',
+        'execute on function {schema_in_text}.enqueue_many(jsonb)',
+        'execute on function {schema_in_text}.enqueue_many_bytes(text[], bytea[], text[], '
+            'text[], jsonb[], timestamptz[], timestamptz[], uuid[])',
+        'execute on function {schema_in_text}.check_outgoing(text, text, bytea, text, jsonb, '
+            'timestamptz, timestamptz)',
+        'execute on function {schema_in_text}.lock_outgoing(text, text)',
+        'insert on {schema_in_text}.outgoing']) g;
+
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator']) r, unnest(array[
+        'execute on function {schema_in_text}.begin_progress(text, text, bigint)',
+        'execute on function {schema_in_text}.adopt_progress(text, text, boolean)',
+        'execute on function {schema_in_text}.close_route(text, text)',
+        'execute on function {schema_in_text}.pause_destination(text, boolean)',
+        'execute on function {schema_in_text}.remove_destination(text)',
+        'execute on function {schema_in_text}.rename_destination(text, text)',
+        'execute on function {schema_in_text}.cancel_resends(text)',
+        'execute on function {schema_in_text}.resend_unrouted(text, text[])',
+        'execute on function {schema_in_text}.forget_unrouted(text)',
+        'execute on function {schema_in_text}.edit_message(text, bigint, bytea, jsonb)',
+        'insert, update (position) on {schema_in_text}.import',
+        'update (retention) on {schema_in_text}.keeping',
+        'execute on function {schema_in_text}.add_destination(text, jsonb, boolean)',
+        'execute on function {schema_in_text}.change_destination(text, jsonb, boolean)',
+        'execute on function {schema_in_text}.reload_destination(text)',
+        'execute on function {schema_in_text}.open_route(text, text, bigint)',
+        'execute on function {schema_in_text}.leave_request(text, text, bigint[], integer)',
+        'execute on function {schema_in_text}.adopt_identity(uuid, bigint, bigint, bigint, '
+            'integer, timestamptz, text[])',
+        'execute on function {schema_in_text}.take_back(text, bigint[])']) g;
+
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_relay']) r, unnest(array[
+        'execute on function {schema_in_text}.claim(text, text, text, bigint)',
+        'execute on function {schema_in_text}.release(text, text, bigint)',
+        'execute on function {schema_in_text}.settle(text, bigint, bigint, text, bigint, '
+            'bigint, text, text, float8, bigint[], bigint[], text[], text[], text[], integer[], '
+            'timestamptz[], text[], integer[], boolean[], text[], text[], bigint[], bigint[], '
+            'text[], bigint[], bigint[], bigint[], text, text, bigint)',
+        'execute on function {schema_in_text}.maintain_attach()',
+        'execute on function {schema_in_text}.maintain_empty(interval)',
+        'execute on function {schema_in_text}.maintain_drop()',
+        'execute on function {schema_in_text}.maintain_rotate()',
+        'execute on function {schema_in_text}.maintain_sweep(interval)',
+        'execute on function {schema_in_text}.maintain_keys()',
+        'select, insert, update, delete on {schema_in_text}.relay',
+        'select, insert, update, delete on {schema_in_text}.session',
+        'insert, update (history, timeline, started_at, places) on {schema_in_text}.identity',
+        'execute on function {schema_in_text}.maintain_advance(interval)',
+        'update (report) on {schema_in_text}.relay',
+        'update (log, log_address) on {schema_in_text}.destination',
+        'update (reconciled) on {schema_in_text}.destination',
+        'update (checks, next_check, last_answer, overdue) on {schema_in_text}.prepared',
+        'execute on function {schema_in_text}.prepare_message(text, bigint, interval, uuid, '
+            'text, text, bytea, text, jsonb, timestamptz, timestamptz)',
+        'execute on function {schema_in_text}.decide_prepared(text, uuid, text)']) g;
+
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_writer']) r, unnest(array[
+        'execute on function {schema_in_text}.accept(text, uuid)',
+        'execute on function {schema_in_text}.report_consumer(text, timestamptz, bigint, '
+            'text)']) g;
+
+    perform {schema}.give_rights();
+end
+$$;

@@ -1,0 +1,20 @@
+-- The store's identity and its migration history. Times are microseconds since 1970 UTC unless
+-- stated otherwise. Ids are the 16 bytes of a UUID.
+
+-- Breaking migrations. The first additive one creates outbox_additive_migrations like this table.
+create table outbox_migrations (
+    version     integer primary key,
+    description text    not null,
+    run_at      integer not null
+) strict;
+
+-- Which file this is. store_id is random and goes with the file's contents; file is the identity
+-- of the file they were last at home in. A copy has the same store_id in another file, and must not
+-- publish until `outbox adopt` gives it a store_id of its own.
+create table outbox_store (
+    one              integer primary key check (one = 1),
+    store_id         text    not null,
+    file             text    not null,
+    -- Up to here messages without a route were counted, whichever destination did it.
+    unrouted_through integer not null default 0
+) strict;

@@ -1,0 +1,59 @@
+-- The consumer's side. It can also be created alone, in the consumer's own file.
+
+-- The ids of the messages that each consumer has applied.
+create table outbox_inbox (
+    consumer    text    not null,
+    message_id  blob    not null,
+    accepted_at integer not null,
+    primary key (consumer, message_id)
+) strict, without rowid;
+
+-- The records that a consumer could not apply.
+create table outbox_inbox_dead (
+    -- Never used again: who forgets a letter by its number must not hit another that has taken it meanwhile.
+    id           integer primary key autoincrement,
+    consumer     text    not null,
+    message_id   blob,
+    topic        text    not null,
+    "partition"  integer not null,
+    "offset"     integer not null,
+    key          blob,
+    payload      blob    not null,
+    content_type text,
+    headers      text    not null default '{}',
+    attempts     integer not null,
+    error        text    not null,
+    dead_at      integer not null
+) strict;
+create unique index outbox_inbox_dead_record
+    on outbox_inbox_dead (consumer, ifnull(message_id, x''), topic, "partition", "offset");
+
+-- How far the processes of each consumer are: they say so every few seconds, for `outbox status`
+-- and for relays that watch them. It lies beside the inbox, in the consumer's own file; so it can
+-- be created alone. Times are milliseconds since 1970.
+create table outbox_inbox_consumer (
+    consumer           text    not null,
+    instance           text    not null,
+    -- When the oldest message was enqueued that is there and not applied; null: nothing waits.
+    waits_since        integer,
+    -- Messages that wait; null: nobody can tell.
+    waiting            integer,
+    applied_per_second real,
+    arrived_per_second real,
+    reported_at        integer not null,
+    primary key (consumer, instance)
+) strict, without rowid;
+
+-- Up to when ids of a consumer were forgotten, in milliseconds since 1970: what is not newer and
+-- not there may have been applied.
+create table outbox_inbox_pruned (
+    consumer text    not null primary key,
+    up_to    integer not null
+) strict, without rowid;
+
+-- Pruning an id also deletes the dead letter of its message.
+create trigger outbox_inbox_forgotten after delete on outbox_inbox begin
+    delete from outbox_inbox_dead where consumer = old.consumer and ifnull(message_id, x'') = old.message_id;
+    insert into outbox_inbox_pruned (consumer, up_to) values (old.consumer, old.accepted_at)
+        on conflict do update set up_to = max(up_to, excluded.up_to);
+end;
