@@ -49,6 +49,11 @@ begin
      where n.oid = home
        and r.oid <> me.oid and not r.rolsuper and r.rolname <> {trusted}
        and (o.place = 0 or r.rolname <> 'outbox_owner')
+       -- Release 3d6b46d gave the message table to this role. It is trusted unless an untrusted login is a member.
+       and (o.place = 0 or r.rolname <> 'outbox_maintainer'
+            or exists (select from pg_roles m
+                        where m.rolcanlogin and not m.rolsuper and m.oid <> me.oid and m.rolname <> {trusted}
+                          and pg_has_role(m.oid, r.oid, 'member')))
        and (me.rolsuper or not pg_has_role(r.oid, me.oid, 'usage'))
      order by o.place, o.oid
      limit 1;

@@ -1,14 +1,21 @@
 //! The SQL schema of the outbox, one folder for each store.
 //!
-//! The files say why each table is as it is; this crate only embeds them and puts the schema's
-//! name in. It runs nothing: the store crates do.
+//! This crate embeds the migrations and inserts the schema's name. The store crates run them.
+//! `schema/` holds the current tables and functions as readable files.
 
+mod history;
+#[cfg(test)]
+mod pinned;
 mod postgres;
+mod postgres_script;
 mod sqlite;
 
+pub use history::{Compatibility, History};
 pub use postgres::{
-    POSTGRES_VERSION, PostgresMigration, postgres, postgres_prepare, postgres_script,
+    MIGRATIONS_TABLE, POSTGRES_INBOX_LOCKS, POSTGRES_VERSION, PostgresMigration, postgres,
+    postgres_checksums, postgres_prepare, postgres_step,
 };
+pub use postgres_script::postgres_script;
 pub use sqlite::{SQLITE_INBOX, SQLITE_INBOX_LETTERS, SQLITE_VERSION, Script, sqlite};
 
 /// The inbox's tables alone, for a consumer's own database, with `{schema}` where the schema goes;

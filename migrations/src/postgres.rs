@@ -1,4 +1,4 @@
-//! The PostgreSQL migrations, and the same as one script for other tools.
+//! The PostgreSQL migrations.
 
 use std::fmt::Write;
 
@@ -93,29 +93,60 @@ const POSTGRES: &[(i64, &str, &str)] = &[
             include_str!("../postgres/0021_rights.sql")
         ),
     ),
+    (
+        22,
+        "upgrades",
+        concat!(
+            include_str!("../postgres/0022_additive.sql"),
+            include_str!("../postgres/0022_headers.sql"),
+            include_str!("../postgres/0022_repair.sql")
+        ),
+    ),
 ];
+
+/// The migrations that older binaries can ignore (see `README.md`). All others are breaking.
+const ADDITIVE: &[i64] = &[22];
+
+/// The text that release 3d6b46d had for migrations 2 to 5. Stores that it created have these
+/// checksums until migration [`REPAIR`].
+const FORMER: &[(i64, &str)] = &[
+    (2, include_str!("../postgres/3d6b46d/0002_roles.sql")),
+    (3, include_str!("../postgres/3d6b46d/0003_enqueue.sql")),
+    (4, include_str!("../postgres/3d6b46d/0004_maintenance.sql")),
+    (5, include_str!("../postgres/3d6b46d/0005_outgoing.sql")),
+];
+
+/// The migration that makes a schema of 3d6b46d equal to a new one.
+const REPAIR: i64 = 22;
+
+/// Locks to take before a migration. It must not wait for a lock while it holds one that business
+/// transactions need: they would wait twice, and could be chosen as deadlock victims.
+const LOCKS: &[(i64, &str)] = &[
+    (11, "lock table {schema}.relay, {schema}.destination;\n"),
+    (21, POSTGRES_INBOX_LOCKS),
+];
+
+/// Locks an existing inbox for an upgrade, with `{schema}` where the schema goes. It waits for one
+/// table only, so it cannot deadlock with a consumer.
+pub const POSTGRES_INBOX_LOCKS: &str = "lock table {schema}.inbox in share row exclusive mode;
+lock table {schema}.inbox_dead nowait;
+";
+
+/// Later fixes that also run in the transaction of the migration that needs them. Migration 11
+/// alone would reject headers that running writers send.
+const EARLY_FIXES: &[(i64, &str)] = &[(11, include_str!("../postgres/0022_headers.sql"))];
+
+/// Name of the table, inside the schema, that records breaking migrations.
+pub const MIGRATIONS_TABLE: &str = "_migrations";
+
+/// Name of the table, inside the schema, that records additive migrations.
+const ADDITIVE_MIGRATIONS_TABLE: &str = "_additive_migrations";
 
 /// The PostgreSQL schema version that this program is written for.
 pub const POSTGRES_VERSION: i64 = POSTGRES[POSTGRES.len() - 1].0;
 
 /// What comes before each migration, in its transaction.
 const PREPARE: &str = include_str!("../postgres/prepare.sql");
-
-/// Around a script. Nothing that others have put on the path may stand for a function or an operator of the
-/// server's; whoever runs the script goes on with the path that was there.
-const SCRIPT_BEGIN: &str = "do $$
-begin
-    perform pg_catalog.set_config('outbox.search_path', pg_catalog.current_setting('search_path'), false);
-    perform pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', false);
-end
-$$;
-";
-const SCRIPT_END: &str = "do $$
-begin
-    perform pg_catalog.set_config('search_path', pg_catalog.current_setting('outbox.search_path'), false);
-end
-$$;
-";
 
 /// One step of the PostgreSQL schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +155,7 @@ pub struct PostgresMigration {
     pub version: i64,
     /// What it does, in a word.
     pub description: &'static str,
-    /// Its statements, the one that notes it in `_migrations` included. They are run in one transaction.
+    /// Its statements, including the one that records it. They are run in one transaction.
     pub sql: String,
     /// Of its text: a schema that was made from another one is not ours.
     pub checksum: Vec<u8>,
@@ -134,14 +165,18 @@ impl PostgresMigration {
     fn new(&(version, description, text): &(i64, &'static str, &str), schema: &str) -> Self {
         let text = in_schema(text, schema);
         let checksum = checksum(&text);
-        let hex = checksum.iter().fold(String::new(), |mut hex, byte| {
-            let _ = write!(hex, "{byte:02x}");
-            hex
-        });
-        let noted = format!(
-            "\ninsert into {{schema}}._migrations (version, description, success, checksum, execution_time)\n\
-             values ({version}, '{description}', true, decode('{hex}', 'hex'), 0);\n"
+        let table = match ADDITIVE.contains(&version) {
+            true => ADDITIVE_MIGRATIONS_TABLE,
+            false => MIGRATIONS_TABLE,
+        };
+        let mut noted = format!(
+            "\ninsert into {{schema}}.{table} (version, description, success, checksum, execution_time)\n\
+             values ({version}, '{description}', true, decode('{}', 'hex'), 0);\n",
+            hex(&checksum)
         );
+        if version == REPAIR {
+            noted += &replace_former_checksums(schema);
+        }
         Self {
             version,
             description,
@@ -151,8 +186,31 @@ impl PostgresMigration {
     }
 }
 
+/// Records today's checksums for the migrations in [`FORMER`], which is what `outbox migrate` of
+/// 974c535 expects. They depend on the schema's name, so the migration's file cannot hold them.
+fn replace_former_checksums(schema: &str) -> String {
+    let edited = POSTGRES
+        .iter()
+        .filter(|m| FORMER.iter().any(|former| former.0 == m.0));
+    edited.fold(String::new(), |mut sql, (version, _, text)| {
+        let _ = writeln!(
+            sql,
+            "update {{schema}}._migrations set checksum = decode('{}', 'hex') where version = {version};",
+            hex(&checksum(&in_schema(text, schema)))
+        );
+        sql
+    })
+}
+
+pub(crate) fn hex(bytes: &[u8]) -> String {
+    bytes.iter().fold(String::new(), |mut hex, byte| {
+        let _ = write!(hex, "{byte:02x}");
+        hex
+    })
+}
+
 /// As sqlx's migrator computes it, which wrote the older ones.
-fn checksum(text: &str) -> Vec<u8> {
+pub(crate) fn checksum(text: &str) -> Vec<u8> {
     let sql = AssertSqlSafe(text.to_owned()).into_sql_str();
     let migration = Migration::new(0, "".into(), MigrationType::Simple, sql, false);
     migration.checksum.into_owned()
@@ -174,40 +232,27 @@ pub fn postgres_prepare(schema: &str, trusted: Option<&str>) -> String {
     in_schema(PREPARE, schema).replace("{trusted}", &trusted)
 }
 
-/// Everything that brings `schema` from the version `from` (0: nothing is there) to `to`, as plain SQL for other
-/// tools, to be run in one transaction.
-pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) -> String {
-    let check = format!(
-        "do $$
-declare
-    found_version constant bigint := (select coalesce(max(version), 0) from {{schema}}._migrations);
-begin
-    if found_version <> {from} then
-        raise exception 'this script begins at version {from}, and the schema is at version %', found_version
-            using hint = format('print one with `outbox migrate --print --from %s`', found_version);
-    end if;
-end
-$$;
-"
-    );
-    let mut script = format!(
-        "-- The outbox's schema from version {from} to {to}, as `outbox migrate` would bring it about.\n\
-         -- Run it in one transaction: psql --single-transaction --set ON_ERROR_STOP=1 --file …\n\n"
-    );
-    script += SCRIPT_BEGIN;
-    script += &postgres_prepare(schema, trusted);
-    script += &in_schema(&check, schema);
-    for migration in postgres(schema) {
-        if migration.version > from && migration.version <= to {
-            let _ = write!(
-                script,
-                "\n-- Version {}: {}\n\n",
-                migration.version, migration.description
-            );
-            script += &migration.sql;
-        }
-    }
-    script + "\n" + SCRIPT_END
+/// Returns each version with every checksum that a release has recorded for it in `schema`.
+pub fn postgres_checksums(schema: &str) -> Vec<(i64, Vec<u8>)> {
+    let current = POSTGRES.iter().map(|&(version, _, text)| (version, text));
+    let all = current.chain(FORMER.iter().copied());
+    all.map(|(version, text)| (version, checksum(&in_schema(text, schema))))
+        .collect()
+}
+
+/// Returns the SQL that applies `migration` of `schema` while writers are running. Run it in one
+/// transaction after [`postgres_prepare`], with a short `lock_timeout`, and retry on SQLSTATE 55P03.
+pub fn postgres_step(migration: &PostgresMigration, schema: &str) -> String {
+    entry(LOCKS, migration.version, schema) + &with_early_fixes(migration, schema)
+}
+
+pub(crate) fn with_early_fixes(migration: &PostgresMigration, schema: &str) -> String {
+    migration.sql.clone() + &entry(EARLY_FIXES, migration.version, schema)
+}
+
+fn entry(list: &[(i64, &str)], version: i64, schema: &str) -> String {
+    let found = list.iter().find(|entry| entry.0 == version);
+    found.map_or_else(String::new, |(_, sql)| in_schema(sql, schema))
 }
 
 #[cfg(test)]
@@ -222,33 +267,28 @@ mod tests {
     }
 
     #[test]
-    fn no_placeholder_is_left_over() {
-        let script = postgres_script("outbox", 0, POSTGRES_VERSION, Some("o'brien"));
-        for left in ["{schema", "{trusted"] {
-            assert!(!script.contains(left), "{left}");
+    fn new_migrations_restate_whole_functions() {
+        for (version, _, text) in POSTGRES.iter().filter(|m| m.0 > 21) {
+            for source in [
+                "pg_get_functiondef",
+                "pg_get_ruledef",
+                "pg_get_viewdef",
+                "prosrc",
+            ] {
+                assert!(
+                    !text.to_lowercase().contains(source),
+                    "migration {version} reads {source}. Hint: copy the whole definition from migrations/schema"
+                );
+            }
         }
     }
 
-    /// What was released is never edited: a schema that was made from it would be refused.
+    /// A relay that logs in as a superuser rejects a schema with a trigger that it does not know.
     #[test]
-    fn released_migrations_are_what_they_were() {
-        let sums: Vec<String> = postgres("outbox")
-            .iter()
-            .map(|m| {
-                m.checksum
-                    .iter()
-                    .take(4)
-                    .map(|b| format!("{b:02x}"))
-                    .collect()
-            })
-            .collect();
-        assert_eq!(sums[..RELEASED.len()], RELEASED);
+    fn additive_migrations_create_no_trigger() {
+        for (version, _, text) in POSTGRES.iter().filter(|m| ADDITIVE.contains(&m.0)) {
+            let text = text.to_lowercase().replace("or replace ", "");
+            assert!(!text.contains("create trigger"), "migration {version}");
+        }
     }
-
-    /// The first bytes of the checksums in the schema `outbox`.
-    const RELEASED: [&str; 16] = [
-        "b020e380", "68689e6e", "b9b30739", "ada868c0", "8e3ecea2", "3f4b8861", "8d8b1b36",
-        "67f078d7", "251fa33c", "40a9e5c5", "9ddaf560", "87f22ae4", "46631235", "9250382b",
-        "75db75cd", "c84b2d89",
-    ];
 }

@@ -11,6 +11,16 @@ pub struct Script {
     pub sql: &'static str,
 }
 
+impl Script {
+    /// Returns whether binaries that lack this migration can keep using the store.
+    pub fn is_additive(&self) -> bool {
+        ADDITIVE.contains(&self.version)
+    }
+}
+
+/// The migrations that older binaries can ignore (see `README.md`). All others are breaking.
+const ADDITIVE: &[i64] = &[];
+
 const SQLITE: &[Script] = &[
     Script {
         version: 1,

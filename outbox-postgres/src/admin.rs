@@ -20,6 +20,7 @@ mod audit;
 mod declare;
 mod desk;
 mod edit;
+mod history;
 mod import;
 mod ledger;
 mod logs;

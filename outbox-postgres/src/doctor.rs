@@ -52,15 +52,9 @@ pub(crate) async fn doctor(desk: &Desk<'_>) -> Result<Vec<Finding>, StoreError> 
     Ok(findings)
 }
 
-fn schema(checked: Result<(), StoreError>) -> Result<Finding, StoreError> {
+fn schema(checked: Result<i64, StoreError>) -> Result<Finding, StoreError> {
     match checked {
-        Ok(()) => Ok(ok(
-            "schema",
-            format!(
-                "the schema is at version {}",
-                outbox_migrations::POSTGRES_VERSION
-            ),
-        )),
+        Ok(version) => Ok(ok("schema", format!("the schema is at version {version}"))),
         Err(StoreError::Schema { problem, cure } | StoreError::Refused { problem, cure }) => {
             Ok(bad(Severity::Error, "schema", problem, cure))
         }

@@ -10,11 +10,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use outbox_core::limits::ERROR_TEXT_BYTES_MAX;
 use outbox_core::{ConsumerReport, Inbox, InboxError, Record};
-use outbox_migrations::{POSTGRES_INBOX, in_schema, quote_literal};
+use outbox_migrations::{POSTGRES_INBOX, POSTGRES_INBOX_LOCKS, in_schema, quote_literal};
 use sqlx::postgres::{PgArguments, PgPool, Postgres};
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor, Row, SqlSafeStr, SqlStr, Transaction};
 use uuid::Uuid;
+
+use crate::lock_wait::{LockWait, is_lock_timeout};
 
 /// Rows that one statement of [`PostgresInbox::prune`] removes: it must not hold locks for long.
 const PRUNE_ROWS: i64 = 10_000;
@@ -29,8 +31,8 @@ const ACCEPT_MANY: &str = "insert into {schema}.inbox (consumer, message_id)
      on conflict on constraint inbox_pkey do nothing
      returning message_id";
 
-/// How long a migration waits for a table.
-const LOCK_TIMEOUT: &str = "set local lock_timeout = '3s'";
+/// How long [`PostgresInbox::migrate`] retries its locks.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
 
 const BEGIN: &str = "begin isolation level read committed";
 
@@ -149,17 +151,19 @@ impl PostgresInbox {
     /// # Errors
     /// What the database says, a missing right to create for one.
     pub async fn migrate(&self) -> Result<(), InboxError> {
-        let mut races = 0;
+        let (mut races, mut wait) = (0, LockWait::new(LOCK_WAIT_MAX));
         loop {
-            match self.make_tables().await {
+            match self.make_tables(&mut wait).await {
+                Ok(false) => {}
                 // Two CREATE … IF NOT EXISTS at a time can collide in the catalogue: then the other one is there.
                 Err(error) if races < RACES_MAX && is_race(&error) => races += 1,
-                done => return done.map_err(failed),
+                done => return done.map(drop).map_err(failed),
             }
         }
     }
 
-    async fn make_tables(&self) -> sqlx::Result<()> {
+    /// Makes one attempt. Returns false if the tables were locked and another attempt is due.
+    async fn make_tables(&self, wait: &mut LockWait) -> sqlx::Result<bool> {
         let schema = quote_literal(&self.sql.schema);
         let there = format!(
             "select count(*) = 4, count(*) filter (where c.relname in ('inbox', 'inbox_dead')) = 2 from pg_catalog.pg_class c
@@ -171,28 +175,31 @@ impl PostgresInbox {
         // Without this look a role that may use the tables would need the right to create them.
         let row = tx.fetch_one(AssertSqlSafe(there)).await?;
         if row.try_get(0)? {
-            return tx.commit().await;
+            return tx.commit().await.map(|()| true);
         }
-        // Whoever uses the tables waits behind this one if it has to wait.
-        tx.execute(LOCK_TIMEOUT).await?;
-        let tables = format!("create schema if not exists {{schema}};\n{POSTGRES_INBOX}");
+        let is_upgrade: bool = row.try_get(1)?;
+        let locks = match is_upgrade {
+            true => wait.statement() + POSTGRES_INBOX_LOCKS,
+            false => format!("set local lock_timeout = {};\n", LOCK_WAIT_MAX.as_millis()),
+        };
+        let tables = format!("{locks}create schema if not exists {{schema}};\n{POSTGRES_INBOX}");
         let tables = in_schema(&tables, &self.sql.schema);
         let made = sqlx::raw_sql(AssertSqlSafe(tables)).execute(&mut *tx).await;
-        match made {
-            Ok(_) => tx.commit().await,
-            // An inbox that an older version has made does without what is newer: for want of a right, or because somebody
-            // holds its tables.
-            Err(error)
-                if row.try_get(1)?
-                    && matches!(code(&error).as_deref(), Some("42501" | "55P03")) =>
-            {
-                tracing::warn!(%error, "the inbox was made by an older version: a dead letter may replace another one, and \
-                                        nobody may see how far this consumer is. Cure: run PostgresInbox::migrate as the \
-                                        owner of its schema once, while nobody holds its tables for long");
-                Ok(())
-            }
-            Err(error) => Err(error),
+        let Err(error) = made else {
+            return tx.commit().await.map(|()| true);
+        };
+        tx.rollback().await.ok();
+        if !is_upgrade || !matches!(code(&error).as_deref(), Some("42501" | "55P03")) {
+            return Err(error);
         }
+        if is_lock_timeout(&error) && wait.retry().await {
+            return Ok(false);
+        }
+        // An inbox of an older version keeps working without the upgrade.
+        tracing::warn!(%error, "the inbox was made by an older version: a dead letter may replace another one, and \
+                                nobody may see how far this consumer is. Cure: run PostgresInbox::migrate as the \
+                                owner of its schema once, while nobody holds its tables for long");
+        Ok(true)
     }
 
     /// Forgets ids that were accepted longer ago than `age`, in small steps, and the dead letters of these messages, which

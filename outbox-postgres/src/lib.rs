@@ -27,6 +27,7 @@ mod gaps;
 mod identity;
 mod inbox;
 mod lease;
+mod lock_wait;
 mod maintain;
 mod page;
 mod page_rows;

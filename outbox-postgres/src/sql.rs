@@ -3,6 +3,8 @@
 //! Each file's header says who calls it, what it locks and which index it uses. A test prepares
 //! every file against a migrated database.
 
+use std::sync::OnceLock;
+
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Postgres, SqlSafeStr, SqlStr};
@@ -81,6 +83,8 @@ statements! {
     ADMIN_MESSAGE = "admin_message";
     ADMIN_MESSAGE_STATUSES = "admin_message_statuses";
     ADMIN_MIGRATIONS = "admin_migrations";
+    ADMIN_MIGRATIONS_ADDITIVE = "admin_migrations_additive";
+    ADMIN_HAND_OVER = "admin_hand_over";
     ADMIN_PAUSE = "admin_pause";
     ADMIN_PROGRESS_INSERT = "admin_progress_insert";
     ADMIN_RECOVERY = "admin_recovery";
@@ -114,7 +118,6 @@ statements! {
     ADMIN_UNROUTED_COVERED = "admin_unrouted_covered";
     ADMIN_UNROUTED_FORGET = "admin_unrouted_forget";
     ADMIN_UNROUTED_RESEND = "admin_unrouted_resend";
-    ADMIN_VERSION = "admin_version";
     DOCTOR_DEAD_TUPLES = "doctor_dead_tuples";
     DOCTOR_GAPS = "doctor_gaps";
     DOCTOR_HORIZON = "doctor_horizon";
@@ -149,6 +152,8 @@ pub(crate) struct Statements {
     texts: Vec<SqlStr>,
     /// Connections may keep them prepared.
     prepared: bool,
+    /// The checksums that each migration may have. Writers never need them.
+    checksums: OnceLock<Vec<(i64, Vec<u8>)>>,
 }
 
 impl Statements {
@@ -160,7 +165,15 @@ impl Statements {
                 .map(|(_, text)| in_schema(text, schema))
                 .collect(),
             prepared: true,
+            checksums: OnceLock::new(),
         }
+    }
+
+    /// Returns each version with the checksums that its migration may have in `schema`, which
+    /// must be the one that was passed to [`Statements::new`].
+    pub(crate) fn checksums(&self, schema: &str) -> &[(i64, Vec<u8>)] {
+        self.checksums
+            .get_or_init(|| outbox_migrations::postgres_checksums(schema))
     }
 
     /// For a transaction-mode pooler: nothing is left on a server connection, for the next

@@ -5,6 +5,10 @@ use outbox_core::StoreError;
 /// What makes or mends the schema.
 pub(crate) const MIGRATE: &str = "run `outbox migrate`";
 
+/// The hint for a corrupt file.
+pub(crate) const RESTORE: &str =
+    "restore the file from a backup, or copy what is readable with `sqlite3 FILE .recover`";
+
 /// SQLite's primary result codes that matter here: <https://www.sqlite.org/rescode.html>.
 mod code {
     pub(super) const BUSY: i32 = 5;
@@ -12,6 +16,7 @@ mod code {
     pub(super) const READ_ONLY: i32 = 8;
     pub(super) const INTERRUPT: i32 = 9;
     pub(super) const IO: i32 = 10;
+    pub(super) const CORRUPT: i32 = 11;
     pub(super) const FULL: i32 = 13;
     pub(super) const CANNOT_OPEN: i32 = 14;
     pub(super) const NOT_A_DATABASE: i32 = 26;
@@ -35,6 +40,10 @@ pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
                 problem: "the file is not an SQLite database".to_owned(),
                 cure: "give the path of another file, or of none yet".to_owned(),
             },
+            Some(code::CORRUPT) => StoreError::Refused {
+                problem: format!("the file is corrupt (failed to {context}): {source}"),
+                cure: RESTORE.to_owned(),
+            },
             Some(c) if is_outage(c) => StoreError::Outage(source.into()),
             _ => other(context, source),
         },
@@ -49,6 +58,11 @@ pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
 /// Whether SQLite says that another connection has, or took, the write lock.
 pub(crate) fn is_busy(error: &sqlx::Error) -> bool {
     matches!(primary_code(error), Some(code::BUSY | code::LOCKED))
+}
+
+/// Returns whether SQLite reports a corrupt file.
+pub(crate) fn is_corrupt(error: &sqlx::Error) -> bool {
+    primary_code(error) == Some(code::CORRUPT)
 }
 
 /// `sqlite_sequence` is made with the first AUTOINCREMENT table, ours or a service's.

@@ -117,6 +117,8 @@ async fn an_older_and_a_newer_schema_are_told_with_the_exact_cure() {
         format!("delete from outbox._migrations where version >= {version}"),
     )
     .await;
+    let additive = format!("delete from outbox._additive_migrations where version >= {version}");
+    change(&database, additive).await;
     place
         .run(&["status", "--store", database.url()])
         .ended_with(SCHEMA)

@@ -45,7 +45,7 @@ async fn a_missing_schema_says_how_to_make_it() {
 async fn an_older_schema_says_its_version_and_how_to_upgrade_it() {
     let stage = Stage::new().await;
     stage
-        .run("delete from outbox._migrations where version > 2")
+        .run("delete from outbox._migrations where version > 2; drop table outbox._additive_migrations")
         .await;
     for text in [
         said(stage.store.check().await).await,

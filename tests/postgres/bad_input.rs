@@ -42,10 +42,6 @@ const CASES: &[(&str, &[&str])] = &[
         &["is the name of a folder"],
     ),
     (
-        "select outbox.enqueue('t', '{}', headers => '{\"content-type\": \"a/b\"}')",
-        &["header \"content-type\" is written by the outbox itself"],
-    ),
-    (
         "select outbox.enqueue('t', '{}', key => '')",
         &["key is empty"],
     ),

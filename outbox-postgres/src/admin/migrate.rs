@@ -2,22 +2,31 @@
 //!
 //! Each migration is a transaction of its own, under a lock on the list of migrations (`prepare.sql`). So many may
 //! migrate at once, behind a transaction-mode pooler too, and one that breaks off leaves nothing behind.
+//!
+//! A transaction waits for at most one lock that writers need, and only briefly ([`LockWait`]). So
+//! it cannot deadlock with a writer.
+
+use std::time::Duration;
 
 use outbox_core::StoreError;
-use outbox_migrations::{POSTGRES_VERSION, PostgresMigration, postgres, postgres_prepare};
+use outbox_migrations::{PostgresMigration, postgres, postgres_prepare, postgres_step};
 use sqlx::postgres::PgDatabaseError;
-use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
+use sqlx::{AssertSqlSafe, PgConnection, Row};
 
-use super::{Desk, version};
+use super::{Desk, history, version};
 use crate::error::store_error;
-use crate::sql::{ADMIN_MIGRATIONS, GIVE_RIGHTS};
+use crate::lock_wait::{LockWait, is_lock_timeout};
+use crate::sql::{ADMIN_HAND_OVER, GIVE_RIGHTS};
 
 /// How often a migration that lost a race for a row of the catalogues is run again. Roles belong to the
 /// cluster, and two databases may be migrated at once.
 const RACES_MAX: u32 = 50;
 
-/// How long a migration waits for a lock: whoever uses the table waits behind it.
-const LOCK_TIMEOUT: &str = "set local lock_timeout = '20s'";
+/// How long one step retries its locks, and how long it waits for another process's step.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(60);
+
+/// The migration that gives every table to one owner, all in one transaction.
+const ONE_OWNER: i64 = 9;
 
 /// Why a step did not come through.
 enum Failure {
@@ -37,11 +46,22 @@ impl From<sqlx::Error> for Failure {
 pub(crate) async fn migrate(desk: &Desk<'_>, trusted: Option<&str>) -> Result<u32, StoreError> {
     let migrations = postgres(desk.schema);
     let prepare = postgres_prepare(desk.schema, trusted);
-    let mut races = 0;
+    let (mut races, mut wait) = (0, LockWait::new(LOCK_WAIT_MAX));
     loop {
-        match step(desk, &migrations, &prepare, trusted).await {
-            Ok(true) => races = 0,
-            Ok(false) => return Ok(POSTGRES_VERSION.unsigned_abs() as u32),
+        match step(desk, &migrations, &prepare, trusted, &wait).await {
+            Ok(None) => (races, wait) = (0, LockWait::new(LOCK_WAIT_MAX)),
+            Ok(Some(version)) => return Ok(u32::try_from(version).unwrap_or(u32::MAX)),
+            Err(Failure::Sql(error)) if is_lock_timeout(&error) => {
+                if wait.is_first() {
+                    tracing::warn!(
+                        "an open transaction holds a table that the migration needs: retrying for \
+                         up to {LOCK_WAIT_MAX:?}"
+                    );
+                }
+                if !wait.retry().await {
+                    return Err(failed(desk, error));
+                }
+            }
             Err(Failure::Sql(error)) if races < RACES_MAX && is_race(&error) => races += 1,
             Err(Failure::Sql(error)) => return Err(failed(desk, error)),
             Err(Failure::Schema(error)) => return Err(error),
@@ -49,69 +69,57 @@ pub(crate) async fn migrate(desk: &Desk<'_>, trusted: Option<&str>) -> Result<u3
     }
 }
 
-/// Runs the next migration; when there is none it gives every role its rights, and answers false.
+/// Runs the next step in a transaction. Returns the schema's version when it was the last one.
 async fn step(
     desk: &Desk<'_>,
     migrations: &[PostgresMigration],
     prepare: &str,
     trusted: Option<&str>,
-) -> Result<bool, Failure> {
+    wait: &LockWait,
+) -> Result<Option<i64>, Failure> {
     let mut tx = desk.begin_anywhere().await.map_err(Failure::Schema)?;
     let trust = version::trust(desk, &mut tx, trusted).await;
     trust.map_err(Failure::Schema)?;
-    tx.execute(LOCK_TIMEOUT).await?;
+    let turn = format!("set local lock_timeout = {}", LOCK_WAIT_MAX.as_millis());
+    run(&mut tx, &turn).await?;
     run(&mut tx, prepare).await?;
-    let rows = desk.query(ADMIN_MIGRATIONS).fetch_all(&mut *tx).await?;
-    let mut done = 0;
-    for row in &rows {
-        check(
-            desk,
-            migrations,
-            row.try_get(0)?,
-            row.try_get(1)?,
-            row.try_get(2)?,
-        )?;
-        done += 1;
-    }
-    let next = migrations.get(done);
-    match next {
-        Some(migration) => run(&mut tx, &migration.sql).await?,
+    let found = history::version(desk, &mut tx).await;
+    let found = found.map_err(Failure::Schema)?;
+    let next = migrations.iter().find(|m| m.version > found);
+    let sql = match next {
+        Some(migration) => match hand_over(desk, &mut tx, found).await? {
+            Some(sql) => sql,
+            None => postgres_step(migration, desk.schema),
+        },
         // Roles that were missing may be there by now.
-        None => run(&mut tx, desk.statements.get(GIVE_RIGHTS).as_str()).await?,
+        None => desk.statements.get(GIVE_RIGHTS).as_str().to_owned(),
+    };
+    if let Err(error) = run(&mut tx, &(wait.statement() + &sql)).await {
+        // A dropped transaction would stay open during the pause.
+        tx.rollback().await.ok();
+        return Err(error.into());
     }
     tx.commit().await?;
-    Ok(next.is_some())
+    Ok(next.is_none().then_some(found))
+}
+
+/// Returns the statement that changes the owner of one table ahead of migration [`ONE_OWNER`],
+/// which then has no table left to lock.
+async fn hand_over(
+    desk: &Desk<'_>,
+    tx: &mut PgConnection,
+    version: i64,
+) -> sqlx::Result<Option<String>> {
+    if version >= ONE_OWNER {
+        return Ok(None);
+    }
+    let row = desk.query(ADMIN_HAND_OVER).fetch_optional(tx).await?;
+    row.map(|row| row.try_get(0)).transpose()
 }
 
 async fn run(tx: &mut PgConnection, sql: &str) -> sqlx::Result<()> {
     let sql = sqlx::raw_sql(AssertSqlSafe(sql.to_owned()));
     sql.execute(tx).await.map(drop)
-}
-
-/// Whether a migration that was run is one of this program's.
-fn check(
-    desk: &Desk<'_>,
-    migrations: &[PostgresMigration],
-    version: i64,
-    whole: bool,
-    checksum: Vec<u8>,
-) -> Result<(), Failure> {
-    let (problem, cure) = match migrations.iter().find(|m| m.version == version) {
-        None => return Err(Failure::Schema(version::newer(desk, version))),
-        Some(known) if whole && known.checksum == checksum => return Ok(()),
-        Some(_) if whole => (
-            "was run from another text than this program's",
-            "use the outbox that made the schema, or make a new schema",
-        ),
-        Some(_) => (
-            "broke off",
-            "restore the schema from a backup, or make a new one",
-        ),
-    };
-    Err(Failure::Schema(StoreError::Schema {
-        problem: format!("migration {version} of schema {:?} {problem}", desk.schema),
-        cure: cure.to_owned(),
-    }))
 }
 
 /// What the server says, with the cure that it knows.

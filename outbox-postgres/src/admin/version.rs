@@ -3,14 +3,14 @@
 use outbox_core::StoreError;
 use sqlx::{PgConnection, PgExecutor, Row};
 
-use super::Desk;
+use super::{Desk, history};
 use crate::error::OrStoreError;
 use crate::role::ANY_ROLE;
-use crate::sql::{self, ADMIN_HAS_VERSION, ADMIN_VERSION, STRANGERS, TRUST};
+use crate::sql::{self, ADMIN_HAS_VERSION, STRANGERS, TRUST};
 
-/// Checks, inside the caller's transaction, that the schema is the one this program is written
-/// for.
-pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<(), StoreError> {
+/// Checks, inside the caller's transaction, that this binary can use the schema. Returns the
+/// schema's version, which is higher than the binary's after additive migrations.
+pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64, StoreError> {
     trust(desk, tx, None).await?;
     let context = "read the schema's version";
     let found = desk
@@ -32,14 +32,20 @@ pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<(), 
     }
     // From here on the schema itself is read, and until here only the server's catalogues were.
     refuse_strangers(desk.schema, &mut *tx).await?;
-    let row = desk
-        .query(ADMIN_VERSION)
-        .fetch_one(&mut *tx)
-        .await
-        .or_store(context)?;
-    let version: i64 = row.try_get(0).or_store(context)?;
-    let whole: bool = row.try_get(1).or_store(context)?;
-    judge(desk, version, whole)
+    let version = history::version(desk, tx).await?;
+    let ours = outbox_migrations::POSTGRES_VERSION;
+    let problem = match version {
+        0 => format!("schema {:?} was never migrated", desk.schema),
+        _ if version < ours => format!(
+            "schema {:?} is at version {version}, older than this program's {ours}",
+            desk.schema
+        ),
+        _ => return Ok(version),
+    };
+    Err(StoreError::Schema {
+        problem,
+        cure: "run `outbox migrate`".to_owned(),
+    })
 }
 
 /// Refuses to run functions with a superuser's rights that others can change, but for `trusted`.
@@ -82,6 +88,14 @@ pub(crate) async fn refuse_strangers(
     };
     let owner: Option<String> = row.try_get(1).or_store(context)?;
     Err(match owner {
+        // Only release 3d6b46d used this role, and nobody can log in as it.
+        Some(owner) if owner == "outbox_maintainer" => StoreError::Schema {
+            problem: format!(
+                "schema {schema:?} is older than this program's version {}: {thing} still belongs to {owner}",
+                outbox_migrations::POSTGRES_VERSION
+            ),
+            cure: "run `outbox migrate`".to_owned(),
+        },
         Some(owner) => StoreError::Refused {
             problem: format!(
                 "this login is a superuser, and {thing} belongs to {owner}: what that role has put there would run \
@@ -98,48 +112,11 @@ pub(crate) async fn refuse_strangers(
     })
 }
 
-fn judge(desk: &Desk<'_>, version: i64, whole: bool) -> Result<(), StoreError> {
-    let ours = outbox_migrations::POSTGRES_VERSION;
-    if version > ours {
-        return Err(newer(desk, version));
-    }
-    if version == ours && whole {
-        return Ok(());
-    }
-    let problem = match (version, whole) {
-        (0, _) => format!("schema {:?} was never migrated", desk.schema),
-        (_, false) => format!(
-            "a migration of schema {:?} broke off at version {version}",
-            desk.schema
-        ),
-        _ => format!(
-            "schema {:?} is at version {version}, older than this program's {ours}",
-            desk.schema
-        ),
-    };
-    Err(StoreError::Schema {
-        problem,
-        cure: "run `outbox migrate`".to_owned(),
-    })
-}
-
 fn missing(schema: &str) -> StoreError {
     StoreError::Schema {
         problem: format!("there is no outbox in schema {schema:?} of this database"),
         cure: "run `outbox migrate`, or name the right database and schema in the store's \
                settings"
             .to_owned(),
-    }
-}
-
-pub(super) fn newer(desk: &Desk<'_>, version: i64) -> StoreError {
-    StoreError::Schema {
-        problem: format!(
-            "schema {:?} is at version {version}, newer than the {} that outbox {} knows",
-            desk.schema,
-            outbox_migrations::POSTGRES_VERSION,
-            env!("CARGO_PKG_VERSION"),
-        ),
-        cure: format!("use a newer outbox, one that knows version {version}"),
     }
 }

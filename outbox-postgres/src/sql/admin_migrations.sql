@@ -1,2 +1,4 @@
--- Caller: migrate. Locks: none, behind the lock on the list itself. Index: _migrations_pkey.
-select version, success, checksum from {schema}._migrations order by version
+-- Caller: admin::history. Locks: none. Index: none, a handful of rows.
+-- The last column: whether the table of additive migrations exists.
+select version, success, checksum, to_regclass('{schema_in_text}._additive_migrations') is not null
+  from {schema}._migrations

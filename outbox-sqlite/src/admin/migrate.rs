@@ -1,41 +1,86 @@
 //! The schema: made in one transaction, and checked before use.
 
 use outbox_core::StoreError;
-use outbox_migrations::{SQLITE_VERSION, Script, sqlite};
-use sqlx::SqliteConnection;
+use outbox_migrations::{Compatibility, History, SQLITE_VERSION, Script, sqlite};
+use sqlx::{AssertSqlSafe, SqliteConnection};
 use uuid::Uuid;
 
-use crate::error::{MIGRATE, failed};
+use crate::error::{MIGRATE, RESTORE, failed, is_corrupt};
 use crate::identity;
-use crate::row::{get, now};
+use crate::row::now;
 use crate::store::{SqliteStore, commit};
+
+/// Records the migrations that a binary must contain to use the store.
+const BREAKING: &str = "outbox_migrations";
+
+/// Records the migrations that older binaries can ignore. The first such migration creates it.
+const ADDITIVE: &str = "outbox_additive_migrations";
+
+const READ_VERSION: &str = "read the schema's version";
 
 /// Runs the scripts that were not run. Two processes that migrate at once take turns.
 pub(crate) async fn run(store: &SqliteStore) -> Result<u32, StoreError> {
-    const TABLE: &str = "CREATE TABLE IF NOT EXISTS outbox_migrations (version integer \
-         PRIMARY KEY, description text NOT NULL, run_at integer NOT NULL) STRICT";
+    check_integrity(store).await?;
     let mut tx = store.write().await?;
-    let created = sqlx::query(TABLE).execute(&mut *tx).await;
-    created.map_err(|e| failed("migrate", e))?;
+    create_list(&mut tx, BREAKING).await?;
     let found = version(&mut tx).await?;
-    if found > SQLITE_VERSION {
-        return Err(newer(found));
-    }
     for script in sqlite().iter().filter(|s| s.version > found) {
         apply(&mut tx, script).await?;
     }
     settle_in(store, &mut tx).await?;
     commit(tx).await?;
-    Ok(u32::try_from(SQLITE_VERSION).unwrap_or(u32::MAX))
+    Ok(u32::try_from(found.max(SQLITE_VERSION)).unwrap_or(u32::MAX))
+}
+
+/// Rejects a corrupt file that is about to be upgraded. It reads the file without blocking writers.
+async fn check_integrity(store: &SqliteStore) -> Result<(), StoreError> {
+    let mut tx = store.read().await?;
+    if !exists(&mut tx, BREAKING).await? {
+        return Ok(());
+    }
+    let found = version(&mut tx).await?;
+    if found >= SQLITE_VERSION {
+        return Ok(());
+    }
+    let checked = sqlx::query_scalar("PRAGMA quick_check(1)");
+    let flaw: String = match checked.fetch_one(&mut *tx).await {
+        Ok(result) => result,
+        Err(error) if is_corrupt(&error) => error.to_string(),
+        Err(error) => return Err(failed("check the file's integrity", error)),
+    };
+    if flaw == "ok" {
+        return Ok(());
+    }
+    Err(StoreError::Refused {
+        problem: format!(
+            "the file is corrupt and was not upgraded from version {found} to {SQLITE_VERSION}: {}",
+            flaw.replace('\n', " ")
+        ),
+        cure: RESTORE.to_owned(),
+    })
+}
+
+async fn create_list(tx: &mut SqliteConnection, table: &str) -> Result<(), StoreError> {
+    let create = format!(
+        "CREATE TABLE IF NOT EXISTS {table} (version integer PRIMARY KEY, \
+         description text NOT NULL, run_at integer NOT NULL) STRICT"
+    );
+    let created = sqlx::query(AssertSqlSafe(create)).execute(tx).await;
+    created.map(drop).map_err(|e| failed("migrate", e))
 }
 
 async fn apply(tx: &mut SqliteConnection, script: &Script) -> Result<(), StoreError> {
-    const RUN: &str =
-        "INSERT INTO outbox_migrations (version, description, run_at) VALUES (?, ?, ?)";
     let context = format!("run migration {} ({})", script.version, script.description);
     let run = sqlx::raw_sql(script.sql).execute(&mut *tx).await;
     run.map_err(|e| failed(&context, e))?;
-    let noted = sqlx::query(RUN)
+    let table = if script.is_additive() {
+        ADDITIVE
+    } else {
+        BREAKING
+    };
+    create_list(tx, table).await?;
+    let note = format!("INSERT INTO {table} (version, description, run_at) VALUES (?, ?, ?)");
+    let noted = sqlx::query(AssertSqlSafe(note))
         .bind(script.version)
         .bind(script.description)
         .bind(now());
@@ -55,19 +100,42 @@ async fn settle_in(store: &SqliteStore, tx: &mut SqliteConnection) -> Result<(),
     Ok(())
 }
 
-/// The highest script that was run; 0 for none.
-async fn version(tx: &mut SqliteConnection) -> Result<i64, StoreError> {
-    const VERSION: &str = "SELECT coalesce(max(version), 0) FROM outbox_migrations";
-    let row = sqlx::query(VERSION).fetch_one(tx).await;
-    get(&row.map_err(|e| failed("read the schema's version", e))?, 0)
+async fn exists(tx: &mut SqliteConnection, table: &str) -> Result<bool, StoreError> {
+    let query = sqlx::query("SELECT 1 FROM sqlite_schema WHERE name = ?").bind(table);
+    let row = query.fetch_optional(tx).await;
+    Ok(row.map_err(|e| failed(READ_VERSION, e))?.is_some())
 }
 
-/// Refuses a schema that is missing, older or newer than this program.
+async fn versions(tx: &mut SqliteConnection, table: &str) -> Result<Vec<i64>, StoreError> {
+    let query = sqlx::query_scalar(AssertSqlSafe(format!("SELECT version FROM {table}")));
+    let versions = query.fetch_all(tx).await;
+    versions.map_err(|e| failed(READ_VERSION, e))
+}
+
+/// Returns the schema's version, or 0, if this binary can use the schema or upgrade it.
+async fn version(tx: &mut SqliteConnection) -> Result<i64, StoreError> {
+    let mut history = History::default();
+    history.breaking = versions(tx, BREAKING).await?;
+    if exists(tx, ADDITIVE).await? {
+        history.additive = versions(tx, ADDITIVE).await?;
+    }
+    let found = history.version();
+    match history.compatibility(SQLITE_VERSION) {
+        Compatibility::Newer => Err(newer(found)),
+        Compatibility::Missing(version) => Err(StoreError::Schema {
+            problem: format!(
+                "migration {version} is missing from the migration history (the file is at version \
+                 {found}, this binary at {SQLITE_VERSION})"
+            ),
+            cure: "restore the file from a backup".to_owned(),
+        }),
+        _ => Ok(found),
+    }
+}
+
+/// Rejects a schema that is missing, older, corrupt, or newer by a breaking migration.
 pub(crate) async fn check_version(tx: &mut SqliteConnection) -> Result<(), StoreError> {
     let found = version(tx).await?;
-    if found > SQLITE_VERSION {
-        return Err(newer(found));
-    }
     if found < SQLITE_VERSION {
         return Err(StoreError::Schema {
             problem: format!("it is at version {found}, this program needs {SQLITE_VERSION}"),

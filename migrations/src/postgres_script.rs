@@ -1,0 +1,73 @@
+//! The PostgreSQL migrations as one script for other tools.
+
+use std::fmt::Write;
+
+use crate::in_schema;
+use crate::postgres::{hex, postgres, postgres_checksums, postgres_prepare, with_early_fixes};
+
+/// Pins the search path, so that nothing on it can replace a built-in function or operator.
+const BEGIN: &str = "do $$
+begin
+    perform pg_catalog.set_config('outbox.search_path', pg_catalog.current_setting('search_path'), false);
+    perform pg_catalog.set_config('outbox.lock_timeout', pg_catalog.current_setting('lock_timeout'), false);
+    perform pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', false);
+end
+$$;
+";
+
+/// Restores the caller's settings.
+const END: &str = "do $$
+begin
+    perform pg_catalog.set_config('search_path', pg_catalog.current_setting('outbox.search_path'), false);
+    perform pg_catalog.set_config('lock_timeout', pg_catalog.current_setting('outbox.lock_timeout'), true);
+end
+$$;
+";
+
+const CHECK: &str = include_str!("../postgres/script_check.sql");
+const LOCKS: &str = include_str!("../postgres/script_locks.sql");
+
+/// Everything that brings `schema` from the version `from` (0: nothing is there) to `to`, as plain SQL for other
+/// tools, to be run in one transaction.
+pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) -> String {
+    let checksums: Vec<String> = postgres_checksums(schema)
+        .iter()
+        .filter(|(version, _)| *version <= from)
+        .map(|(version, checksum)| format!("\n           '{version}:{}'", hex(checksum)))
+        .collect();
+    let opening = format!("{CHECK}{LOCKS}")
+        .replace("{from}", &from.to_string())
+        .replace("{checksums}", &checksums.join(","));
+    let mut script = format!(
+        "-- The outbox's schema from version {from} to {to}, as `outbox migrate` would bring it about.\n\
+         -- Run it in one transaction: psql --single-transaction --set ON_ERROR_STOP=1 --file …\n\n"
+    );
+    script += BEGIN;
+    script += &postgres_prepare(schema, trusted);
+    script += &in_schema(&opening, schema);
+    for migration in postgres(schema) {
+        if migration.version > from && migration.version <= to {
+            let _ = write!(
+                script,
+                "\n-- Version {}: {}\n\n",
+                migration.version, migration.description
+            );
+            script += &with_early_fixes(&migration, schema);
+        }
+    }
+    script + "\n" + END
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::POSTGRES_VERSION;
+
+    #[test]
+    fn no_placeholder_is_left_over() {
+        let script = postgres_script("outbox", 0, POSTGRES_VERSION, Some("o'brien"));
+        for left in ["{schema", "{trusted", "{from", "{checksums"] {
+            assert!(!script.contains(left), "{left}");
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Reads the migrations that a schema has recorded, and rejects a newer or corrupt schema.
+
+use outbox_core::StoreError;
+use outbox_migrations::{Compatibility, History, POSTGRES_VERSION};
+use sqlx::postgres::PgRow;
+use sqlx::{PgConnection, Row};
+
+use super::Desk;
+use crate::error::OrStoreError;
+use crate::sql::{ADMIN_MIGRATIONS, ADMIN_MIGRATIONS_ADDITIVE};
+
+const CONTEXT: &str = "read the schema's version";
+const RESTORE: &str = "restore the schema from a backup, or create a new schema";
+
+/// One row of `_migrations` or `_additive_migrations`.
+struct Recorded {
+    version: i64,
+    success: bool,
+    checksum: Vec<u8>,
+}
+
+/// Returns the schema's version, if this binary can use the schema or upgrade it.
+pub(super) async fn version(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64, StoreError> {
+    let breaking = desk.query(ADMIN_MIGRATIONS).fetch_all(&mut *tx).await;
+    let breaking = breaking.or_store(CONTEXT)?;
+    let has_additive = breaking.first().map_or(Ok(false), |row| row.try_get(3));
+    let mut additive = Vec::new();
+    if has_additive.or_store(CONTEXT)? {
+        let rows = desk.query(ADMIN_MIGRATIONS_ADDITIVE).fetch_all(tx).await;
+        additive = rows.or_store(CONTEXT)?;
+    }
+    judge(desk, &recorded(&breaking)?, &recorded(&additive)?)
+}
+
+fn recorded(rows: &[PgRow]) -> Result<Vec<Recorded>, StoreError> {
+    let read = |row: &PgRow| {
+        Ok(Recorded {
+            version: row.try_get(0)?,
+            success: row.try_get(1)?,
+            checksum: row.try_get(2)?,
+        })
+    };
+    let rows: sqlx::Result<_> = rows.iter().map(read).collect();
+    rows.or_store(CONTEXT)
+}
+
+fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Result<i64, StoreError> {
+    let mut history = History::default();
+    history.breaking = breaking.iter().map(|row| row.version).collect();
+    history.additive = additive.iter().map(|row| row.version).collect();
+    let (schema, found) = (desk.schema, history.version());
+    let corrupt = |what: String, cure: &str| StoreError::Schema {
+        problem: format!(
+            "{what} (schema {schema:?} is at version {found}, this binary at {POSTGRES_VERSION})"
+        ),
+        cure: cure.to_owned(),
+    };
+    match history.compatibility(POSTGRES_VERSION) {
+        Compatibility::Newer => return Err(newer(schema, found)),
+        Compatibility::Missing(version) => {
+            let what = format!("migration {version} is missing from the migration history");
+            return Err(corrupt(what, RESTORE));
+        }
+        _ => {}
+    }
+    for row in breaking.iter().chain(additive) {
+        let version = row.version;
+        if !row.success {
+            return Err(corrupt(format!("migration {version} broke off"), RESTORE));
+        }
+        let matches = |(known, sum): &(i64, Vec<u8>)| *known == version && *sum == row.checksum;
+        if version <= POSTGRES_VERSION && !desk.statements.checksums(schema).iter().any(matches) {
+            let what = format!(
+                "checksum mismatch in migration {version}: it was applied from different SQL than \
+                 this binary contains"
+            );
+            let cure = "use the build that created the schema, or restore the schema from a backup";
+            return Err(corrupt(what, cure));
+        }
+    }
+    Ok(found)
+}
+
+fn newer(schema: &str, version: i64) -> StoreError {
+    StoreError::Schema {
+        problem: format!(
+            "schema {schema:?} is at version {version}, newer than the {POSTGRES_VERSION} that outbox {} knows",
+            env!("CARGO_PKG_VERSION"),
+        ),
+        cure: format!("use a newer outbox, one that knows version {version}"),
+    }
+}
