@@ -24,5 +24,6 @@ mod prepared;
 mod reconcile;
 mod relay;
 mod repair;
+mod rolling_upgrade;
 mod send;
 mod week;

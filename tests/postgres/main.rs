@@ -3,6 +3,7 @@
 mod admin;
 mod audit;
 mod bad_input;
+mod catalogue;
 mod conformance;
 mod consumers;
 mod copies;
@@ -27,4 +28,5 @@ mod statements;
 mod strangers;
 mod switch;
 mod unreadable;
+mod upgrading;
 mod upkeep;

@@ -8,6 +8,7 @@ use outbox_tests::postgres::{Binaries, Server, ServerOptions, TestDb};
 use sqlx::types::Json;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, PgPool};
 
+use crate::catalogue::{assert_same, catalogue};
 use crate::dump::client;
 use crate::stage::{Stage, connect};
 
@@ -279,51 +280,6 @@ async fn what_a_login_without_rights_left_undone_is_said_and_the_cure_is_one() {
     }
 }
 
-/// Everything that a schema is made of, one thing a row.
-const CATALOGUE: &str = "
-    with acl as (
-        select c.oid, (select string_agg(a::text, ',' order by a::text) from unnest(c.acl) a) as acl
-          from (select oid, relacl from pg_class union all select oid, proacl from pg_proc
-                union all select oid, nspacl from pg_namespace) c(oid, acl))
-    select concat_ws(' ', 'schema', n.nspowner::regrole, acl.acl) as thing
-      from pg_namespace n join acl using (oid) where n.nspname = 'outbox'
-    union all
-    select concat_ws(' ', 'relation', c.relkind, c.relname, c.relpersistence, c.relowner::regrole, c.reloptions, acl.acl,
-                     pg_get_expr(c.relpartbound, c.oid), pg_get_viewdef(case when c.relkind = 'v' then c.oid end))
-      from pg_class c join acl using (oid) where c.relnamespace = 'outbox'::regnamespace
-    union all
-    select concat_ws(' ', 'column', a.attrelid::regclass, a.attnum, a.attname, format_type(a.atttypid, a.atttypmod),
-                     a.attnotnull, a.attidentity, a.attcollation, a.attacl, pg_get_expr(d.adbin, d.adrelid))
-      from pg_attribute a join pg_class c on c.oid = a.attrelid and c.relnamespace = 'outbox'::regnamespace
-      left join pg_attrdef d on d.adrelid = a.attrelid and d.adnum = a.attnum where a.attnum > 0
-    union all
-    select concat_ws(' ', 'constraint', conrelid::regclass, conname, pg_get_constraintdef(oid))
-      from pg_constraint where connamespace = 'outbox'::regnamespace
-    union all
-    select pg_get_indexdef(i.indexrelid) from pg_index i join pg_class c on c.oid = i.indrelid
-     where c.relnamespace = 'outbox'::regnamespace
-    union all
-    select concat_ws(' ', 'function', p.proowner::regrole, acl.acl, pg_get_functiondef(p.oid))
-      from pg_proc p join acl using (oid) where p.pronamespace = 'outbox'::regnamespace
-    union all
-    select pg_get_triggerdef(t.oid) from pg_trigger t join pg_class c on c.oid = t.tgrelid
-     where c.relnamespace = 'outbox'::regnamespace and not t.tgisinternal
-    union all
-    select pg_get_ruledef(r.oid) from pg_rewrite r join pg_class c on c.oid = r.ev_class
-     where c.relnamespace = 'outbox'::regnamespace and r.rulename <> '_RETURN'
-    union all
-    select concat_ws(' ', 'migration', version, description, success, checksum) from outbox._migrations
-    union all
-    select concat_ws(' ', 'right', role, statement) from outbox.rights
-    order by 1";
-
-async fn catalogue(database: &TestDb) -> Vec<String> {
-    let things = sqlx::query_scalar(CATALOGUE)
-        .fetch_all(database.pool())
-        .await;
-    things.expect("the catalogue")
-}
-
 /// Roles belong to the cluster: a script that meets a migration of another database there is to be run again, as
 /// `outbox migrate` does by itself.
 async fn own_server() -> Server {
@@ -359,8 +315,7 @@ async fn the_printed_script_makes_what_migrate_makes_from_nothing_and_from_every
     let migrated = TestDb::on(&server).await.expect("database");
     let store = connect(migrated.url(), "outbox").await;
     store.migrate().await.expect("migrate");
-    let expected = catalogue(&migrated).await;
-    assert!(expected.len() > 200, "{}", expected.len());
+    let expected = catalogue(&migrated, "outbox").await;
     for from in 0..POSTGRES_VERSION {
         let database = TestDb::on(&server).await.expect("database");
         if from > 0 {
@@ -369,13 +324,8 @@ async fn the_printed_script_makes_what_migrate_makes_from_nothing_and_from_every
         }
         let script = postgres_script("outbox", from, POSTGRES_VERSION, None);
         psql(&binaries, &database, &script).await;
-        let found = catalogue(&database).await;
-        let differ = expected
-            .iter()
-            .zip(&found)
-            .find(|(one, other)| one != other);
-        assert_eq!(differ, None, "from version {from}");
-        assert_eq!(found.len(), expected.len(), "from version {from}");
+        let found = catalogue(&database, "outbox").await;
+        assert_same(&found, &expected, &format!("from version {from}"));
         let store = connect(database.url(), "outbox").await;
         store.migrate().await.expect("nothing is left to do");
         let findings = store.doctor().await.expect("doctor");
@@ -410,14 +360,14 @@ async fn a_script_for_another_version_changes_nothing_and_says_which_one_to_prin
     let database = TestDb::new().await;
     let store = connect(database.url(), "outbox").await;
     store.migrate().await.expect("migrate");
-    let before = catalogue(&database).await;
+    let before = catalogue(&database, "outbox").await;
     let mut tx = database.pool().begin().await.expect("begin");
     let script = AssertSqlSafe(postgres_script("outbox", 3, POSTGRES_VERSION, None));
     let refused = sqlx::raw_sql(script).execute(&mut *tx).await;
     let refused = refused.expect_err("another version").to_string();
     assert!(refused.contains("begins at version 3"), "{refused}");
     drop(tx);
-    assert_eq!(catalogue(&database).await, before);
+    assert_eq!(catalogue(&database, "outbox").await, before);
 }
 
 /// Other tools go on with their own tables after the script.

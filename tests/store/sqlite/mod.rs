@@ -19,6 +19,7 @@ mod log_size;
 mod processes;
 mod transactions;
 mod unreadable;
+mod upgrading;
 
 /// A store in a folder of its own.
 pub struct SqliteFixture {

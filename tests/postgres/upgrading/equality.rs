@@ -1,0 +1,146 @@
+//! An upgraded schema, a new one and the files in `migrations/schema` are all the same.
+
+use std::path::Path;
+
+use outbox_core::{Admin, Inbox};
+use outbox_migrations::{POSTGRES_INBOX, in_schema};
+use outbox_postgres::PostgresInbox;
+use outbox_tests::postgres::{Server, ServerOptions, TestDb};
+use uuid::Uuid;
+
+use super::{By, FIRST_INBOX, install_3d6b46d, run, script_of_974c535, upgrade};
+use crate::catalogue::{assert_same, catalogue};
+use crate::stage::{connect, migrated};
+
+/// Checksums depend on the schema's name. This one needs quotes everywhere.
+const SCHEMA: &str = "My \"Outbox's\"";
+
+/// Roles belong to the cluster, and these tests change them.
+async fn own_server() -> Server {
+    let server = Server::start(ServerOptions::default()).await;
+    server.expect("a server")
+}
+
+/// Returns a new database, and the URL of `owner` or of a superuser.
+async fn database(server: &Server, owner: Option<&str>) -> (TestDb, String) {
+    let database = TestDb::on(server).await.expect("database");
+    let Some(owner) = owner else {
+        let url = database.url().to_owned();
+        return (database, url);
+    };
+    let grant = format!("grant create on database {} to {owner}", database.name());
+    run(database.url(), &grant).await.expect("grant");
+    let url = database.url_as(owner);
+    (database, url)
+}
+
+async fn every_upgrade_equals_a_new_schema(server: &Server, owner: Option<&str>) {
+    let (fresh, url) = database(server, owner).await;
+    upgrade(&url, SCHEMA, 0, By::Migrate).await;
+    let expected = catalogue(&fresh, SCHEMA).await;
+    // Whether 3d6b46d created the schema, and the version at which the upgrade starts.
+    for (first_release, from) in [(true, 6), (true, 21), (false, 21)] {
+        for by in [By::Migrate, By::Script] {
+            let (database, url) = database(server, owner).await;
+            if first_release {
+                install_3d6b46d(&url, SCHEMA).await;
+            }
+            if from == 21 {
+                script_of_974c535(&url, SCHEMA, if first_release { 6 } else { 0 }).await;
+            }
+            upgrade(&url, SCHEMA, from, by).await;
+            let case = format!("created by 3d6b46d: {first_release}, from {from} by {by:?}");
+            assert_same(&catalogue(&database, SCHEMA).await, &expected, &case);
+        }
+    }
+}
+
+#[tokio::test]
+async fn upgraded_schema_of_a_superuser_equals_a_new_one() {
+    every_upgrade_equals_a_new_schema(&own_server().await, None).await;
+}
+
+#[tokio::test]
+async fn upgraded_schema_of_an_owner_equals_a_new_one() {
+    let server = own_server().await;
+    let create = "create role app login createrole";
+    run(&server.url("postgres"), create).await.expect("role");
+    every_upgrade_equals_a_new_schema(&server, Some("app")).await;
+}
+
+/// Release 3d6b46d gave functions and the message table to these roles when it could.
+#[tokio::test]
+async fn upgraded_schema_of_a_member_of_the_owning_roles_equals_a_new_one() {
+    let server = own_server().await;
+    let create = "create role outbox_owner; create role outbox_maintainer;
+                  create role app login createrole in role outbox_owner, outbox_maintainer";
+    run(&server.url("postgres"), create).await.expect("roles");
+    every_upgrade_equals_a_new_schema(&server, Some("app")).await;
+}
+
+#[tokio::test]
+async fn superuser_rejects_tables_that_a_login_can_change_as_outbox_maintainer() {
+    let server = own_server().await;
+    let (_database, url) = database(&server, None).await;
+    install_3d6b46d(&url, "outbox").await;
+    let store = connect(&url, "outbox").await;
+    let older = store.status().await.expect_err("older").to_string();
+    assert!(older.ends_with("run `outbox migrate`"), "{older}");
+    let create = "create role app login in role outbox_maintainer";
+    run(&url, create).await.expect("role");
+    let rejected = store.migrate().await.expect_err("untrusted").to_string();
+    assert!(
+        rejected.contains("belongs to outbox_maintainer"),
+        "{rejected}"
+    );
+    store.migrate_trusting("app").await.expect("trusted");
+}
+
+#[tokio::test]
+async fn schema_files_equal_a_migrated_schema() {
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../migrations/schema/postgres");
+    let files = std::fs::read_dir(directory).expect("the directory");
+    let mut files: Vec<_> = files.map(|file| file.expect("a file").path()).collect();
+    files.sort();
+    // The files are ordered by topic, so a function may name a table of a later file.
+    let mut sql = "set local check_function_bodies = off;\n".to_owned();
+    sql.extend(
+        files
+            .iter()
+            .map(|f| std::fs::read_to_string(f).expect("read")),
+    );
+    let (migrated, installed) = (migrated().await, TestDb::new().await);
+    let sql = in_schema(&sql, "outbox");
+    run(installed.url(), &sql).await.expect("install");
+    let mut expected = catalogue(&migrated, "outbox").await;
+    expected.retain(|thing| !thing.starts_with("migration "));
+    let found = catalogue(&installed, "outbox").await;
+    assert_same(&found, &expected, "migrations/schema/postgres is outdated");
+}
+
+#[tokio::test]
+async fn inbox_only_schema_of_each_release_keeps_its_rows() {
+    for tables in [FIRST_INBOX, POSTGRES_INBOX] {
+        let (database, id) = (TestDb::new().await, Uuid::now_v7());
+        let older = format!(
+            "create schema outbox; {}
+             insert into outbox.inbox (consumer, message_id) values ('c', '{id}');
+             insert into outbox.inbox_dead (consumer, topic, partition, \"offset\", payload, attempts, error)
+             values ('c', 't', 0, 7, '', 1, 'no')",
+            in_schema(tables, "outbox")
+        );
+        run(database.url(), &older).await.expect("older");
+        let inbox = PostgresInbox::new(database.pool().clone());
+        inbox.migrate().await.expect("migrate");
+        let mut tx = inbox.begin().await.expect("begin");
+        let accepted = inbox.accept_many(&mut tx, "c", &[id, Uuid::now_v7()]).await;
+        assert_eq!(accepted.expect("accept"), [false, true]);
+        inbox.commit(tx).await.expect("commit");
+        let rows = "select (select count(*) from outbox.inbox_dead), (select count(*) from outbox.inbox_pruned)";
+        let rows: (i64, i64) = sqlx::query_as(rows)
+            .fetch_one(database.pool())
+            .await
+            .expect("the new table exists");
+        assert_eq!(rows, (1, 0));
+    }
+}
