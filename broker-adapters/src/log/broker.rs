@@ -11,7 +11,6 @@ use outbox_core::{
 };
 use outbox_log_broker::batch::{BatchEncoder, RecordFields, record_bytes};
 use outbox_log_broker::{Append, Log, Publication, Sequence, Slice, TopicOptions, limits};
-use uuid::Uuid;
 
 use super::headers::HeaderWriter;
 use super::home::{Home, Stored, passing, permanent};
@@ -496,25 +495,11 @@ fn publication(batch: &Batch, chosen: &[Placed]) -> Publication {
             .map(|m| Sequence {
                 seq: m.seq,
                 redelivery: m.redelivery,
-                id: short_id(m.id),
+                id: Sequence::id_of(m.id),
             })
             .collect(),
         last_seq: batch.last_seq,
     }
-}
-
-/// What the log remembers of a message's id. It must stay as it is: a log holds what it gave.
-///
-/// Ids are mostly random in their last half, but a service may count its own up: so both halves are
-/// mixed (by the finaliser of SplitMix64) before they meet.
-fn short_id(id: Uuid) -> u64 {
-    let mix = |mut n: u64| {
-        n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        n = (n ^ (n >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        n ^ (n >> 31)
-    };
-    let (high, low) = id.as_u64_pair();
-    mix(mix(high).wrapping_add(low))
 }
 
 // What a relay may send again must still be known.
@@ -541,18 +526,22 @@ fn split(placed: Vec<Placed>, bytes_max: usize) -> Vec<Vec<Placed>> {
 mod tests {
     use super::*;
     use std::collections::HashSet;
+    use uuid::Uuid;
 
     #[test]
     fn a_log_of_yesterday_knows_the_ids_of_today() {
         let id = Uuid::from_u128(0x0198_c3a1_7b2e_7cc0_9d1f_0123_4567_89ab);
-        assert_eq!(short_id(id), 0xbe00_e150_ca1c_09cc);
+        assert_eq!(Sequence::id_of(id), 0xbe00_e150_ca1c_09cc);
     }
 
     #[test]
     fn ids_that_a_service_counts_up_stay_apart_in_either_half() {
         let counted = (0..100_000u128).flat_map(|n| [n, n << 64, n << 64 | n]);
         let ids: HashSet<u128> = counted.collect();
-        let short: HashSet<u64> = ids.iter().map(|&n| short_id(Uuid::from_u128(n))).collect();
+        let short: HashSet<u64> = ids
+            .iter()
+            .map(|&n| Sequence::id_of(Uuid::from_u128(n)))
+            .collect();
         assert_eq!(short.len(), ids.len());
     }
 }

@@ -171,7 +171,9 @@ fn unserved(error: HttpError) -> Problem {
 fn problem(error: StartError) -> Problem {
     let exit = match &error {
         // Waiting does not mend it.
-        StartError::Log(OpenError::State { .. }) => Exit::Refused,
+        StartError::Log(
+            OpenError::State { .. } | OpenError::Newer { .. } | OpenError::UnknownEntry { .. },
+        ) => Exit::Refused,
         StartError::Log(_) | StartError::Listen { .. } => Exit::Unreachable,
         StartError::Anonymous { .. }
         | StartError::Security(_)

@@ -3,10 +3,10 @@
 
 use libfuzzer_sys::fuzz_target;
 use outbox_log_broker::batch::{BatchHeader, Records, open};
-use outbox_log_broker::limits::OPENED_BATCH_BYTES_MAX;
+use outbox_log_broker::limits::STORED_OPENED_BYTES_MAX;
 
 fuzz_target!(
-    init: outbox_fuzz::allow_allocations_up_to(2 * OPENED_BATCH_BYTES_MAX),
+    init: outbox_fuzz::allow_allocations_up_to(2 * STORED_OPENED_BYTES_MAX),
     |data: &[u8]| {
         outbox_broker::fuzzing::publication(data);
         let mut sealed = data.to_vec();

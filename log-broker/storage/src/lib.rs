@@ -15,7 +15,7 @@
 //! - `compact`: compaction by key, and expiry.
 //! - `recovery`: what happens when a log is opened, also one that somebody else has open; its repair,
 //!   [`repair`], and a look at every byte of it, [`verify`].
-//! - `base`: errors, names of files, checksums, and [`Storage`]: the port to the disk, so that tests can cut
+//! - `base`: errors, names of files, formats, checksums, and [`Storage`]: the port to the disk, so that tests can cut
 //!   the power.
 //!
 //! It knows nothing of an outbox, and nothing of a network: a server for Kafka's protocol can be
@@ -38,6 +38,7 @@ pub use base::error::{
     AppendError, CompactError, Damage, DiskError, FetchError, OpenError, TopicError,
     TransactionError,
 };
+pub use base::interval::IntervalSet;
 pub use base::storage::{File, Mode, Storage};
 pub use compact::expiry::EXPIRY_HEADER;
 pub use log::Log;

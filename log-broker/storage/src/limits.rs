@@ -165,6 +165,9 @@ pub const PUBLISHERS_OF_USER_MAX: usize = 250;
 /// of memory and 11 of each checkpoint for one.
 pub const PUBLISHER_RECORDS: usize = 65_536;
 
+/// Most ranges of one redelivery number that are kept for a publisher of log format 1.
+pub const REDELIVERY_INTERVALS_MAX: usize = 65_536;
+
 /// Records of a publisher that are forgotten at a time.
 pub const PUBLISHER_BLOCK: usize = 4_096;
 
@@ -271,9 +274,13 @@ pub const FETCH_COPY_BYTES: usize = 64 * 1024;
 /// Bytes that are read at a time when a segment is read through.
 pub const SCAN_BYTES: usize = 1024 * 1024;
 
-/// Largest compressed batch when it is opened, in bytes: a small one may claim to be huge. Nobody looks into what is
-/// larger than any batch may be.
+/// Largest decompressed size of a batch that a producer sends, in bytes. A small batch can claim to
+/// be huge.
 pub const OPENED_BATCH_BYTES_MAX: usize = BATCH_BYTES_MAX;
+
+/// Largest decompressed size of a batch that is already stored, in bytes. Logs of format 1 can hold
+/// batches above [`OPENED_BATCH_BYTES_MAX`].
+pub const STORED_OPENED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// Keys that one compaction of a partition keeps apart, at about 40 bytes of memory each; what has
 /// more is compacted in several rounds.

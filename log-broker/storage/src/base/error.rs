@@ -101,6 +101,35 @@ pub enum OpenError {
         /// The folder.
         dir: PathBuf,
     },
+    /// A newer release wrote the log.
+    #[error(
+        "open the log {dir}: it has format {found}, but this binary supports formats 1 to \
+         {supported}. Nothing was changed. Hint: run the release that wrote the log, or a newer one"
+    )]
+    Newer {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The log's format.
+        found: u32,
+        /// The newest format that this binary supports.
+        supported: u32,
+    },
+    /// A WAL frame has a valid checksum but holds an entry that this binary cannot decode.
+    #[error(
+        "open the log {dir}: the WAL frame at position {position} holds an entry that is not valid \
+         in the log's format {found} (this binary supports formats 1 to {supported}). Nothing was \
+         changed. Hint: run the release that wrote the log, or restore the directory from a backup"
+    )]
+    UnknownEntry {
+        /// The log's directory.
+        dir: PathBuf,
+        /// The frame's position in the WAL.
+        position: u64,
+        /// The log's format.
+        found: u32,
+        /// The newest format that this binary supports.
+        supported: u32,
+    },
     /// The checkpoint is missing or damaged, so that nothing can be told about the rest.
     #[error(
         "open the log {dir}: {problem}. Nothing was changed. Cure: restore the folder from a \

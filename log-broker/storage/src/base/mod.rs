@@ -3,5 +3,7 @@
 pub(crate) mod checksum;
 pub(crate) mod disk;
 pub(crate) mod error;
+pub(crate) mod format;
+pub(crate) mod interval;
 pub(crate) mod layout;
 pub(crate) mod storage;

@@ -104,7 +104,7 @@ impl Contents {
         let opened = HEADER_BYTES + unpacked;
         let problem = rest.map_err(|error| Problem::Corrupt(error.to_string()));
         let problem = problem.and_then(|rest| {
-            Problem::check_size(opened)?;
+            Problem::check_size(opened, limits::OPENED_BATCH_BYTES_MAX)?;
             from.into_inner().finish(unpacked as u64)?;
             Ok(rest)
         });

@@ -5,15 +5,18 @@ use std::io::{self, Read, Write};
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use lz4_flex::frame::BlockMode;
 
 use super::decode::DecodeError;
 use super::header::{BatchError, BatchHeader, HEADER_BYTES};
-use crate::limits::OPENED_BATCH_BYTES_MAX;
+use crate::limits::{OPENED_BATCH_BYTES_MAX, STORED_OPENED_BYTES_MAX};
 
 /// Gzip's number among the codecs.
 const GZIP: i16 = 1;
 /// Snappy's.
 const SNAPPY: u8 = 2;
+/// LZ4's.
+const LZ4: u8 = 3;
 /// What xerial's Snappy stream, which Kafka's clients write, begins with.
 const XERIAL_MAGIC: &[u8] = &[0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// Its magic and two version numbers.
@@ -24,7 +27,7 @@ const XERIAL_HEAD_BYTES: usize = 16;
 ///
 /// # Errors
 /// When it is not a whole batch, cannot be decompressed, or is larger than
-/// [`OPENED_BATCH_BYTES_MAX`] when it is.
+/// [`STORED_OPENED_BYTES_MAX`] when it is.
 pub fn open(bytes: &[u8]) -> Result<Cow<'_, [u8]>, DecodeError> {
     let header = BatchHeader::verify(bytes)?;
     if !header.is_compressed() {
@@ -82,8 +85,11 @@ fn sealed(header: BatchHeader, count: i32, mut batch: Vec<u8>) -> Vec<u8> {
 
 /// Why a batch cannot be opened.
 pub(super) enum Problem {
-    /// It would have at least so many bytes.
-    Large(usize),
+    /// It would have at least `bytes`.
+    Large {
+        bytes: usize,
+        limit: usize,
+    },
     Corrupt(String),
 }
 
@@ -93,9 +99,9 @@ impl Problem {
     }
 
     /// Of an open batch of so many bytes.
-    pub fn check_size(bytes: usize) -> Result<(), Self> {
-        match bytes > OPENED_BATCH_BYTES_MAX {
-            true => Err(Self::Large(bytes)),
+    pub fn check_size(bytes: usize, limit: usize) -> Result<(), Self> {
+        match bytes > limit {
+            true => Err(Self::Large { bytes, limit }),
             false => Ok(()),
         }
     }
@@ -103,9 +109,9 @@ impl Problem {
     /// What is wrong with the batch of that head.
     pub fn of(self, header: &BatchHeader) -> DecodeError {
         match self {
-            Self::Large(bytes) => DecodeError::Batch(BatchError::Length {
+            Self::Large { bytes, limit } => DecodeError::Batch(BatchError::Length {
                 length: i32::try_from(bytes).unwrap_or(i32::MAX),
-                limit: OPENED_BATCH_BYTES_MAX,
+                limit,
             }),
             Self::Corrupt(problem) => DecodeError::Compression {
                 base_offset: header.base_offset,
@@ -115,18 +121,22 @@ impl Problem {
     }
 }
 
-/// Adds the records to the head of `batch`.
+/// Adds the records to the head of `batch`. Accepts everything that log format 1 could store, which
+/// is more than a producer may send now.
 fn unpack(codec: u8, packed: &[u8], batch: &mut Vec<u8>) -> Result<(), Problem> {
     if codec == SNAPPY {
-        return snappy(packed, batch);
+        return snappy(packed, batch, STORED_OPENED_BYTES_MAX);
     }
-    let mut unpacker = Unpacker::new(codec, packed)?;
+    let mut unpacker = match codec {
+        LZ4 if check_lz4(packed).is_some() => Unpacker::lz4(packed),
+        _ => Unpacker::new(codec, packed)?,
+    };
     let unpacked = unpacker
         .by_ref()
-        .take(OPENED_BATCH_BYTES_MAX as u64 + 1)
+        .take(STORED_OPENED_BYTES_MAX as u64 + 1)
         .read_to_end(batch)
         .map_err(Problem::corrupt)?;
-    Problem::check_size(batch.len())?;
+    Problem::check_size(batch.len(), STORED_OPENED_BYTES_MAX)?;
     unpacker.finish(unpacked as u64)
 }
 
@@ -147,14 +157,13 @@ impl<'a> Unpacker<'a> {
             1 => Self::Gzip(flate2::bufread::GzDecoder::new(packed)),
             SNAPPY => {
                 let mut records = Vec::new();
-                snappy(packed, &mut records)?;
+                snappy(packed, &mut records, OPENED_BATCH_BYTES_MAX)?;
                 Self::Snappy(io::Cursor::new(records))
             }
-            3 => {
-                check_lz4(packed).ok_or_else(|| {
-                    Problem::corrupt("it is not one whole LZ4 frame of independent blocks")
-                })?;
-                Self::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(packed)))
+            LZ4 if check_lz4(packed) == Some(BlockMode::Independent) => Self::lz4(packed),
+            LZ4 => {
+                let problem = "it is not one whole LZ4 frame of independent blocks";
+                return Err(Problem::corrupt(problem));
             }
             4 => {
                 let decoder = Zstd::new(packed).map_err(Problem::corrupt)?;
@@ -162,6 +171,10 @@ impl<'a> Unpacker<'a> {
             }
             other => return Err(Problem::Corrupt(format!("codec {other} is unknown"))),
         })
+    }
+
+    fn lz4(packed: &'a [u8]) -> Self {
+        Self::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(packed)))
     }
 
     /// Whether all of it was unpacked, to so many bytes, and nothing stands behind it. Each client takes something else
@@ -198,32 +211,36 @@ impl Read for Unpacker<'_> {
     }
 }
 
-/// Whether these bytes are one LZ4 frame from its head to its end, as Kafka's clients read it: of blocks that do not refer
-/// to one another, and without a dictionary.
-fn check_lz4(packed: &[u8]) -> Option<()> {
+/// Returns the block mode if these bytes are exactly one LZ4 frame without a dictionary. Kafka's
+/// clients read only independent blocks.
+fn check_lz4(packed: &[u8]) -> Option<BlockMode> {
     const MAGIC: [u8; 4] = 0x184d_2204_u32.to_le_bytes();
     let rest = packed.strip_prefix(&MAGIC)?;
     let (flags, rest) = rest.split_first()?;
     let is = |bit: u8| flags & (1 << bit) != 0;
-    if flags >> 6 != 1 || !is(5) || is(1) || is(0) {
+    if flags >> 6 != 1 || is(1) || is(0) {
         return None;
     }
+    let mode = match is(5) {
+        true => BlockMode::Independent,
+        false => BlockMode::Linked,
+    };
     let sum = |is_there: bool| if is_there { 4 } else { 0 };
     // Sizes of blocks, of all, and a checksum of the head.
     let mut rest = rest.get(1 + if is(3) { 8 } else { 0 } + 1..)?;
     loop {
         let (size, blocks) = rest.split_first_chunk::<4>()?;
         match u32::from_le_bytes(*size) & !(1 << 31) {
-            0 => return (blocks.len() == sum(is(2))).then_some(()),
+            0 => return (blocks.len() == sum(is(2))).then_some(mode),
             size => rest = blocks.get(size as usize + sum(is(4))..)?,
         }
     }
 }
 
 /// Snappy, as one block or as xerial's stream of blocks with their lengths before them.
-fn snappy(packed: &[u8], batch: &mut Vec<u8>) -> Result<(), Problem> {
+fn snappy(packed: &[u8], batch: &mut Vec<u8>, limit: usize) -> Result<(), Problem> {
     if !packed.starts_with(XERIAL_MAGIC) {
-        return snappy_block(packed, batch);
+        return snappy_block(packed, batch, limit);
     }
     let rest = packed.get(XERIAL_HEAD_BYTES..);
     let mut rest = rest.ok_or_else(|| Problem::corrupt("it ends early"))?;
@@ -233,15 +250,15 @@ fn snappy(packed: &[u8], batch: &mut Vec<u8>) -> Result<(), Problem> {
         let block = tail.split_at_checked(u32::from_be_bytes(*length) as usize);
         let (block, tail) = block.ok_or_else(|| Problem::corrupt("a block ends early"))?;
         rest = tail;
-        snappy_block(block, batch)?;
+        snappy_block(block, batch, limit)?;
     }
     Ok(())
 }
 
-fn snappy_block(block: &[u8], batch: &mut Vec<u8>) -> Result<(), Problem> {
+fn snappy_block(block: &[u8], batch: &mut Vec<u8>, limit: usize) -> Result<(), Problem> {
     let (before, bytes) = (batch.len(), snap::raw::decompress_len(block));
     let whole = before.saturating_add(bytes.map_err(Problem::corrupt)?);
-    Problem::check_size(whole)?;
+    Problem::check_size(whole, limit)?;
     batch.resize(whole, 0);
     let unpacked = snap::raw::Decoder::new().decompress(block, &mut batch[before..]);
     unpacked.map(drop).map_err(Problem::corrupt)
@@ -250,7 +267,7 @@ fn snappy_block(block: &[u8], batch: &mut Vec<u8>) -> Result<(), Problem> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::batch::{BatchEncoder, HeaderBlock, RecordFields, Records};
+    use crate::batch::{BatchEncoder, Contents, HeaderBlock, RecordFields, Records};
 
     fn plain(records: usize) -> Vec<u8> {
         let (mut buffer, none) = (Vec::new(), HeaderBlock::default());
@@ -362,8 +379,9 @@ mod tests {
         for info in [info.clone(), sums] {
             assert_eq!(open(&frame(info)).expect("opens")[..], batch[..]);
         }
-        let linked = info.block_mode(lz4_flex::frame::BlockMode::Linked);
-        assert!(open(&frame(linked)).is_err());
+        let linked = frame(info.block_mode(BlockMode::Linked));
+        assert!(Contents::of(&linked).is_err(), "from a producer");
+        assert_eq!(open(&linked).expect("already stored")[..], batch[..]);
     }
 
     #[test]
@@ -379,7 +397,24 @@ mod tests {
                     .expect("packed"),
             ),
         ] {
-            let error = open(&compressed(&batch, codec, &packed)).expect_err("refused");
+            let sent = compressed(&batch, codec, &packed);
+            let error = Contents::of(&sent).expect_err("refused");
+            let too_large = matches!(error, DecodeError::Batch(BatchError::Length { .. }));
+            assert!(too_large, "{error}");
+            let stored = open(&sent).expect("log format 1 could store it");
+            assert_eq!(stored.len(), HEADER_BYTES + huge.len());
+        }
+    }
+
+    #[test]
+    fn stored_batch_above_its_limit_is_rejected() {
+        // A Zstandard frame of blocks that each repeat one byte 128 KiB times.
+        let mut zstd = vec![0x28, 0xb5, 0x2f, 0xfd, 0, 0x38];
+        zstd.extend([0x02, 0, 0x10, 0].repeat(STORED_OPENED_BYTES_MAX >> 17));
+        zstd.extend([0x03, 0, 0x10, 0]);
+        // A Snappy block that announces 128 MiB.
+        for (codec, packed) in [(4, zstd), (2, vec![0x80, 0x80, 0x80, 0x40])] {
+            let error = open(&compressed(&plain(1), codec, &packed)).expect_err("rejected");
             let too_large = matches!(error, DecodeError::Batch(BatchError::Length { .. }));
             assert!(too_large, "{error}");
         }

@@ -8,7 +8,7 @@ use crate::base::error::{CompactError, Context, DiskError};
 use crate::base::storage::{File, Mode};
 use crate::batch::{BatchHeader, Records, open, repack};
 use crate::compact::expiry::expires_ms;
-use crate::limits::SCAN_BYTES;
+use crate::limits::{BATCH_BYTES_MAX, SCAN_BYTES};
 use crate::segment::reader::SegmentReader;
 use crate::tables::partition::SegmentState;
 use crate::tables::shared::Shared;
@@ -211,13 +211,18 @@ impl<'a> Rewriter<'a> {
             self.keep(header, batch)?;
             return Ok(None);
         }
-        self.dropped = true;
-        let header = BatchHeader {
+        let smaller = BatchHeader {
             max_timestamp: latest,
             ..*header
         };
-        let repacked = repack(&header, count, &kept);
-        self.keep(&header, &repacked)?;
+        let repacked = repack(&smaller, count, &kept);
+        if repacked.len() > BATCH_BYTES_MAX {
+            // Only a batch of log format 1 decompresses to this size. It stays as it is.
+            self.keep(header, batch)?;
+            return Ok(None);
+        }
+        self.dropped = true;
+        self.keep(&smaller, &repacked)?;
         Ok(None)
     }
 

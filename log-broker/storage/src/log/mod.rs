@@ -25,8 +25,8 @@ use crate::compact::Compactor;
 use crate::limits;
 use crate::log::options::LogOptions;
 use crate::log::turns::Turns;
-use crate::recovery::recover;
 use crate::recovery::view::{look, look_at_full, untouched};
+use crate::recovery::{check_format, recover};
 use crate::tables::Tables;
 use crate::tables::shared::Shared;
 use crate::wal::{Entry, Wal, WalFiles};
@@ -95,6 +95,7 @@ impl Log {
         let layout = Layout { dir: options.dir };
         let dir = &layout.dir;
         storage.create_dir(dir).during("create", dir)?;
+        check_format(&*storage, &layout)?;
         let lock = storage.lock(&layout.lock()).map_err(|e| {
             if e.kind() == std::io::ErrorKind::WouldBlock {
                 return OpenError::Locked { dir: dir.clone() };

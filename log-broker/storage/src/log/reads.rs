@@ -89,6 +89,15 @@ impl Log {
         time::offset_at_time(&self.shared, topic, partition, timestamp)
     }
 
+    /// Returns the latest timestamp in a partition, in ms, or `None` if it is empty.
+    ///
+    /// # Errors
+    /// As [`Log::fetch`].
+    pub fn latest_timestamp(&self, topic: &str, partition: u32) -> Result<Option<i64>, FetchError> {
+        let latest = self.offset_of_latest(topic, partition)?;
+        Ok(latest.map(|found| found.timestamp))
+    }
+
     /// The first record with the latest timestamp; `None` when the partition is empty. It reads as
     /// [`Log::offset_at_time`] does.
     ///

@@ -6,6 +6,10 @@
 //! does not hold, so that only what is written and synced anew is known to be durable. When
 //! something is damaged, nothing at all is written: the next start and a repair must find what this
 //! one found.
+//!
+//! The same steps upgrade a log of format 1. Its segments need no change, and the new checkpoint
+//! has format 2. Renaming that checkpoint is the single atomic step of the upgrade: the frames of
+//! format 1 belong to the previous generation and are never read again.
 
 pub(crate) mod records;
 pub(crate) mod repair;
@@ -20,6 +24,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 use crate::base::error::{Context, Damage, DiskError, OpenError};
+use crate::base::format::Format;
 use crate::base::layout::{Layout, wal_number};
 use crate::base::storage::{Mode, Storage};
 use crate::recovery::state::State;
@@ -58,6 +63,10 @@ pub(crate) fn recover(
         let (tables, identity) = (&mut recovered.tables, recovered.identity);
         let before = state.wal_position / state.wal_file_bytes;
         finish(&**storage, layout, tables, identity, (&dirty, before))?;
+        if state.format == Format::V1 {
+            let (dir, to) = (layout.dir.display(), Format::CURRENT);
+            tracing::info!(%dir, "upgraded the log from format 1 to format {to}");
+        }
     }
     Ok(recovered)
 }
@@ -93,27 +102,44 @@ fn look(
     Ok((recovered, dirty))
 }
 
-/// Where the WAL behind the checkpoint no longer reads as it was written.
+/// Where the WAL behind the checkpoint no longer reads as it was written. Rejects a WAL with an
+/// unknown entry before the replay writes anything.
 fn wal_damage(
     storage: &dyn Storage,
     layout: &Layout,
     state: &State,
-) -> Result<Option<Damage>, DiskError> {
+) -> Result<Option<Damage>, OpenError> {
     let mut scan = WalScan::new(storage, layout, state);
-    while scan.next()?.is_some() {}
+    while let Some(frame) = scan.next()? {
+        frame.known_entries(layout)?;
+    }
     let damage = scan.damage()?;
     // Whoever has the log open may have written on behind the place that was looked at.
     let goes_on = damage.is_some() && scan.next()?.is_some();
     Ok(damage.filter(|_| !goes_on))
 }
 
+/// Rejects a log of a newer format. Callers run this before they take the lock, which can create a
+/// file.
+pub(crate) fn check_format(storage: &dyn Storage, layout: &Layout) -> Result<(), OpenError> {
+    let path = layout.state();
+    let file = match storage.open(&path, Mode::Read) {
+        Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(()),
+        file => file.during("open", &path)?,
+    };
+    let mut head = [0; Format::HEAD_BYTES];
+    let read = file.read_at(&mut head, 0).during("read", &path)?;
+    Format::reject_newer(&head[..read], &layout.dir)
+}
+
 /// Refuses a folder that has nothing of a log, before anything is made in it: it is a wrong path, and no damage.
+/// Also rejects a log of a newer format.
 pub(crate) fn check_has_log(storage: &dyn Storage, layout: &Layout) -> Result<(), OpenError> {
     let dir = &layout.dir;
     let list = |folder: &Path| storage.list(folder).during("list", folder);
     let has_state = list(dir)?.iter().any(|n| dir.join(n) == layout.state());
     if has_state || !list(&layout.topics())?.is_empty() || !list(&layout.wal())?.is_empty() {
-        return Ok(());
+        return check_format(storage, layout);
     }
     Err(OpenError::NoLog { dir: dir.clone() })
 }
@@ -229,8 +255,7 @@ fn replay(
             dir: layout.dir.clone(),
             problem: format!("the WAL frame at {}: {problem}", frame.header.position),
         };
-        let entries = Entry::read_all(frame.meta());
-        let entries = entries.ok_or_else(|| bad("written by a newer version"))?;
+        let entries = frame.known_entries(layout)?;
         let (mut rest, mut written) = (frame.data(), Vec::new());
         let mut segments = SegmentWriter::new(storage, tables);
         for entry in &entries {

@@ -1,6 +1,7 @@
 //! The checkpoint: everything below the WAL's position, in one file that is replaced whole.
 //!
-//! One line `outbox-log-state 2 crc32c=XXXXXXXX bytes=N`, then N bytes of JSON.
+//! One line `outbox-log-state 2 crc32c=XXXXXXXX bytes=N`, then N bytes of JSON. The 2 is the
+//! log's [`Format`].
 
 use std::io::{self, BufWriter, IntoInnerError, IoSlice, Write};
 use std::path::Path;
@@ -12,6 +13,7 @@ use uuid::Uuid;
 
 use crate::base::checksum::{crc32c, crc32c_append};
 use crate::base::error::{Context, DiskError, OpenError};
+use crate::base::format::Format;
 use crate::base::layout::Layout;
 use crate::base::storage::{File, Mode, Storage, read_all};
 use crate::limits::{CHECKPOINT_FILE_BYTES_MAX, SYNC_BYTES};
@@ -25,10 +27,6 @@ use crate::tables::publisher::{Publisher, PublisherRecord};
 use crate::tables::transaction::{Pictured, TransactionRecord, Transactions};
 use crate::tables::{Tables, Topic};
 
-const TITLE: &str = "outbox-log-state 2";
-/// What a log of an earlier program starts with: what it remembers of publishers has no ids.
-const OLD_TITLE: &[u8] = b"outbox-log-state 1 ";
-
 /// So much larger than the last one the next checkpoint may be on a full disk, in bytes.
 const RESERVE_BYTES_MORE: u64 = 64 * 1024;
 
@@ -41,6 +39,9 @@ const WRITE_BYTES: usize = 256 * 1024;
 /// A checkpoint.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct State {
+    /// The format of the WAL frames after this checkpoint. The first line stores it.
+    #[serde(skip)]
+    pub format: Format,
     /// Ties WAL frames to this log.
     pub log_id: Uuid,
     /// Bumped at each start; frames of another one are not replayed.
@@ -85,6 +86,7 @@ impl State {
     pub fn fresh(wal_file_bytes: u64) -> Self {
         let log_id = Uuid::now_v7();
         Self {
+            format: Format::default(),
             log_id,
             generation: 1,
             wal_position: 0,
@@ -118,6 +120,7 @@ impl State {
     ) -> Self {
         let (publishers, notes) = (tables.publishers.iter(), tables.notes.iter(""));
         Self {
+            format: Format::default(),
             log_id,
             generation,
             wal_position: tables.position,
@@ -177,11 +180,38 @@ impl State {
 
     /// Reads the last checkpoint; `None` when there has never been one.
     pub fn load(storage: &dyn Storage, layout: &Layout) -> Result<Option<Self>, OpenError> {
-        let path = layout.state();
-        let file = match storage.open(&path, Mode::Read) {
+        let state = Self::read(storage, layout, &layout.state())?;
+        Ok(state.map(|state| {
+            state
+                .before_mistaken_repair(storage, layout)
+                .unwrap_or(state)
+        }))
+    }
+
+    /// Returns the checkpoint of format 1 that this one replaced by mistake, if there is one.
+    ///
+    /// `log repair` of release 974c535 treats an intact checkpoint of format 1 as corrupt. It moves
+    /// the checkpoint to `state.damaged` and writes one of format 2 without the publishers, although
+    /// the WAL still has format 1. The original is valid until a start raises the generation.
+    fn before_mistaken_repair(&self, storage: &dyn Storage, layout: &Layout) -> Option<Self> {
+        // A repair clears this flag, and every start sets it.
+        if self.wal_begun {
+            return None;
+        }
+        let original = Self::read(storage, layout, &layout.state_damaged()).ok()??;
+        let place = |state: &Self| (state.log_id, state.generation, state.wal_position);
+        (original.format == Format::V1 && place(&original) == place(self)).then_some(original)
+    }
+
+    fn read(
+        storage: &dyn Storage,
+        layout: &Layout,
+        path: &Path,
+    ) -> Result<Option<Self>, OpenError> {
+        let file = match storage.open(path, Mode::Read) {
             Ok(file) => file,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
-            Err(e) => return Err(DiskError::new("open", &path, e).into()),
+            Err(e) => return Err(DiskError::new("open", path, e).into()),
         };
         let unreadable = |problem: String| OpenError::State {
             dir: layout.dir.clone(),
@@ -191,9 +221,16 @@ impl State {
             Err(e) if e.kind() == io::ErrorKind::InvalidData => {
                 return Err(unreadable(format!("is too large: {e}")));
             }
-            bytes => bytes.during("read", &path)?,
+            bytes => bytes.during("read", path)?,
         };
-        Self::parse(&bytes).map(Some).map_err(unreadable)
+        Format::reject_newer(&bytes, &layout.dir)?;
+        Self::parse(&bytes).map(Some).map_err(|problem| {
+            let found = Format::of(&bytes).map_or("unknown".to_owned(), |f| (f as u32).to_string());
+            let supported = Format::CURRENT;
+            unreadable(format!(
+                "{problem} (its format is {found}; this binary supports formats 1 to {supported})"
+            ))
+        })
     }
 
     /// Whether the JSON of a checkpoint is as it was written: what else the line before it says does not matter.
@@ -211,17 +248,14 @@ impl State {
         let line = bytes.iter().position(|&b| b == b'\n');
         let (line, json) = bytes.split_at(line.ok_or("has no first line")?);
         let json = &json[1..];
-        if line.starts_with(OLD_TITLE) {
-            return Err(
-                "is of format 1, of an earlier program, and this one reads format 2".to_owned(),
-            );
-        }
-        let expected = title(json);
+        let format = Format::of(line).unwrap_or_default();
+        let expected = title(format, json);
         if line != expected.as_bytes() {
             let found = String::from_utf8_lossy(&line[..line.len().min(80)]).into_owned();
             return Err(format!("starts with {found:?} where {expected:?} is due"));
         }
-        serde_json::from_slice(json).map_err(|e| format!("cannot be read: {e}"))
+        let state = serde_json::from_slice(json).map_err(|e| format!("cannot be read: {e}"))?;
+        Ok(Self { format, ..state })
     }
 
     /// Replaces the last checkpoint by this one, durably, once it is known that this one can be read. Answers its bytes.
@@ -250,7 +284,7 @@ impl State {
         let path = layout.state_next();
         self.check_readable().during("check", &path)?;
         let measured = self.write(Measured::default()).during("write", &path)?;
-        let line = measured.title() + "\n";
+        let line = measured.title(self.format) + "\n";
         let bytes = line.len() as u64 + measured.bytes;
         check_size(bytes).during("write", &path)?;
         let file = storage
@@ -338,8 +372,9 @@ struct Measured {
 }
 
 impl Measured {
-    fn title(&self) -> String {
-        format!("{TITLE} crc32c={:08x} bytes={}", self.crc, self.bytes)
+    fn title(&self, format: Format) -> String {
+        let title = format.title();
+        format!("{title} crc32c={:08x} bytes={}", self.crc, self.bytes)
     }
 }
 
@@ -379,9 +414,9 @@ impl Write for Kept<'_> {
     }
 }
 
-fn title(json: &[u8]) -> String {
+fn title(format: Format, json: &[u8]) -> String {
     let (crc, bytes) = (crc32c(json), json.len() as u64);
-    Measured { crc, bytes }.title()
+    Measured { crc, bytes }.title(format)
 }
 
 #[cfg(test)]

@@ -255,7 +255,7 @@ impl Check<'_> {
 }
 
 fn check_frame(frame: &Frame) -> Result<(), String> {
-    let entries = Entry::read_all(frame.meta()).ok_or("its entries cannot be read")?;
+    let entries = frame.entries().ok_or("its entries cannot be read")?;
     let mut rest = frame.data();
     for entry in &entries {
         let Entry::Append { data_len, .. } = entry else {

@@ -6,6 +6,7 @@
 //! publish under one name: nothing of them is stored, and somebody has to look.
 
 mod memory;
+mod ranges;
 mod runs;
 
 use std::cmp::Reverse;
@@ -13,9 +14,12 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use crate::limits;
 use memory::Memory;
+use ranges::Ranges;
+pub(crate) use ranges::StoredRanges;
 pub(crate) use runs::{put_runs, take_runs};
 
 /// Who appends, and which of its sequence numbers the records stand for.
@@ -46,6 +50,21 @@ pub struct Sequence {
 }
 
 impl Sequence {
+    /// Returns the [`Sequence::id`] of a record whose own id is a UUID. Logs store the result, so
+    /// this function must never change.
+    ///
+    /// A service can count its ids up in either half, so both halves are mixed with the finalizer
+    /// of SplitMix64.
+    pub fn id_of(id: Uuid) -> u64 {
+        let mix = |mut n: u64| {
+            n = (n ^ (n >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            n = (n ^ (n >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            n ^ (n >> 31)
+        };
+        let (high, low) = id.as_u64_pair();
+        mix(mix(high).wrapping_add(low))
+    }
+
     fn place(&self) -> (i64, u32) {
         (self.seq, self.redelivery)
     }
@@ -57,6 +76,8 @@ pub(crate) struct PublisherUpdate {
     pub epoch: i64,
     /// Sorted by number and redelivery.
     pub stored: Vec<Sequence>,
+    /// Set instead of `stored` in an entry of log format 1. It is read and never written.
+    pub ranges: Option<StoredRanges>,
 }
 
 /// What the log knows of one publisher.
@@ -68,6 +89,10 @@ pub(crate) struct Publisher {
     /// Where the WAL stood when it last appended: tells who has been idle for longest.
     used_at: u64,
     memory: Memory,
+    /// What it stored before the log was upgraded from format 1. Dropped when `memory` is full,
+    /// because no batch from before the upgrade can be unsettled then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    ranges: Option<Ranges>,
 }
 
 /// The form of a [`Publisher`] in a checkpoint.
@@ -75,7 +100,19 @@ pub(crate) struct Publisher {
 pub(crate) struct PublisherRecord {
     pub id: Arc<str>,
     #[serde(flatten)]
-    publisher: Publisher,
+    publisher: StoredPublisher,
+}
+
+/// A publisher in either log format.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged, expecting = "a publisher has missing or invalid fields")]
+enum StoredPublisher {
+    V2(Publisher),
+    V1 {
+        epoch: i64,
+        #[serde(flatten)]
+        ranges: StoredRanges,
+    },
 }
 
 /// What a publication is, beside what is stored already.
@@ -95,6 +132,7 @@ impl Default for Publisher {
             highest: i64::MIN,
             used_at: 0,
             memory: Memory::default(),
+            ranges: None,
         }
     }
 }
@@ -118,11 +156,13 @@ impl Publisher {
         }
         let mut duplicates = Vec::new();
         let memory = self.memory.near(&publication.sequences);
-        if memory.is_empty() {
+        let ranges = self.ranges.as_ref();
+        if memory.is_empty() && ranges.is_none() {
             return Judgement::New;
         }
         for (index, sequence) in publication.sequences.iter().enumerate() {
             match memory.id_of(sequence) {
+                None if ranges.is_some_and(|r| r.contains(sequence)) => duplicates.push(index),
                 None => {}
                 Some(id) if id == sequence.id => duplicates.push(index),
                 Some(_) => return Judgement::Forked(sequence.seq),
@@ -142,17 +182,32 @@ impl Publisher {
             self.highest = self.highest.max(last.seq);
             self.memory.add(&update.stored);
         }
+        if let Some(stored) = &update.ranges {
+            self.highest = self.highest.max(stored.highest().unwrap_or(i64::MIN));
+            self.ranges.get_or_insert_default().add(stored);
+        }
+        if self.memory.len() >= limits::PUBLISHER_RECORDS {
+            self.ranges = None;
+        }
     }
 
     pub fn to_record(&self, id: Arc<str>) -> PublisherRecord {
         PublisherRecord {
             id,
-            publisher: self.clone(),
+            publisher: StoredPublisher::V2(self.clone()),
         }
     }
 
     pub fn from_record(record: &PublisherRecord) -> Self {
-        record.publisher.clone()
+        match &record.publisher {
+            StoredPublisher::V2(publisher) => publisher.clone(),
+            StoredPublisher::V1 { epoch, ranges } => Self {
+                epoch: *epoch,
+                highest: ranges.highest().unwrap_or(i64::MIN),
+                ranges: Some(ranges.clone().into()),
+                ..Self::default()
+            },
+        }
     }
 }
 
@@ -164,6 +219,7 @@ impl PublisherUpdate {
         Self {
             epoch: publication.epoch,
             stored,
+            ranges: None,
         }
     }
 }

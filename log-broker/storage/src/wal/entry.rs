@@ -6,6 +6,8 @@
 //! 3 commit     group str, topic str, partition u32, next_offset i64, leader_epoch i32,
 //!              metadata str
 //! 4 publisher  id str, epoch i64, n u32, n × (redelivery u32, first seq i64, m u32, m × id u64)
+//!              in log format 1: id str, epoch i64, low_water i64, n u32, n × (lo i64, hi i64),
+//!              m u32, m × (redelivery u32, lo i64, hi i64)
 //! 5 trim       topic str, partition u32, start_offset i64
 //! 6 topic gone name str, id 16 bytes
 //! 7 group gone group str, topic str (empty: all of the group), partition u32
@@ -29,8 +31,9 @@ use uuid::Uuid;
 
 use super::field::{
     NO_PRODUCER, put_added, put_commit, put_producer, put_str, put_update, take, take_added,
-    take_commit, take_i64, take_producer, take_str, take_u32, take_update,
+    take_commit, take_i64, take_producer, take_str, take_u32, take_update, take_update_v1,
 };
+use crate::base::format::Format;
 use crate::tables::groups::OffsetCommit;
 use crate::tables::partition::SegmentState;
 use crate::tables::producer::Producer;
@@ -295,16 +298,16 @@ impl Entry {
     }
 
     /// Reads the entries of a frame; `None` when they are not entries.
-    pub fn read_all(meta: &[u8]) -> Option<Vec<Self>> {
+    pub fn read_all(meta: &[u8], format: Format) -> Option<Vec<Self>> {
         let mut rest = meta;
         let mut entries = Vec::new();
         while !rest.is_empty() {
-            entries.push(Self::read(&mut rest)?);
+            entries.push(Self::read(&mut rest, format)?);
         }
         Some(entries)
     }
 
-    fn read(rest: &mut &[u8]) -> Option<Self> {
+    fn read(rest: &mut &[u8], format: Format) -> Option<Self> {
         let [kind] = take(rest)?;
         Some(match kind {
             APPEND => Self::Append {
@@ -324,7 +327,10 @@ impl Entry {
             },
             PUBLISHER => Self::Publisher {
                 id: take_str(rest)?,
-                update: take_update(rest)?,
+                update: match format {
+                    Format::V1 => take_update_v1(rest)?,
+                    Format::V2 => take_update(rest)?,
+                },
             },
             PUBLISHER_OWNER => Self::PublisherOwner {
                 id: take_str(rest)?,

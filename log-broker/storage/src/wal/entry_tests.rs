@@ -5,6 +5,7 @@ use crate::tables::publisher::Sequence;
 fn entries_read_back_as_written_and_no_prefix_is_taken_for_whole() {
     let update = PublisherUpdate {
         epoch: 4,
+        ranges: None,
         stored: [(17, 0, 5), (18, 0, 6), (18, 3, 6), (40, 0, 9)]
             .map(|(seq, redelivery, id)| Sequence {
                 seq,
@@ -131,9 +132,9 @@ fn entries_read_back_as_written_and_no_prefix_is_taken_for_whole() {
     for entry in &entries {
         let mut buf = Vec::new();
         entry.write(&mut buf);
-        assert_eq!(Entry::read_all(&buf), Some(vec![entry.clone()]));
+        assert_eq!(Entry::read_all(&buf, Format::V2), Some(vec![entry.clone()]));
         for cut in 1..buf.len() {
-            assert_eq!(Entry::read_all(&buf[..cut]), None);
+            assert_eq!(Entry::read_all(&buf[..cut], Format::V2), None);
         }
     }
 }

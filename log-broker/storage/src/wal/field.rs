@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use crate::tables::groups::OffsetCommit;
 use crate::tables::producer::Producer;
-use crate::tables::publisher::{PublisherUpdate, put_runs, take_runs};
+use crate::tables::publisher::{PublisherUpdate, StoredRanges, put_runs, take_runs};
 
 pub(super) fn put_str(buf: &mut Vec<u8>, text: &str) {
     // Every name is bounded far below 64 KiB before it gets here.
@@ -41,6 +41,28 @@ pub(super) fn take_update(rest: &mut &[u8]) -> Option<PublisherUpdate> {
     Some(PublisherUpdate {
         epoch: take_i64(rest)?,
         stored: take_runs(rest)?,
+        ranges: None,
+    })
+}
+
+/// Reads a publisher's update of log format 1.
+pub(super) fn take_update_v1(rest: &mut &[u8]) -> Option<PublisherUpdate> {
+    let epoch = take_i64(rest)?;
+    let mut ranges = StoredRanges {
+        low_water: take_i64(rest)?,
+        ..StoredRanges::default()
+    };
+    for _ in 0..take_u32(rest)? {
+        ranges.done.push((take_i64(rest)?, take_i64(rest)?));
+    }
+    for _ in 0..take_u32(rest)? {
+        let range = (take_u32(rest)?, take_i64(rest)?, take_i64(rest)?);
+        ranges.redelivered.push(range);
+    }
+    Some(PublisherUpdate {
+        epoch,
+        stored: Vec::new(),
+        ranges: Some(ranges),
     })
 }
 

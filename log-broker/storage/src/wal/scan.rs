@@ -3,9 +3,11 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use super::Entry;
 use super::frame::{FRAME_HEADER_BYTES, FrameHeader};
 use crate::base::checksum::crc32c;
-use crate::base::error::{Context, Damage, DiskError};
+use crate::base::error::{Context, Damage, DiskError, OpenError};
+use crate::base::format::Format;
 use crate::base::layout::{Layout, wal_number};
 use crate::base::storage::{File, Mode, Storage};
 use crate::limits::WAL_BLOCK_BYTES;
@@ -18,6 +20,8 @@ pub(crate) struct WalScan<'a> {
     file_bytes: u64,
     seed: u32,
     generation: u64,
+    /// The checkpoint's format. It applies to every frame of the checkpoint's generation.
+    format: Format,
     position: u64,
     /// Where it starts, if the file was there when the checkpoint was made.
     begun: Option<u64>,
@@ -27,13 +31,24 @@ pub(crate) struct WalScan<'a> {
 /// A whole frame.
 pub(crate) struct Frame {
     pub header: FrameHeader,
+    format: Format,
     body: Vec<u8>,
 }
 
 impl Frame {
-    /// Its entries, encoded.
-    pub fn meta(&self) -> &[u8] {
-        &self.body[..self.header.meta_len as usize]
+    /// Its entries, or `None` if one of them cannot be decoded.
+    pub fn entries(&self) -> Option<Vec<Entry>> {
+        Entry::read_all(&self.body[..self.header.meta_len as usize], self.format)
+    }
+
+    /// Its entries, or the error that rejects the log in `layout`.
+    pub fn known_entries(&self, layout: &Layout) -> Result<Vec<Entry>, OpenError> {
+        self.entries().ok_or_else(|| OpenError::UnknownEntry {
+            dir: layout.dir.clone(),
+            position: self.header.position,
+            found: self.format as u32,
+            supported: Format::CURRENT,
+        })
     }
 
     /// Its record batches.
@@ -55,6 +70,7 @@ impl<'a> WalScan<'a> {
             file_bytes: state.wal_file_bytes,
             seed: state.seed(),
             generation: state.generation,
+            format: state.format,
             position: state.wal_position,
             begun: state.wal_begun.then_some(state.wal_position),
             current: None,
@@ -186,7 +202,12 @@ impl<'a> WalScan<'a> {
         let mut body = vec![0; header.bytes() as usize - FRAME_HEADER_BYTES];
         let read = self.read(position + FRAME_HEADER_BYTES as u64, &mut body)?;
         let whole = read == body.len() && crc32c(&body) == header.body_crc;
-        Ok(whole.then_some(Frame { header, body }))
+        let format = self.format;
+        Ok(whole.then_some(Frame {
+            header,
+            format,
+            body,
+        }))
     }
 
     /// Reads within one file; a file that is not there has no bytes.

@@ -148,7 +148,7 @@ fn look_ahead(
     let mut first = FirstOffsets::new();
     while let Some(frame) = scan.next()? {
         let (mut data, mut ends) = (frame.data(), HashMap::<i64, BTreeSet<Place>>::new());
-        for entry in Entry::read_all(frame.meta()).unwrap_or_default() {
+        for entry in frame.entries().unwrap_or_default() {
             match &entry {
                 Entry::Append {
                     topic,

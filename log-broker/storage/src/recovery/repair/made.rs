@@ -29,7 +29,7 @@ impl Spoken {
         let mut spoken = Self::default();
         loop {
             while let Some(frame) = scan.next()? {
-                let entries = Entry::read_all(frame.meta()).unwrap_or_default();
+                let entries = frame.entries().unwrap_or_default();
                 entries.iter().for_each(|entry| spoken.note(entry));
             }
             if scan.damage()?.is_none() || !scan.pass_damage()? {

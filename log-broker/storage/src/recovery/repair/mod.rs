@@ -24,8 +24,8 @@ use crate::base::error::{Context, DiskError, OpenError};
 use crate::base::layout::Layout;
 use crate::base::storage::{Mode, Storage};
 use crate::limits::WAL_FILE_BYTES;
-use crate::recovery::check_has_log;
 use crate::recovery::state::State;
+use crate::recovery::{check_has_log, wal_damage};
 use crate::tables::Tables;
 use crate::tables::producer::ProducerIds;
 use crate::tables::transaction::Transactions;
@@ -55,7 +55,7 @@ pub struct Repaired {
 /// there is nothing to do. Blocks for as long as it takes to read all records.
 ///
 /// # Errors
-/// When somebody has it open, or the file system says no.
+/// When somebody has it open, a newer release wrote it, or the file system says no.
 pub fn repair(dir: &Path) -> Result<Option<Repaired>, OpenError> {
     repair_on(&Disk, dir)
 }
@@ -77,12 +77,17 @@ pub fn repair_on(storage: &dyn Storage, dir: &Path) -> Result<Option<Repaired>, 
     })?;
     let mut without_wal = false;
     if let Ok(Some(state)) = State::load(storage, &layout) {
+        // No repair can make a log with an unknown WAL entry open.
+        wal_damage(storage, &layout, &state)?;
         without_wal = wal::lacks_beginning(storage, &layout, &state)?;
         if !without_wal {
             return repair_records(storage, &layout, &state);
         }
     }
     let mut salvaged = salvage(read_old(storage, &layout)?);
+    if let Some(head) = salvaged.head() {
+        wal_damage(storage, &layout, &head)?;
+    }
     let mut repaired = Repaired::default();
     salvaged.shed(&mut repaired.lost);
     let state = match !without_wal && as_it_was(storage, &layout, &salvaged)? {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use uuid::Uuid;
 
+use crate::base::format::Format;
 use crate::limits::{GROUP_OFFSETS_BYTES_MAX, WAL_FILE_BYTES_MIN};
 use crate::recovery::records::Records;
 use crate::recovery::state::{CommitRecord, State};
@@ -49,6 +50,7 @@ pub(super) struct BrokenTopic {
 /// What ties the WAL to the checkpoint.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
+    format: Format,
     log_id: Uuid,
     generation: u64,
     wal_position: u64,
@@ -72,6 +74,7 @@ pub(super) fn salvage(read: Vec<u8>) -> Salvaged {
     let (transactions, broken_ids) = objects(behind, r#"{"id":""#);
     let head = || {
         Some(Head {
+            format: format_of(bytes),
             log_id: field(bytes, "log_id")?,
             generation: field(bytes, "generation")?,
             wal_position: field(bytes, "wal_position")?,
@@ -126,6 +129,7 @@ impl Salvaged {
     pub fn head(&self) -> Option<State> {
         let head = self.head?;
         let mut state = State::fresh(head.wal_file_bytes);
+        state.format = head.format;
         state.log_id = head.log_id;
         state.generation = head.generation;
         state.wal_position = head.wal_position;
@@ -197,6 +201,15 @@ impl Salvaged {
             ));
         }
     }
+}
+
+/// Returns the format of a checkpoint whose first line may be corrupt. Only format 2 has the field
+/// `group_owners`.
+fn format_of(bytes: &[u8]) -> Format {
+    Format::of(bytes).unwrap_or_else(|| match find(bytes, br#""group_owners":"#) {
+        Some(_) => Format::V2,
+        None => Format::V1,
+    })
 }
 
 /// Every object that begins like this, and those that cannot be read, each up to where the next one begins.

@@ -34,7 +34,7 @@ pub(super) fn first_offsets(
 ) -> Result<FirstOffsets, DiskError> {
     let (mut scan, mut first) = (WalScan::new(storage, layout, head), FirstOffsets::new());
     while let Some(frame) = scan.next()? {
-        let entries = Entry::read_all(frame.meta()).unwrap_or_default();
+        let entries = frame.entries().unwrap_or_default();
         entries.into_iter().for_each(|e| note_first(&mut first, e));
     }
     Ok(first)
@@ -80,7 +80,7 @@ pub(super) fn is_damaged(
 ) -> Result<bool, DiskError> {
     let mut scan = WalScan::new(storage, layout, head);
     while let Some(frame) = scan.next()? {
-        for entry in Entry::read_all(frame.meta()).unwrap_or_default() {
+        for entry in frame.entries().unwrap_or_default() {
             if lacks_segment(storage, layout, &entry)? {
                 return Ok(true);
             }
@@ -134,7 +134,7 @@ pub(super) fn go_on(
                 false => break,
             }
         };
-        let entries = Entry::read_all(frame.meta()).ok_or_else(|| {
+        let entries = frame.entries().ok_or_else(|| {
             let text = "it speaks of what this program does not know: repair it with the one that wrote it";
             io::Error::new(io::ErrorKind::InvalidData, text)
         });

@@ -46,6 +46,8 @@ impl ProducerIds {
     /// The log is opened. It may be a copy that was made some time ago, and since then the original has given out ids that
     /// producers still have: so as many are passed over as it can have given out.
     pub fn resume(&mut self, wall_ms: i64) {
+        // Ids of log format 1 have no owner. They include those replayed from the WAL.
+        self.owned_from.get_or_insert(self.next);
         let away = self
             .as_of_ms
             .map_or(0, |as_of| wall_ms.saturating_sub(as_of).max(0));
@@ -77,7 +79,6 @@ impl ProducerIds {
         }
         Self {
             owners,
-            owned_from: record.owned_from.or(Some(record.next)),
             ..record.clone()
         }
     }
@@ -213,7 +214,11 @@ mod tests {
     fn ids_of_an_earlier_program_are_still_taken() {
         let old = "{\"next\":100000,\"recent\":{}}";
         let old: ProducerIds = serde_json::from_str(old).expect("a record");
-        let ids = ProducerIds::from_record(&old);
+        let mut ids = ProducerIds::from_record(&old);
+        // As a replay of the WAL does.
+        ids.give(100_001, 0);
+        ids.resume(0);
+        assert!(ids.may_use(100_001, "shop"));
         assert!(ids.may_use(99_999, "shop"));
         assert!(!ids.may_use(ids.next(0, Some("mail")), "shop"));
     }

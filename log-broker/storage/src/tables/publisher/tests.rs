@@ -103,6 +103,7 @@ fn beyond_the_bound_of_all_publishers_those_idle_for_longest_forget_first_and_on
     let name = |n: usize| -> Arc<str> { format!("p{}", 100 - n).into() };
     for n in 0..=full {
         let update = PublisherUpdate {
+            ranges: None,
             epoch: 3,
             stored: records(1, 1..=PUBLISHER_RECORDS as i64),
         };
@@ -129,6 +130,7 @@ fn publish(tables: &mut Tables, user: Option<&str>, publisher: &str, count: i64)
         user: user.into(),
     });
     let update = PublisherUpdate {
+        ranges: None,
         epoch: 1,
         stored: records(1, 1..=count),
     };
