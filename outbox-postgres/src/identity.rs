@@ -15,6 +15,10 @@
 //!
 //! What this lets through (a snapshot that was restored in place; a copy that is reached by the very
 //! name of the original) the bundled log refuses, for the seqs then stand for other messages.
+//!
+//! Release 3d6b46d had no history: it published as `pg-<system>-<timeline>-<database>`. An upgraded
+//! store keeps that name until it is promoted or adopted, so that the bundled log still recognizes
+//! the batches that were unsettled at the upgrade.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_core::StoreError;
@@ -23,7 +27,7 @@ use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
 use crate::error::{OrStoreError, damaged};
-use crate::sql::{IDENTITY, IDENTITY_NOTE, Statements};
+use crate::sql::{IDENTITY, IDENTITY_NOTE, IDENTITY_UPGRADED, Statements};
 
 const CONTEXT: &str = "read the store's identity";
 
@@ -112,7 +116,7 @@ impl Identity {
         }
     }
 
-    /// Opens the store for `destination` by way of `place`, and answers its history.
+    /// Opens the store for `destination` by way of `place`, and answers the name of its history.
     ///
     /// # Errors
     /// [`StoreError::Foreign`] for a copy.
@@ -121,15 +125,23 @@ impl Identity {
         statements: &Statements,
         place: &str,
         destination: &str,
-    ) -> Result<Uuid, StoreError> {
+    ) -> Result<String, StoreError> {
         for _ in 0..ATTEMPTS_MAX {
             let found = Self::read(&mut *connection, statements).await?;
-            let now = found.find(place).map_err(|problem| StoreError::Foreign {
+            let mut now = found.find(place).map_err(|problem| StoreError::Foreign {
                 destination: destination.to_owned(),
                 problem,
             })?;
             if found.known.as_ref() == Some(&now) {
-                return Ok(now.history);
+                return Ok(now.name());
+            }
+            if found.known.is_none() {
+                let (history, name) = found.here.upgraded_history();
+                let upgraded = statements.query(IDENTITY_UPGRADED).bind(name);
+                let row = upgraded.fetch_one(&mut *connection).await;
+                if row.and_then(|row| row.try_get(0)).or_store(CONTEXT)? {
+                    now.history = history;
+                }
             }
             found.note(&mut *connection, statements, &now).await?;
         }
@@ -163,6 +175,14 @@ impl Known {
             history: Uuid::now_v7(),
             home: here.clone(),
             places: vec![place.to_owned()],
+        }
+    }
+
+    /// The name under which brokers know the store.
+    fn name(&self) -> String {
+        match self.home.upgraded_history() {
+            (history, name) if history == self.history => name,
+            _ => self.history.to_string(),
         }
     }
 
@@ -213,6 +233,15 @@ impl Known {
 }
 
 impl Home {
+    /// Returns the history of a store that release 3d6b46d wrote here, and its name. The history
+    /// consists of the three numbers in the name.
+    fn upgraded_history(&self) -> (Uuid, String) {
+        let (system, timeline, database) = (self.system, self.timeline, self.database);
+        let low = i64::from(timeline) << 32 | database;
+        let history = Uuid::from_u64_pair(system.cast_unsigned(), low.cast_unsigned());
+        (history, format!("pg-{system}-{timeline}-{database}"))
+    }
+
     fn is_same_store(&self, here: &Self) -> Result<(), String> {
         let differs = |what: &str, was: i64, is: i64| {
             Err(format!(

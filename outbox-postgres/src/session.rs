@@ -71,8 +71,7 @@ impl PostgresSession {
         store.enter(&mut connection).await?;
         let (statements, place) = (store.statements(), store.place());
         let name = &lease.destination;
-        let history = Identity::enter(&mut connection, statements, place, name).await?;
-        let incarnation = history.to_string();
+        let incarnation = Identity::enter(&mut connection, statements, place, name).await?;
         let state = LeaseState::read(store, &mut connection, lease).await?;
         state.check(store, lease)?;
         let token = Uuid::now_v7();

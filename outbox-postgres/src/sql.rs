@@ -31,6 +31,7 @@ statements! {
     CHECK = "check";
     IDENTITY = "identity";
     IDENTITY_NOTE = "identity_note";
+    IDENTITY_UPGRADED = "identity_upgraded";
     BEAT = "beat";
     REPORT = "report";
     RELAYS = "relays";

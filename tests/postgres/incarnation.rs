@@ -49,6 +49,26 @@ pub async fn migrated(url: &str) -> PostgresStore {
 }
 
 #[tokio::test]
+async fn upgraded_store_keeps_its_publisher_name_until_it_is_adopted() {
+    let database = TestDb::new().await;
+    let store = migrated(database.url()).await;
+    // What release 3d6b46d stored with every progress row.
+    let old_name = "update outbox.progress_0 set incarnation = 'pg-' \
+        || (select system_identifier from pg_control_system()) || '-1-' \
+        || (select oid from pg_database where datname = current_database()) returning incarnation";
+    let name = sqlx::query_scalar(old_name)
+        .fetch_one(database.pool())
+        .await;
+    let name: String = name.expect("a progress row");
+    for _ in 0..2 {
+        assert_eq!(lead(&store, "d", "relay").await.opened().incarnation, name);
+    }
+    outbox_core::Admin::adopt(&store).await.expect("adopt");
+    let adopted = lead(&store, "d", "relay").await;
+    Uuid::parse_str(&adopted.opened().incarnation).expect("a random history");
+}
+
+#[tokio::test]
 async fn what_a_crash_takes_back_was_never_handed_out_and_its_seqs_come_again() {
     let server = asynchronous_server().await;
     let database = TestDb::on(&server).await.expect("database");
