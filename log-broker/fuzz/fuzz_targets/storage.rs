@@ -1,44 +1,82 @@
 //! A log whose files were damaged: it is opened, read, appended to and verified.
 //!
-//! The first byte says whether checksums are made right again. Then come edits: which file, how many
-//! bytes, where (two bytes), the bytes.
+//! Bit 0 of the first byte says whether checksums are recomputed, and bit 1 selects format 2 instead
+//! of format 1. Then come edits: which file, how many bytes, where (two bytes), the bytes.
 #![no_main]
 
 use std::path::Path;
 use std::sync::{Arc, LazyLock};
 
 use libfuzzer_sys::fuzz_target;
-use outbox_fuzz::fixture::{DIR, WAL_FILE_BYTES, seal_segment, seal_state, seal_wal, unpack};
+use outbox_fuzz::fixture::{
+    DIR, WAL_FILE_BYTES, seal_segment, seal_state, seal_wal, unpack, wal_seed,
+};
 use outbox_fuzz::memory::Memory;
-use outbox_log_broker::{Append, Isolation, Log, LogOptions, Storage, verify_on};
+use outbox_log_broker::{Append, Isolation, Log, LogOptions, OpenError, Storage, verify_on};
 
 type Files = Vec<(std::path::PathBuf, Vec<u8>)>;
 
-static FIXTURE: LazyLock<Files> = LazyLock::new(|| unpack(include_bytes!("../fixture.bin")));
-static SEED: LazyLock<u32> = LazyLock::new(|| {
-    let state = FIXTURE.iter().find(|(path, _)| path.ends_with("state"));
-    let text = String::from_utf8_lossy(&state.expect("a checkpoint").1).into_owned();
-    let id = text.split_once("\"log_id\":\"").expect("an id").1;
-    let id: Vec<u8> = id[..36].bytes().filter(|&b| b != b'-').collect();
-    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).expect("hex"), 16);
-    let id: Vec<u8> = id.chunks(2).map(|pair| byte(pair).expect("hex")).collect();
-    crc32c::crc32c(&id)
+/// The fixture of each format, starting with format 1.
+static FIXTURES: LazyLock<[Fixture; 2]> = LazyLock::new(|| {
+    [
+        Fixture::new(1, include_bytes!("../fixture-1.bin")),
+        Fixture::new(2, include_bytes!("../fixture-2.bin")),
+    ]
 });
 
+struct Fixture {
+    format: u32,
+    files: Files,
+    seed: u32,
+}
+
+impl Fixture {
+    /// Panics unless the unedited log opens. Otherwise every input would end at the first check,
+    /// and the target would pass without testing anything.
+    fn new(format: u32, packed: &[u8]) -> Self {
+        let files = unpack(packed);
+        let state = files.iter().find(|(path, _)| path.ends_with("state"));
+        let state = &state.expect("a checkpoint").1;
+        let title = format!("outbox-log-state {format} ");
+        assert!(
+            state.starts_with(title.as_bytes()),
+            "not of format {format}"
+        );
+        let seed = wal_seed(state);
+        let memory = Memory::with(files.clone());
+        let verified = verify_on(&memory, Path::new(DIR)).expect("the fixture verifies");
+        assert!(
+            verified.damage.is_empty() && verified.frames > 0,
+            "{verified:?}"
+        );
+        let log = open(Arc::new(memory)).expect("the fixture opens");
+        assert_eq!(log.offsets("orders", 0).expect("its topic"), (0, 13));
+        Self {
+            format,
+            files,
+            seed,
+        }
+    }
+}
+
 fuzz_target!(
-    init: outbox_fuzz::allow_allocations_up_to(64 << 20),
+    init: {
+        outbox_fuzz::allow_allocations_up_to(64 << 20);
+        LazyLock::force(&FIXTURES);
+    },
     |data: &[u8]| {
-        let Some((seal, edits)) = data.split_first() else {
+        let Some((flags, edits)) = data.split_first() else {
             return;
         };
-        let mut files = FIXTURE.clone();
+        let fixture = &FIXTURES[usize::from(flags >> 1 & 1)];
+        let mut files = fixture.files.clone();
         edit(&mut files, edits);
-        if seal & 1 == 1 {
+        if flags & 1 == 1 {
             for (path, bytes) in &mut files {
                 match path.extension() {
-                    Some(extension) if extension == "wal" => seal_wal(bytes, *SEED),
+                    Some(extension) if extension == "wal" => seal_wal(bytes, fixture.seed),
                     Some(extension) if extension == "log" => seal_segment(bytes),
-                    None if path.ends_with("state") => seal_state(bytes),
+                    None if path.ends_with("state") => seal_state(bytes, fixture.format),
                     _ => {}
                 }
             }
@@ -71,12 +109,16 @@ fn edit(files: &mut Files, mut edits: &[u8]) {
     }
 }
 
-fn look(storage: Arc<dyn Storage>) {
+fn open(storage: Arc<dyn Storage>) -> Result<Arc<Log>, OpenError> {
     let options = LogOptions {
         wal_file_bytes: WAL_FILE_BYTES,
         ..LogOptions::new(DIR)
     };
-    let Ok(log) = Log::open_on(storage, options) else {
+    Log::open_on(storage, options)
+}
+
+fn look(storage: Arc<dyn Storage>) {
+    let Ok(log) = open(storage) else {
         return;
     };
     for (topic, options) in log.topics() {

@@ -1,5 +1,6 @@
-//! The log that the storage target damages: as it was after a kill, with a checkpoint and frames behind
-//! it. It is committed, for its random id would make the inputs mean something else each time.
+//! The logs that the storage target corrupts: one for each format, as a kill left it, with a
+//! checkpoint and WAL frames after it. They are committed, because a log's random id would change
+//! the meaning of the inputs. `fixture-1.bin` cannot be regenerated: release 3d6b46d wrote it.
 
 use std::path::{Path, PathBuf};
 
@@ -90,14 +91,26 @@ pub fn batch(records: usize, producer: Option<(i64, i16, i32)>) -> Vec<u8> {
     batch
 }
 
-/// Makes the checksums of the checkpoint right, so that what stands behind them is read.
-pub fn seal_state(bytes: &mut Vec<u8>) {
+/// Returns the seed of the WAL checksums of the log with this checkpoint.
+pub fn wal_seed(state: &[u8]) -> u32 {
+    let text = String::from_utf8_lossy(state);
+    let id = text.split_once("\"log_id\":\"").expect("an id").1;
+    let id = u128::from_str_radix(&id[..36].replace('-', ""), 16).expect("hex");
+    crc32c::crc32c(&id.to_be_bytes())
+}
+
+/// Gives a checkpoint a valid first line of this format, so that the rest of it is read.
+pub fn seal_state(bytes: &mut Vec<u8>, format: u32) {
     let Some(line) = bytes.iter().position(|&b| b == b'\n') else {
         return;
     };
     let body = bytes.split_off(line + 1);
     let crc = crc32c::crc32c(&body);
-    *bytes = format!("outbox-log-state 2 crc32c={crc:08x} bytes={}\n", body.len()).into_bytes();
+    *bytes = format!(
+        "outbox-log-state {format} crc32c={crc:08x} bytes={}\n",
+        body.len()
+    )
+    .into_bytes();
     bytes.extend(body);
 }
 

@@ -1,4 +1,4 @@
-//! Writes `fixture.bin` and the first inputs of each target. To be run when what they are made of
+//! Writes `fixture-2.bin` and the first inputs of each target. To be run when what they are made of
 //! changes: `cargo run --bin seeds`, in this folder.
 
 use std::fs;
@@ -24,7 +24,7 @@ type Failure = Box<dyn std::error::Error>;
 fn main() -> Result<(), Failure> {
     let runtime = runtime();
     let here = Path::new(env!("CARGO_MANIFEST_DIR"));
-    fs::write(here.join("fixture.bin"), runtime.block_on(fixture())?)?;
+    fs::write(here.join("fixture-2.bin"), runtime.block_on(fixture())?)?;
     let corpus = here.join("corpus");
     for target in ["rights", "connection", "batch", "storage"] {
         fs::create_dir_all(corpus.join(target))?;
@@ -33,15 +33,16 @@ fn main() -> Result<(), Failure> {
     fs::write(corpus.join("batch/plain"), batch(3, None))?;
     fs::write(corpus.join("batch/producer"), batch(2, Some((7, 0, 4))))?;
     compressed(&corpus.join("batch"))?;
-    fs::write(corpus.join("storage/nothing"), [0])?;
-    fs::write(corpus.join("storage/sealed"), [1])?;
-    for file in 0..8_u8 {
-        fs::write(
-            corpus.join(format!("storage/cut-{file}")),
-            [0, file, 0, 200, 0],
-        )?;
-        let edit = [1, file, 4, 100, 0, b'1', b'2', b'3', b'4'];
-        fs::write(corpus.join(format!("storage/edit-{file}")), edit)?;
+    for (prefix, format) in [("storage/", 0), ("storage/format-2-", 2)] {
+        let write =
+            |name: &str, input: &[u8]| fs::write(corpus.join(format!("{prefix}{name}")), input);
+        write("nothing", &[format])?;
+        write("sealed", &[format | 1])?;
+        for file in 0..8_u8 {
+            write(&format!("cut-{file}"), &[format, file, 0, 200, 0])?;
+            let edit = [format | 1, file, 4, 100, 0, b'1', b'2', b'3', b'4'];
+            write(&format!("edit-{file}"), &edit)?;
+        }
     }
     Ok(())
 }
