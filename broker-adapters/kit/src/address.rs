@@ -245,7 +245,12 @@ fn parse(text: &str) -> Result<Address, String> {
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, path) = match place.strip_prefix("//") {
         None => ("", place),
-        Some(place) => place.split_at(place.find('/').unwrap_or(place.len())),
+        Some(place) => {
+            // The address of a served log has no path, so its password may contain a slash.
+            let is_served_log = scheme == "log" && !place.starts_with('/');
+            let host = place.rfind('@').filter(|_| is_served_log).unwrap_or(0);
+            place.split_at(place[host..].find('/').map_or(place.len(), |at| host + at))
+        }
     };
     if !authority.is_empty() && path.contains('@') && !authority.contains('@') {
         return Err("a / in a user or password must be written as %2F".to_owned());
@@ -260,7 +265,7 @@ fn parse(text: &str) -> Result<Address, String> {
         login,
         hosts: hosts.map(parse_host).collect::<Result<_, _>>()?,
         path: path.to_owned(),
-        options: parse_query(query)?,
+        options: parse_query(query, scheme == "log")?,
         rename: BTreeMap::new(),
         exactly_once: false,
     })
@@ -302,7 +307,8 @@ fn parse_host(text: &str) -> Result<Host, String> {
     }
 }
 
-fn parse_query(query: &str) -> Result<BTreeMap<String, String>, String> {
+/// With `last_wins`, an option may be repeated.
+fn parse_query(query: &str, last_wins: bool) -> Result<BTreeMap<String, String>, String> {
     let mut options = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         // It is not quoted: a web address may have its secret here.
@@ -310,7 +316,7 @@ fn parse_query(query: &str) -> Result<BTreeMap<String, String>, String> {
             .split_once('=')
             .filter(|(_, value)| !value.is_empty())
             .ok_or("an option has no value: write name=value")?;
-        if options.insert(name.to_owned(), decoded(value)?).is_some() {
+        if options.insert(name.to_owned(), decoded(value)?).is_some() && !last_wins {
             return Err(format!("option {name:?} stands there twice"));
         }
     }

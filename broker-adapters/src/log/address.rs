@@ -241,6 +241,16 @@ mod tests {
     }
 
     #[test]
+    fn addresses_of_release_3d6b46d_are_accepted() {
+        let text = "log://shop:a/b+c=@broker:9093/?tls=false&tls=true";
+        let client = client(text);
+        assert_eq!(client.address, "broker:9093");
+        assert_eq!(client.login.expect("a login").password, "a/b+c=");
+        assert!(client.tls.is_some());
+        assert!(!address(text).to_string().contains("b+c"));
+    }
+
+    #[test]
     fn a_bad_address_says_what_is_wrong() {
         for (text, part) in [
             ("log:", "names no folder"),

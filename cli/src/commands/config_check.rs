@@ -72,6 +72,9 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
             "a rule of the broker names a user who is not in this file: only Kafka's tools can have made him"
         );
     }
+    for finding in security.ineffective_rules() {
+        tracing::warn!("{finding}");
+    }
     for user in security.powerless() {
         tracing::warn!(
             user,

@@ -118,6 +118,10 @@ pub const READ_BYTES: usize = 64 * 1024;
 /// more.
 pub const RECEIVE_BYTES_OF_ONE_MAX: usize = 16 * 1024 * 1024;
 
+/// Bytes of large requests that all connections together may have in reception, with the default
+/// request size.
+pub const RECEIVE_BYTES_MAX: usize = RECEIVE_SHARES * RECEIVE_BYTES_OF_ONE_MAX;
+
 /// So many may have as much at a time. A request counts here when a quarter of it has arrived.
 pub const RECEIVE_SHARES: usize = 4;
 

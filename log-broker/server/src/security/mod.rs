@@ -123,6 +123,9 @@ impl Rules {
         for user in options.strangers().filter(|user| users.get(user).is_none()) {
             tracing::warn!(user, "a rule is about a user who is not there");
         }
+        for finding in options.ineffective_rules() {
+            tracing::warn!("{finding}");
+        }
         let valid = options.tls.as_ref().map(tls::validity).transpose()?;
         let valid = valid.flatten();
         if let (Some(tls), Some(valid), Some(before)) = (&options.tls, &valid, before) {

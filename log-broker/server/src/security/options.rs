@@ -115,6 +115,20 @@ pub enum SecurityError {
         /// The name.
         user: String,
     },
+    /// No longer returned.
+    #[deprecated(note = "match `Unnamed` and `Twice`")]
+    #[error("the user {user:?} has no name, or there are two of this name")]
+    Name {
+        /// The name.
+        user: String,
+    },
+    /// No longer returned.
+    #[deprecated(note = "this is a warning now: see `SecurityOptions::strangers`")]
+    #[error("a rule names the unknown user {user:?}")]
+    Unknown {
+        /// The name.
+        user: String,
+    },
     /// A password is empty.
     #[error("the password of the user {user:?} is empty")]
     Password {
@@ -201,6 +215,13 @@ impl SecurityOptions {
         if !self.rules.is_empty() && !self.authenticates() {
             return Err(SecurityError::RulesForNobody);
         }
+        Ok(())
+    }
+
+    /// Returns a finding for each rule or topic pattern that can never match. Such a rule grants
+    /// nothing, so the broker starts and logs a warning.
+    pub fn ineffective_rules(&self) -> Vec<SecurityError> {
+        let mut found = Vec::new();
         for pattern in self.rules.iter().flat_map(|rule| &rule.topics) {
             let fits = match pattern {
                 Pattern::Exact(name) => check_topic_name(name).is_ok(),
@@ -209,7 +230,7 @@ impl SecurityOptions {
             };
             if !fits {
                 let pattern = pattern.to_string();
-                return Err(SecurityError::Pattern { pattern });
+                found.push(SecurityError::Pattern { pattern });
             }
         }
         for rule in &self.rules {
@@ -229,9 +250,9 @@ impl SecurityOptions {
                 continue;
             };
             let rule = rule.to_string();
-            return Err(SecurityError::Idle { rule, lacks });
+            found.push(SecurityError::Idle { rule, lacks });
         }
-        Ok(())
+        found
     }
 
     /// Users whom rules name and who are not configured. They may have been made through Kafka's protocol. None where
@@ -386,7 +407,8 @@ mod tests {
                 rules: vec![rule],
                 tls: None,
             };
-            options.check().is_ok()
+            options.check().expect("the broker starts");
+            options.ineffective_rules().is_empty()
         };
         let (shop, read) = (&["shop"][..], &[Operation::Read][..]);
         for right in ["*", "orders", "orders.*", ".*", "a-b_c.*"] {

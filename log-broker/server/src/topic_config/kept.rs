@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use outbox_log_broker::TopicOptions;
+use outbox_log_broker::limits::KEPT_BYTES_MAX;
 
 use super::{Invalid, Kind, amended};
 
@@ -157,6 +158,17 @@ impl Kept {
             None => drop(options.kept.remove(self.name)),
             Some(value) => {
                 self.check(value)?;
+                let others = options
+                    .kept
+                    .iter()
+                    .filter(|(name, _)| ***name != *self.name);
+                let bytes: usize = others.map(|(name, value)| name.len() + value.len()).sum();
+                if bytes + self.name.len() + value.len() > KEPT_BYTES_MAX {
+                    let name = self.name;
+                    return Err(format!(
+                        "with {name}, such settings exceed {KEPT_BYTES_MAX} bytes"
+                    ));
+                }
                 options.kept.insert(self.name.into(), value.into());
             }
         }
@@ -180,6 +192,7 @@ impl Kept {
         };
         if !fits || value.len() > VALUE_BYTES_MAX {
             let name = self.name;
+            let value: String = value.chars().take(VALUE_BYTES_MAX).collect();
             return Err(format!(
                 "{name} is {value:?}, it must be {allowed}, of {VALUE_BYTES_MAX} bytes at most"
             ));

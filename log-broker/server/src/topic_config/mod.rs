@@ -4,10 +4,6 @@ mod kept;
 
 use outbox_log_broker::{Cleanup, Flush, Timestamps, TopicOptions, limits};
 
-/// Smallest segment that can be asked for, as with Kafka 4: each is a file, and somebody's small ones would take those of
-/// all others.
-const SEGMENT_BYTES_LEAST: u64 = 1024 * 1024;
-
 pub(crate) use kept::{KEPT, Kept};
 
 /// One setting of a topic.
@@ -142,17 +138,11 @@ impl TopicConfig {
             Self::CleanupPolicy => options.cleanup = cleanup(text)?,
             Self::RetentionMs => options.retention_ms = bounded(self, text)?,
             Self::RetentionBytes => options.retention_bytes = bounded(self, text)?,
-            Self::SegmentBytes => {
-                let bytes = number(self, text)?;
-                if bytes < SEGMENT_BYTES_LEAST {
-                    return Err(not(self, text, "1048576 or more"));
-                }
-                options.segment_bytes = bytes;
-            }
+            Self::SegmentBytes => options.segment_bytes = number(self, text)?,
             Self::MaxMessageBytes => {
-                let bytes = number(self, text)?.try_into();
-                let allowed = format!("at most {}", limits::BATCH_BYTES_MAX);
-                options.max_message_bytes = bytes.map_err(|_| not(self, text, &allowed))?;
+                // A value above the log's limit means that limit. DescribeConfigs reports it.
+                let bytes = number(self, text)?.min(limits::BATCH_BYTES_MAX as u64);
+                options.max_message_bytes = bytes as u32;
             }
             Self::TimestampType => {
                 options.timestamps = match text {
@@ -218,7 +208,11 @@ pub(crate) fn set(
             Ok(())
         }
         (None, value) => match Kept::find(name) {
-            Some(kept) => kept.set(options, value.map(str::trim)),
+            Some(kept) => {
+                kept.set(options, value.map(str::trim))
+                    .unwrap_or_else(not_stored);
+                Ok(())
+            }
             None => Err(unknown(name)),
         },
     }
@@ -233,7 +227,10 @@ pub(crate) fn amend(
 ) -> Result<(), Invalid> {
     match (TopicConfig::find(name), Kept::find(name)) {
         (Some(config), _) => config.amend(options, text, add),
-        (None, Some(kept)) => kept.amend(options, text, add),
+        (None, Some(kept)) => {
+            kept.amend(options, text, add).unwrap_or_else(not_stored);
+            Ok(())
+        }
         (None, None) => Err(unknown(name)),
     }
 }
@@ -244,6 +241,11 @@ pub(crate) fn reset(options: &mut TopicOptions, defaults: &TopicOptions) {
         config.reset(options, defaults);
     }
     options.kept.clear();
+}
+
+/// A setting without effect never fails a request. An invalid value is only left out.
+fn not_stored(problem: Invalid) {
+    tracing::warn!("ignored a topic setting that has no effect: {problem}");
 }
 
 fn unknown(name: &str) -> Invalid {
@@ -367,6 +369,33 @@ mod tests {
         assert!(set("cleanup.policy", "").contains("delete, compact or both"));
         assert!(set("retention.ms", "-2").contains("-1, which is no bound"));
         assert!(set("no.such", "1").contains("not a setting"));
+    }
+
+    #[test]
+    fn values_of_release_3d6b46d_are_accepted() {
+        let (defaults, mut options) = (TopicOptions::default(), TopicOptions::default());
+        let long = "0:1,".repeat(100);
+        for (name, value) in [
+            ("segment.bytes", "65536"),
+            ("max.message.bytes", "20000000"),
+            ("max.message.bytes", "9223372036854775807"),
+            ("segment.ms", "1h"),
+            ("preallocate", "True"),
+            ("leader.replication.throttled.replicas", &long),
+        ] {
+            super::set(&mut options, &defaults, name, Some(value)).expect(name);
+        }
+        amend(&mut options, "segment.ms", "1", true).expect("ignored");
+        let expected = TopicOptions {
+            segment_bytes: 65_536,
+            max_message_bytes: limits::BATCH_BYTES_MAX as u32,
+            ..TopicOptions::default()
+        };
+        assert_eq!(options, expected);
+        for kept in KEPT {
+            super::set(&mut options, &defaults, kept.name, Some(&"1".repeat(18))).expect(kept.name);
+        }
+        options.check().expect("the log accepts it");
     }
 
     #[test]

@@ -123,11 +123,8 @@ async fn topics_that_cannot_be_are_refused_each_with_its_error() {
         (with_config(topic("c1", 1), "no.such.thing", "1"), 40),
         (with_config(topic("c2", 1), "cleanup.policy", "burn"), 40),
         (with_config(topic("c3", 1), "segment.bytes", "1"), 40),
-        (with_config(topic("c4", 1), "segment.ms", "soon"), 40),
-        (
-            with_config(topic("c5", 1), "max.message.bytes", "12582913"),
-            40,
-        ),
+        (with_config(topic("c4", 1), "retention.ms", "soon"), 40),
+        (with_config(topic("c5", 1), "max.message.bytes", "60"), 40),
     ];
     let topics: Vec<_> = cases.iter().map(|(topic, _)| topic.clone()).collect();
     let created = create(&mut client, 7, topics).await;
