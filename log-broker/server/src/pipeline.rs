@@ -12,7 +12,9 @@ use outbox_log_broker::{AppendError, Appended, Submitted};
 
 use crate::api;
 use crate::api::error::{append_error, append_text};
-use crate::codec::{NO_ERROR, PartitionOutcome, ProduceAnswer, Published, Skimmed};
+use crate::codec::{
+    NO_ERROR, PartitionOutcome, ProduceAnswer, PublicationVersion, Published, Skimmed,
+};
 use crate::error::ConnectionError;
 use crate::limits;
 use crate::shared::Shared;
@@ -51,7 +53,7 @@ pub(crate) struct InFlight {
 /// A publication.
 pub(crate) enum Publishing {
     /// Its append has been started.
-    Submitted(Submitted),
+    Submitted(Submitted, PublicationVersion),
     /// It is known what became of it.
     Done(Published),
 }
@@ -132,9 +134,9 @@ impl InFlight {
             note(outcome, result, shared);
             self.submitted.pop_front();
         }
-        if let Some(Publishing::Submitted(submitted)) = &mut self.publishing {
+        if let Some(Publishing::Submitted(submitted, version)) = &mut self.publishing {
             let published = api::publish::note(&mut self.outcomes, submitted.await, shared);
-            self.publishing = Some(Publishing::Done(published));
+            self.publishing = Some(Publishing::Done(version.outcome(published)));
         }
     }
 

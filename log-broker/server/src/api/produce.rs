@@ -29,9 +29,9 @@ const ZSTD: i16 = 4;
 /// own. Waits only while the log has no room for more.
 pub(crate) async fn start(call: &Call<'_>, request: ProduceRequest) -> InFlight {
     let (head, version) = (call.head, call.version);
-    if let Some(publication) = request.publication {
+    if let Some((publication, layout)) = request.publication {
         let (acks, partitions) = (request.acks, request.partitions);
-        return publish::start(call, acks, partitions, publication).await;
+        return publish::start(call, acks, partitions, publication, layout).await;
     }
     let mut started = InFlight {
         correlation_id: head.correlation_id,

@@ -6,13 +6,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Instant;
 
-use outbox_log_broker::batch::BatchHeader;
-use outbox_log_broker::{Append, AppendError, Appended, Publication, Slice, Submitted};
+use outbox_log_broker::batch::{BatchHeader, RecordView, Records};
+use outbox_log_broker::{Append, AppendError, Appended, Publication, Sequence, Slice, Submitted};
+use uuid::Uuid;
 
 use super::Call;
 use super::error::{Refusal, append_error, append_text};
 use super::produce::{Topics, outcome};
-use crate::codec::{ErrorCode, PartitionOutcome, PartitionRecords, Published};
+use crate::codec::{ErrorCode, PartitionOutcome, PartitionRecords, PublicationVersion, Published};
 use crate::pipeline::{InFlight, Publishing};
 use crate::security::{Operation, Resource};
 use crate::shared::Shared;
@@ -23,17 +24,26 @@ pub(crate) async fn start(
     acks: i16,
     partitions: Vec<PartitionRecords>,
     publication: Publication,
+    version: PublicationVersion,
 ) -> InFlight {
     let since = Instant::now();
     let mut outcomes: Vec<PartitionOutcome> = partitions.iter().map(outcome).collect();
     let publishing = match check(call, acks, &partitions, &publication.publisher) {
-        Ok(()) => match submit(call, &partitions, publication).await {
-            Ok(submitted) => Publishing::Submitted(submitted),
-            Err(error) => Publishing::Done(refused(&mut outcomes, error)),
+        // A relay of version 1 ends a batch with an empty publication when no message is left to store.
+        Ok(())
+            if version == PublicationVersion::V1
+                && partitions.is_empty()
+                && publication.sequences.is_empty() =>
+        {
+            Publishing::Done(Published::Stored)
+        }
+        Ok(()) => match submit(call, &partitions, publication, version).await {
+            Ok(submitted) => Publishing::Submitted(submitted, version),
+            Err(error) => Publishing::Done(version.outcome(refused(&mut outcomes, error))),
         },
         Err((code, text)) => {
             refuse(&mut outcomes, code, &text);
-            Publishing::Done(match acks {
+            Publishing::Done(version.outcome(match acks {
                 -1 if code == ErrorCode::TopicAuthorizationFailed => Published::Forbidden {
                     topic: forbidden(call, &partitions).to_owned(),
                 },
@@ -41,7 +51,7 @@ pub(crate) async fn start(
                 // To whoever only asks: a right can be given.
                 _ if code == ErrorCode::ClusterAuthorizationFailed => Published::Unavailable(text),
                 _ => Published::Refused(text),
-            })
+            }))
         }
     };
     InFlight {
@@ -60,7 +70,8 @@ pub(crate) async fn start(
 async fn submit(
     call: &Call<'_>,
     partitions: &[PartitionRecords],
-    publication: Publication,
+    mut publication: Publication,
+    version: PublicationVersion,
 ) -> Result<Submitted, AppendError> {
     let bytes = partitions.iter().map(|p| p.records.len()).sum();
     let mut buffer = Vec::with_capacity(bytes);
@@ -74,12 +85,33 @@ async fn submit(
             bytes: partition.records.len(),
         });
     }
+    if version == PublicationVersion::V1 {
+        fill_ids(&mut publication.sequences, &buffer);
+    }
     let append = Append {
         buffer,
         slices,
         publication: Some(publication),
     };
     call.shared.log.submit_as(call.user(), append).await
+}
+
+/// Sets the ids that version 1 lacks from the records' `ce_id` headers, so that a batch is
+/// recognized when a relay of either version repeats it. The log rejects batches that cannot be
+/// read here.
+fn fill_ids(sequences: &mut [Sequence], mut batches: &[u8]) {
+    let batches = std::iter::from_fn(|| {
+        let records = Records::new(batches).ok()?;
+        batches = batches.get(records.header().bytes..)?;
+        Some(records.map_while(Result::ok))
+    });
+    let message_id = |mut record: RecordView<'_>| {
+        let header = record.headers.find(|header| header.name == b"ce_id")?;
+        Uuid::try_parse_ascii(header.value?).ok()
+    };
+    for (sequence, record) in sequences.iter_mut().zip(batches.flatten()) {
+        sequence.id = message_id(record).map_or(0, Sequence::id_of);
+    }
 }
 
 /// Writes down what became of a publication, in each of its partitions and as a whole.

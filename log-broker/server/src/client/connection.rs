@@ -124,12 +124,17 @@ impl Connection {
         request: &R,
         wait: Duration,
     ) -> Result<R::Response, ClientError> {
-        let served = self.versions.get(&R::KEY);
-        if !served.is_some_and(|(min, max)| (*min..=*max).contains(&version)) {
+        if !self.serves::<R>(version) {
             let key = R::KEY;
             return Err(self.confused(format!("it does not serve API {key} version {version}")));
         }
         self.exchange(version, request, self.timeout + wait).await
+    }
+
+    /// Returns whether the broker serves this version of a request.
+    pub fn serves<R: Request>(&self, version: i16) -> bool {
+        let served = self.versions.get(&R::KEY);
+        served.is_some_and(|(min, max)| (*min..=*max).contains(&version))
     }
 
     async fn exchange<R: Request>(

@@ -12,6 +12,7 @@ mod head;
 mod members;
 mod produce;
 mod publication;
+mod publication_v1;
 mod publishers;
 mod read;
 mod reply;
@@ -30,7 +31,7 @@ pub(crate) use proto_kafka::protocol::{Decodable, Encodable, HeaderVersion, Requ
 #[cfg(fuzzing)]
 pub(crate) use publication::read_publication;
 pub(crate) use publication::{
-    PUBLICATION, PUBLICATION_FROM, Published, read_published, write_publication,
+    PUBLICATION, PUBLICATION_FROM, PublicationVersion, Published, read_published, write_publication,
 };
 pub(crate) use publishers::{PUBLISHERS, PublisherListed, PublishersAnswer, PublishersQuestion};
 pub(crate) use reply::{Front, Reply};

@@ -7,7 +7,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use outbox_log_broker::Publication;
 
 use super::publication::{
-    PUBLICATION, PUBLICATION_FROM, Published, read_publication, write_published,
+    PUBLICATION, PUBLICATION_FROM, PublicationVersion, Published, read_publication, write_published,
 };
 use super::read::Fields;
 use super::{CodecError, NO_ERROR, StrBytes, at_most};
@@ -27,7 +27,7 @@ pub(crate) struct ProduceRequest {
     /// In the order of the request.
     pub partitions: Vec<PartitionRecords>,
     /// For duplicate-proof publish.
-    pub publication: Option<Publication>,
+    pub publication: Option<(Publication, PublicationVersion)>,
 }
 
 /// What is to be stored in one partition.

@@ -17,22 +17,41 @@
 //!                  5 forked: seq i64
 //!                  6 a batch too large for its topic: topic (u16 length, UTF-8), limit u32
 //!                  7 a record without a key for a compacted topic: topic (u16 length, UTF-8)
+//!                  8 no permission to write to a topic: topic (u16 length, UTF-8)
 //! ```
-//! Everything is big-endian, as in the rest of the request.
+//! Everything is big-endian, as in the rest of the request. `publication_v1` describes version 1.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use outbox_log_broker::{Publication, Sequence};
 
-use super::CodecError;
+use super::{CodecError, publication_v1};
 
 /// The tag of both fields.
 pub(crate) const PUBLICATION: i32 = 10_000;
 /// The first version of Produce that has tagged fields.
 pub(crate) const PUBLICATION_FROM: i16 = 9;
 
-const VERSION: u8 = 2;
 const SEQUENCE_BYTES: usize = 20;
 const INDEX_BYTES: usize = 4;
+
+/// The layout of a publication and of its outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum PublicationVersion {
+    /// Seqs without record ids.
+    V1 = 1,
+    /// Seqs with record ids.
+    V2 = 2,
+}
+
+impl PublicationVersion {
+    /// Returns an outcome that a client of this version can read.
+    pub fn outcome(self, published: Published) -> Published {
+        match self {
+            Self::V1 => published.in_v1(),
+            Self::V2 => published,
+        }
+    }
+}
 
 /// What became of a publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,12 +77,16 @@ pub(crate) enum Published {
 }
 
 /// Writes the publication's field.
-pub(crate) fn write_publication(publication: &Publication) -> Bytes {
+pub(crate) fn write_publication(publication: &Publication, version: PublicationVersion) -> Bytes {
     let sequences = publication.sequences.len() * SEQUENCE_BYTES;
     let mut out = BytesMut::with_capacity(64 + publication.publisher.len() + sequences);
-    out.put_u8(VERSION);
+    out.put_u8(version as u8);
     put_text(&mut out, &publication.publisher);
     out.put_i64(publication.epoch);
+    if version == PublicationVersion::V1 {
+        publication_v1::put_rest(&mut out, publication);
+        return out.freeze();
+    }
     out.put_u8(u8::from(publication.last_seq.is_some()));
     if let Some(last_seq) = publication.last_seq {
         out.put_i64(last_seq);
@@ -78,15 +101,34 @@ pub(crate) fn write_publication(publication: &Publication) -> Bytes {
 }
 
 /// Reads the publication's field. Every count is checked against the bytes that are there.
-pub(crate) fn read_publication(mut field: Bytes) -> Result<Publication, CodecError> {
+pub(crate) fn read_publication(
+    mut field: Bytes,
+) -> Result<(Publication, PublicationVersion), CodecError> {
     const FIELD: &str = "publication";
     let rest = &mut field;
-    let version = u8_of(rest, FIELD)?;
-    if version != VERSION {
-        return Err(bad("version of the publication", i64::from(version)));
-    }
+    let version = match u8_of(rest, FIELD)? {
+        1 => PublicationVersion::V1,
+        2 => PublicationVersion::V2,
+        other => return Err(bad("version of the publication", i64::from(other))),
+    };
     let publisher = text_of(rest, "publisher")?.into();
     let epoch = i64_of(rest, FIELD)?;
+    let (last_seq, sequences) = match version {
+        PublicationVersion::V1 => (None, publication_v1::take_rest(rest)?),
+        PublicationVersion::V2 => take_rest(rest)?,
+    };
+    let publication = Publication {
+        publisher,
+        epoch,
+        sequences,
+        last_seq,
+    };
+    end_of(rest, (publication, version))
+}
+
+/// Reads everything after the epoch: the last seq and the sequences.
+fn take_rest(rest: &mut Bytes) -> Result<(Option<i64>, Vec<Sequence>), CodecError> {
+    const FIELD: &str = "publication";
     let last_seq = match u8_of(rest, FIELD)? {
         0 => None,
         1 => Some(i64_of(rest, FIELD)?),
@@ -101,15 +143,7 @@ pub(crate) fn read_publication(mut field: Bytes) -> Result<Publication, CodecErr
             id: u64_of(rest, FIELD)?,
         });
     }
-    end_of(
-        rest,
-        Publication {
-            publisher,
-            epoch,
-            sequences,
-            last_seq,
-        },
-    )
+    Ok((last_seq, sequences))
 }
 
 /// Writes the outcome's field.
@@ -210,7 +244,11 @@ fn text_of(rest: &mut Bytes, field: &'static str) -> Result<String, CodecError> 
     String::from_utf8(bytes).map_err(|_| bad(field, -1))
 }
 
-fn count_of(rest: &mut Bytes, each: usize, field: &'static str) -> Result<usize, CodecError> {
+pub(super) fn count_of(
+    rest: &mut Bytes,
+    each: usize,
+    field: &'static str,
+) -> Result<usize, CodecError> {
     let count = u32_of(rest, field)? as usize;
     match count <= rest.len() / each {
         true => Ok(count),
@@ -218,17 +256,17 @@ fn count_of(rest: &mut Bytes, each: usize, field: &'static str) -> Result<usize,
     }
 }
 
-fn u8_of(rest: &mut Bytes, field: &'static str) -> Result<u8, CodecError> {
+pub(super) fn u8_of(rest: &mut Bytes, field: &'static str) -> Result<u8, CodecError> {
     need(rest, 1, field)?;
     Ok(rest.get_u8())
 }
 
-fn u32_of(rest: &mut Bytes, field: &'static str) -> Result<u32, CodecError> {
+pub(super) fn u32_of(rest: &mut Bytes, field: &'static str) -> Result<u32, CodecError> {
     need(rest, 4, field)?;
     Ok(rest.get_u32())
 }
 
-fn i64_of(rest: &mut Bytes, field: &'static str) -> Result<i64, CodecError> {
+pub(super) fn i64_of(rest: &mut Bytes, field: &'static str) -> Result<i64, CodecError> {
     need(rest, 8, field)?;
     Ok(rest.get_i64())
 }
@@ -238,7 +276,7 @@ fn u64_of(rest: &mut Bytes, field: &'static str) -> Result<u64, CodecError> {
     Ok(rest.get_u64())
 }
 
-fn need(rest: &Bytes, bytes: usize, field: &'static str) -> Result<(), CodecError> {
+pub(super) fn need(rest: &Bytes, bytes: usize, field: &'static str) -> Result<(), CodecError> {
     match rest.len() >= bytes {
         true => Ok(()),
         false => Err(CodecError::Short { field }),
@@ -255,7 +293,7 @@ fn end_of<T>(rest: &Bytes, value: T) -> Result<T, CodecError> {
     }
 }
 
-fn bad(field: &'static str, value: i64) -> CodecError {
+pub(super) fn bad(field: &'static str, value: i64) -> CodecError {
     CodecError::Field { field, value }
 }
 
@@ -285,13 +323,49 @@ mod tests {
 
     #[test]
     fn a_publication_comes_out_as_it_went_in_and_no_prefix_is_taken_for_whole() {
-        let field = write_publication(&publication());
+        let field = write_publication(&publication(), PublicationVersion::V2);
         assert_eq!(
             read_publication(field.clone()).expect("reads"),
-            publication()
+            (publication(), PublicationVersion::V2)
         );
         for cut in 0..field.len() {
             read_publication(field.slice(..cut)).expect_err("a prefix");
+        }
+    }
+
+    #[test]
+    fn version_1_keeps_seqs_and_rejects_every_prefix() {
+        let field = write_publication(&publication(), PublicationVersion::V1);
+        let mut expected = publication();
+        expected.last_seq = None;
+        expected.sequences.iter_mut().for_each(|s| s.id = 0);
+        let read = read_publication(field.clone()).expect("reads");
+        assert_eq!(read, (expected, PublicationVersion::V1));
+        for cut in 0..field.len() {
+            read_publication(field.slice(..cut)).expect_err("a prefix");
+        }
+    }
+
+    #[test]
+    fn version_1_gets_only_outcomes_that_it_knows() {
+        let topic = || "orders".to_owned();
+        for (published, cause) in [
+            (Published::Forked { seq: 3 }, "seq 3"),
+            (
+                Published::TooLarge {
+                    topic: topic(),
+                    limit: 9,
+                },
+                "max.message.bytes",
+            ),
+            (Published::NoKey { topic: topic() }, "compacted"),
+            (Published::Forbidden { topic: topic() }, "permission"),
+        ] {
+            let outcome = PublicationVersion::V1.outcome(published);
+            assert!(
+                matches!(&outcome, Published::Refused(text) if text.contains(cause)),
+                "{outcome:?}"
+            );
         }
     }
 
@@ -324,7 +398,8 @@ mod tests {
 
     #[test]
     fn a_count_that_the_bytes_cannot_hold_is_refused_before_anything_is_reserved() {
-        let mut field = BytesMut::from(&write_publication(&publication())[..]);
+        let mut field =
+            BytesMut::from(&write_publication(&publication(), PublicationVersion::V2)[..]);
         let sequences = field.len() - 2 * SEQUENCE_BYTES - 4;
         field[sequences..sequences + 4].copy_from_slice(&u32::MAX.to_be_bytes());
         let error = read_publication(field.freeze()).expect_err("too many");

@@ -18,6 +18,8 @@ use crate::codec::messages::{BrokerId, FetchRequest, ListOffsetsRequest};
 /// The first version that names topics by their ids: by its name, one that was made again would be read on at an offset of
 /// the one before.
 const FETCH_VERSION: i16 = 13;
+/// The last version that identifies topics by name. Brokers of release 3d6b46d serve no later one.
+const BY_NAME_VERSION: i16 = 12;
 const OFFSETS_VERSION: i16 = 7;
 /// Not a broker that copies.
 const CONSUMER: BrokerId = BrokerId(-1);
@@ -72,6 +74,7 @@ impl Client {
         bytes_max: usize,
         wait: Duration,
     ) -> Result<Vec<FetchedRange>, ClientError> {
+        let by_id = self.serves::<FetchRequest>(FETCH_VERSION).await?;
         let request = FetchRequest::default()
             .with_replica_id(CONSUMER)
             .with_max_wait_ms(i32::try_from(wait.as_millis()).unwrap_or(i32::MAX))
@@ -79,15 +82,22 @@ impl Client {
             .with_max_bytes(i32::try_from(bytes_max).unwrap_or(i32::MAX))
             .with_isolation_level(READ_COMMITTED)
             .with_session_epoch(-1)
-            .with_topics(topics(wishes));
-        let answer = self.call(FETCH_VERSION, &request, wait).await?;
+            .with_topics(topics(wishes, by_id));
+        let version = if by_id {
+            FETCH_VERSION
+        } else {
+            BY_NAME_VERSION
+        };
+        let answer = self.call(version, &request, wait).await?;
         ClientError::check("fetch", answer.error_code, None)?;
         let mut ranges = Vec::with_capacity(wishes.len());
         let names: HashMap<Uuid, &Arc<str>> =
             wishes.iter().map(|w| (w.topic_id, &w.topic)).collect();
         for topic in answer.responses {
-            let Some(&name) = names.get(&topic.topic_id) else {
-                continue;
+            let name = match names.get(&topic.topic_id) {
+                _ if !by_id => topic.topic.0.as_str().into(),
+                Some(&name) => name.clone(),
+                None => continue,
             };
             for partition in topic.partitions {
                 let aborted = partition.aborted_transactions.unwrap_or_default();
@@ -150,7 +160,7 @@ impl Client {
     }
 }
 
-fn topics(wishes: &[FetchWish]) -> Vec<FetchTopic> {
+fn topics(wishes: &[FetchWish], by_id: bool) -> Vec<FetchTopic> {
     let same = wishes.chunk_by(|a, b| a.topic_id == b.topic_id);
     same.map(|wishes| {
         let partitions = wishes.iter().map(|wish| {
@@ -159,9 +169,11 @@ fn topics(wishes: &[FetchWish]) -> Vec<FetchTopic> {
                 .with_fetch_offset(wish.offset)
                 .with_partition_max_bytes(i32::try_from(wish.bytes_max).unwrap_or(i32::MAX))
         });
-        FetchTopic::default()
-            .with_topic_id(wishes[0].topic_id)
-            .with_partitions(partitions.collect())
+        let topic = FetchTopic::default().with_partitions(partitions.collect());
+        match by_id {
+            true => topic.with_topic_id(wishes[0].topic_id),
+            false => topic.with_topic(topic_name(&wishes[0].topic)),
+        }
     })
     .collect()
 }

@@ -91,6 +91,13 @@ impl Client {
         }
     }
 
+    /// Returns whether the broker serves this version of a request. Connects if necessary.
+    async fn serves<R: Request>(&self, version: i16) -> Result<bool, ClientError> {
+        let mut slot = self.connection.lock().await;
+        let (connection, _) = self.take(&mut slot).await?;
+        Ok(slot.insert(connection).serves::<R>(version))
+    }
+
     /// The connection, and whether it was just made. Taken out: a call that is dropped half-way must not leave
     /// its answer to the next one.
     async fn take(&self, slot: &mut Option<Connection>) -> Result<(Connection, bool), ClientError> {

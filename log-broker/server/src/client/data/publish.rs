@@ -1,7 +1,6 @@
 //! Duplicate-proof publish: a Produce request with a publication beside the records.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use bytes::Bytes;
 use outbox_log_broker::{Publication, Slice};
@@ -11,8 +10,8 @@ use super::topics::topic_name;
 use crate::client::ClientError;
 use crate::client::connection::Connection;
 use crate::codec::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use crate::codec::messages::{ProduceRequest, ProduceResponse};
-use crate::codec::{self, PUBLICATION, PUBLICATION_FROM, Published};
+use crate::codec::messages::{DescribeAclsRequest, ProduceRequest, ProduceResponse};
+use crate::codec::{self, PUBLICATION, PUBLICATION_FROM, PublicationVersion, Published};
 
 /// All replicas: with this broker, the disk.
 const ACKS_ALL: i16 = -1;
@@ -114,10 +113,8 @@ impl Client {
     /// [`PublishRefusal::NotOurs`] for another broker; [`PublishRefusal::Unavailable`] when this user has no right
     /// to; [`PublishRefusal::Client`] when it cannot be asked.
     pub async fn check_publishes(&self) -> Result<(), PublishRefusal> {
-        let question = self.question();
-        let mut answer = self
-            .call(PUBLICATION_FROM, &question, Duration::ZERO)
-            .await?;
+        let nothing = Publication::default();
+        let mut answer = self.call_ours(self.question(), &nothing).await?;
         let said = answer.unknown_tagged_fields.remove(&PUBLICATION);
         let said = said.ok_or_else(|| self.not_ours())?;
         match codec::read_published(said) {
@@ -129,22 +126,27 @@ impl Client {
         }
     }
 
-    /// A publication that must be refused.
+    /// A request whose publication must be refused.
     fn question(&self) -> ProduceRequest {
-        let nothing = codec::write_publication(&Publication::default());
         ProduceRequest::default()
             .with_acks(ACKS_REFUSED)
             .with_timeout_ms(self.timeout_ms())
-            .with_unknown_tagged_fields([(PUBLICATION, nothing)].into())
     }
 
     /// Sends a publication once the broker has shown that it knows what that is: each connection may lead to another
     /// broker than the last, which would store every try.
-    async fn call_ours(&self, request: &ProduceRequest) -> Result<ProduceResponse, PublishRefusal> {
+    async fn call_ours(
+        &self,
+        mut request: ProduceRequest,
+        publication: &Publication,
+    ) -> Result<ProduceResponse, PublishRefusal> {
         let mut slot = self.connection.lock().await;
         loop {
             let (mut connection, is_new) = self.take(&mut slot).await?;
-            match self.ask_and_call(&mut connection, request).await {
+            match self
+                .ask_and_call(&mut connection, &mut request, publication)
+                .await
+            {
                 Ok(answer) => {
                     *slot = Some(connection);
                     return answer.ok_or_else(|| self.not_ours());
@@ -161,16 +163,31 @@ impl Client {
     async fn ask_and_call(
         &self,
         connection: &mut Connection,
-        request: &ProduceRequest,
+        request: &mut ProduceRequest,
+        publication: &Publication,
     ) -> Result<Option<ProduceResponse>, ClientError> {
-        if !connection.knows_publications {
-            let answer = connection.call(PUBLICATION_FROM, &self.question()).await?;
+        let version = version_of(connection);
+        if request.acks == ACKS_ALL && !connection.knows_publications {
+            let nothing = codec::write_publication(&Publication::default(), version);
+            let question = self
+                .question()
+                .with_unknown_tagged_field(PUBLICATION, nothing);
+            let answer = connection.call(PUBLICATION_FROM, &question).await?;
             if !answer.unknown_tagged_fields.contains_key(&PUBLICATION) {
                 return Ok(None);
             }
             connection.knows_publications = true;
+            if version == PublicationVersion::V1 {
+                tracing::warn!(
+                    broker = self.address(),
+                    "the broker deduplicates by seq alone, so it cannot detect a store that was \
+                     restored from backup. Hint: upgrade the broker"
+                );
+            }
         }
-        let answer = connection.call(PUBLICATION_FROM, request).await?;
+        let field = codec::write_publication(publication, version);
+        request.unknown_tagged_fields.insert(PUBLICATION, field);
+        let answer = connection.call(PUBLICATION_FROM, &*request).await?;
         Ok(Some(answer))
     }
 
@@ -196,11 +213,8 @@ impl Client {
         let request = ProduceRequest::default()
             .with_acks(ACKS_ALL)
             .with_timeout_ms(self.timeout_ms())
-            .with_topic_data(topics(batches, slices))
-            .with_unknown_tagged_fields(
-                [(PUBLICATION, codec::write_publication(publication))].into(),
-            );
-        let answer = self.call_ours(&request).await?;
+            .with_topic_data(topics(batches, slices));
+        let answer = self.call_ours(request, publication).await?;
         let address = || self.address().to_owned();
         let Some(outcome) = answer.unknown_tagged_fields.get(&PUBLICATION) else {
             return Err(self.not_ours());
@@ -227,6 +241,18 @@ impl Client {
                 problem,
             }),
         }
+    }
+}
+
+/// Returns the version of publications that a broker reads.
+///
+/// Released brokers do not announce it, and they close the connection on a version that they do not
+/// know. The only release that lacks version 2 is also the only one without DescribeAcls.
+fn version_of(connection: &Connection) -> PublicationVersion {
+    const DESCRIBE_ACLS_VERSION: i16 = 3;
+    match connection.serves::<DescribeAclsRequest>(DESCRIBE_ACLS_VERSION) {
+        true => PublicationVersion::V2,
+        false => PublicationVersion::V1,
     }
 }
 
