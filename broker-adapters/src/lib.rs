@@ -2,13 +2,17 @@
 //!
 //! - [`ADAPTERS`] and [`endpoint`]: the table, and what an address can be used as.
 //! - [`connect`] and [`source`]: straight from the text of an address to a broker, and to what consumers read.
-//! - [`log`]: the bundled log, in this process or behind an address.
+//! - `log`: the bundled log, in this process or behind an address. Needs the default feature `log`.
 
+#[cfg(feature = "log")]
 pub mod log;
 mod table;
 
 pub use outbox_broker_kit::{Address, AddressError, ConnectError};
 
+#[cfg(feature = "log")]
+pub use log::url::{check_served, open_log, served};
+#[cfg(feature = "log")]
 pub use log::{
     Drain, DrainError, DrainPlan, DrainStep, LogBroker, LogBrokerOptions, LogSource,
     RemoteLogSource,

@@ -7,6 +7,7 @@ use outbox_core::{Broker, Source};
 
 /// The kinds of broker that this build knows.
 pub static ADAPTERS: &[&Adapter] = &[
+    #[cfg(feature = "log")]
     &crate::log::ADAPTER,
     #[cfg(feature = "kafka")]
     &outbox_kafka::ADAPTER,
@@ -34,6 +35,7 @@ pub static ADAPTERS: &[&Adapter] = &[
 
 /// Schemes of adapters that are features of this crate, with the feature's name.
 const FEATURES: &[(&str, &str)] = &[
+    ("log", "log"),
     ("kafka", "kafka"),
     ("kafkas", "kafka"),
     ("amqp", "rabbitmq"),
@@ -116,6 +118,18 @@ pub async fn source(address: &str, group: &str) -> Result<Arc<dyn Source>, Conne
 mod tests {
     use super::*;
 
+    #[test]
+    fn scheme_of_a_disabled_feature_names_the_feature() {
+        assert!(unknown("log").contains("built without feature log"));
+        for scheme in ADAPTERS.iter().flat_map(|adapter| adapter.schemes) {
+            assert!(
+                unknown(scheme).contains("built without feature"),
+                "{scheme}"
+            );
+        }
+    }
+
+    #[cfg(feature = "log")]
     #[test]
     fn an_address_that_nobody_can_use_says_what_there_is() {
         for (address, part) in [

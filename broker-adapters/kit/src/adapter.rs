@@ -96,6 +96,12 @@ pub enum ConnectError {
         /// What is wrong with it.
         problem: String,
     },
+    /// A different kind of broker responds at the address.
+    #[error("{0}")]
+    NotOurs(String),
+    /// The kind of broker at the address cannot be determined now.
+    #[error("{0}")]
+    Unknown(String),
     /// Something on this machine is in the way.
     #[error("{0}")]
     Local(#[source] Box<dyn std::error::Error + Send + Sync>),

@@ -10,6 +10,7 @@ mod partition;
 mod records;
 mod remote;
 mod source;
+pub(crate) mod url;
 
 pub use address::{ADAPTER, folder, served};
 pub use broker::{LogBroker, LogBrokerOptions};
