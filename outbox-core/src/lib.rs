@@ -24,6 +24,7 @@ mod broker;
 mod clock;
 mod consume;
 mod delivery;
+mod deprecated;
 mod destination;
 mod edit;
 mod error;
@@ -48,6 +49,8 @@ pub use consume::{
     SourceError, Stretch, TopicPartition,
 };
 pub use delivery::{DeliveryState, Exception, KeyRef, Pending, Seq};
+#[allow(deprecated)]
+pub use deprecated::{PublishError, Receipt};
 pub use destination::{Destination, DestinationName, OnDead, Order, Start};
 pub use edit::{Edit, Edited};
 pub use error::{Class, Failure, StoreError, another_log, two_logs};

@@ -171,6 +171,12 @@ pub trait Session: Send {
         false
     }
 
+    /// Returns a seq below which no gap is open. The relay no longer calls it.
+    #[deprecated(note = "the relay no longer calls it; remove the implementation")]
+    fn gap_floor(&self) -> Seq {
+        0
+    }
+
     /// Writes what became of messages, in one transaction, under the epoch: either all of it or,
     /// when the lease was lost, none of it.
     async fn settle(&mut self, settlement: &Settlement) -> Result<(), StoreError>;

@@ -171,6 +171,10 @@ pub const STALL: Duration = Duration::from_secs(1);
 /// How often the threads of the runtime are looked at.
 pub const STALL_LOOK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// A limit of an earlier release, on a field that batches no longer have.
+#[deprecated(note = "the relay no longer uses it")]
+pub const CARRIED_RANGES_MAX: usize = 16_384;
+
 const _: () = assert!(JOBS_OUT_MAX >= 1 && PAGES_READ_AHEAD >= 1);
 const _: () = assert!(LEASE_MARGIN_DIVISOR > 1 && SETTLE_RESERVE_DIVISOR > 1);
 const _: () = assert!(
