@@ -216,6 +216,10 @@ pub struct DestinationStatus {
     pub pending_exact: bool,
     /// Age of the oldest of them, in seconds; `None` when there is none.
     pub oldest_pending_seconds: Option<f64>,
+    /// Seqs that the cursor passed per second over the latest settles; 0 after 10 s without one.
+    /// Includes other destinations' messages and rolled-back seqs. [`LeadReport`] has the rate of
+    /// sent messages.
+    pub seqs_per_second: f64,
     /// Open gaps.
     pub gaps: u64,
     /// Rows by state.

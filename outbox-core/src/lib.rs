@@ -9,6 +9,7 @@
 //! - [`Pending`], [`Page`], [`Settlement`]: one turn of the relay's loop.
 //! - [`Store`] and [`Session`]: the contract of a store, as the relay sees it.
 //! - [`Admin`] and [`Operate`]: the contract of a store, as the operator sees it.
+//! - [`store_rules`]: the rules that every store applies, for store implementers.
 //! - [`RelayReport`], [`delivery_findings`]: how relays do, and what waits all the same.
 //! - [`PreparedStore`]: messages of services whose data is in another database.
 //! - [`Broker`]: where a batch is published, with one [`Outcome`] for each message.
@@ -17,6 +18,7 @@
 //! - [`AlertSink`] and [`Clock`]: the outside world.
 
 pub mod limits;
+pub mod store_rules;
 
 mod admin;
 mod alert;

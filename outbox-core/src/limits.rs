@@ -54,6 +54,15 @@ pub const PARKED_ROWS_PER_KEY_MAX: usize = 1_000;
 /// Longest error text kept with a delivery, in bytes. Longer texts are cut at a char boundary.
 pub const ERROR_TEXT_BYTES_MAX: usize = 1_024;
 
+/// Most messages in one request row. A leader applies a row in one settlement.
+pub const REQUEST_MESSAGES_MAX: usize = 1_000;
+
+/// Delivery records in one page when the caller sets no limit.
+pub const EXCEPTIONS_DEFAULT: usize = 100;
+
+/// Most delivery records in one page: about 4 MB with the longest error texts.
+pub const EXCEPTIONS_MAX: usize = 2_000;
+
 const _: () = assert!(
     PAYLOAD_BYTES_MAX <= PAGE_BYTES_MAX,
     "a page must hold any one message"

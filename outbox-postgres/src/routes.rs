@@ -1,36 +1,16 @@
 //! Which topics are whose, and from which seq to which.
 
-use std::sync::Arc;
-
+use outbox_core::store_rules::Route;
 use outbox_core::{Seq, StoreError, TopicPattern};
 use sqlx::{PgConnection, Row};
 
 use crate::error::{OrStoreError, damaged};
 use crate::sql::{ROUTES, Statements};
 
-/// One pattern of one destination for a stretch of the log, both ends included.
-#[derive(Clone, Debug, PartialEq)]
-struct Route {
-    destination: Arc<str>,
-    pattern: TopicPattern,
-    from: Seq,
-    to: Option<Seq>,
-}
-
-impl Route {
-    fn holds_at(&self, seq: Seq) -> bool {
-        self.from <= seq && self.to.is_none_or(|to| seq <= to)
-    }
-
-    fn overlaps(&self, from: Seq, through: Seq) -> bool {
-        self.from <= through && self.to.is_none_or(|to| from <= to)
-    }
-}
-
 /// The routes of every destination, as seen by one of them.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Routes {
-    destination: Arc<str>,
+    destination: String,
     routes: Vec<Route>,
 }
 
@@ -49,14 +29,10 @@ impl Routes {
             .or_store(doing)?;
         let routes = rows.iter().map(|row| {
             let pattern: &str = row.get(1);
-            Ok(Route {
-                destination: row.get::<&str, _>(0).into(),
-                pattern: pattern
-                    .parse()
-                    .map_err(|e| damaged(doing, format!("{e}")))?,
-                from: row.get(2),
-                to: row.get(3),
-            })
+            let pattern = pattern
+                .parse()
+                .map_err(|e| damaged(doing, format!("{e}")))?;
+            Ok(Route::new(row.get(0), pattern, row.get(2), row.get(3)))
         });
         Ok(Self {
             destination: destination.into(),
@@ -73,15 +49,14 @@ impl Routes {
     /// Our patterns at `seq`.
     pub(crate) fn patterns_at(&self, seq: Seq) -> Vec<TopicPattern> {
         self.own()
-            .filter(|r| r.holds_at(seq))
+            .filter(|r| r.overlaps(seq, seq))
             .map(|r| r.pattern.clone())
             .collect()
     }
 
     /// Whether a message is ours.
     pub(crate) fn ours(&self, seq: Seq, topic: &str) -> bool {
-        self.own()
-            .any(|r| r.holds_at(seq) && r.pattern.matches(topic))
+        self.own().any(|r| r.covers(topic, seq))
     }
 
     /// Whether any destination covers `topic` somewhere in a stretch.
@@ -105,11 +80,8 @@ mod tests {
     use super::*;
 
     fn routes(list: &[(&str, &str, Seq, Option<Seq>)]) -> Routes {
-        let route = |&(destination, pattern, from, to): &(&str, &str, Seq, Option<Seq>)| Route {
-            destination: destination.into(),
-            pattern: pattern.parse().expect("valid"),
-            from,
-            to,
+        let route = |&(destination, pattern, from, to): &(&str, &str, Seq, Option<Seq>)| {
+            Route::new(destination, pattern.parse().expect("valid"), from, to)
         };
         Routes {
             destination: "a".into(),

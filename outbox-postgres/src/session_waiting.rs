@@ -25,7 +25,7 @@ use crate::sql::{DUE, EDITED, PARKED, REQUESTED, REQUESTS};
 const MARKER_SCAN_SEQS: Seq = 250_000;
 
 /// Most messages of all requests handed out at once.
-const REQUESTED_MAX: usize = 1_000;
+const REQUESTED_MAX: usize = outbox_core::limits::REQUEST_MESSAGES_MAX;
 
 /// Messages that are due at `now`, earliest first.
 pub(crate) async fn due(

@@ -14,6 +14,7 @@ use async_trait::async_trait;
 use outbox_core::{
     Admin, Adoption, AuditFilter, Decision, Destination, Edit, ExceptionFilter, ExceptionPage,
     Finding, Message, MessageDetail, Reconciled, RequestAction, Selection, Status, StoreError,
+    store_rules,
 };
 use sqlx::SqliteConnection;
 use uuid::Uuid;
@@ -103,10 +104,7 @@ impl Admin for SqliteStore {
         let mut tx = self.write().await?;
         let found = import_position(&mut tx, source).await?;
         if found != from {
-            return Err(StoreError::Refused {
-                problem: format!("{source:?} was imported up to {found}, not {from}"),
-                cure: "end the other import, or go on from that position".to_owned(),
-            });
+            return Err(store_rules::import_conflict(source, from, found));
         }
         enqueue::insert(&mut tx, messages).await?;
         move_import(&mut tx, source, to).await?;
@@ -131,7 +129,7 @@ async fn import_position(tx: &mut SqliteConnection, source: &str) -> Result<u64,
 async fn move_import(tx: &mut SqliteConnection, source: &str, to: u64) -> Result<(), StoreError> {
     const MOVE: &str = "INSERT INTO outbox_import (source, position) VALUES (?, ?) \
          ON CONFLICT (source) DO UPDATE SET position = excluded.position";
-    let to = i64::try_from(to).map_err(|e| crate::error::other("move the import's position", e))?;
+    let to = store_rules::import_position(to)?;
     let moved = sqlx::query(MOVE)
         .bind(source.to_owned())
         .bind(to)

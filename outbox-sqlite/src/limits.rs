@@ -25,7 +25,7 @@ pub const ROW_BUFFER: usize = 1_024;
 pub const INSERT_ROWS: usize = 64;
 
 /// Messages of one request row, and of one answer to a leader.
-pub const REQUEST_MESSAGES_MAX: usize = 1_000;
+pub const REQUEST_MESSAGES_MAX: usize = outbox_core::limits::REQUEST_MESSAGES_MAX;
 
 /// Seqs of the log that one look behind a marker goes through at most. A read transaction that
 /// lasts holds up the checkpoint.
@@ -61,11 +61,17 @@ pub const RELAY_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The same for a relay's gauges, every few seconds.
 pub const BACKLOG_ROWS_MEASURED: u32 = 1_000;
 
+/// The shortest window over which `seqs_per_second` in a status is measured.
+pub const RATE_WINDOW: Duration = Duration::from_secs(2);
+
+/// A destination whose cursor has not moved for this long is idle: its `seqs_per_second` is 0.
+pub const RATE_IDLE: Duration = Duration::from_secs(10);
+
 /// Delivery rows of one answer to an operator, when no limit was given.
-pub const EXCEPTIONS_DEFAULT: usize = 100;
+pub const EXCEPTIONS_DEFAULT: usize = outbox_core::limits::EXCEPTIONS_DEFAULT;
 
 /// Most delivery rows of one answer, whatever the caller says: about 4 MB with the longest error texts.
-pub const EXCEPTIONS_MAX: usize = 2_000;
+pub const EXCEPTIONS_MAX: usize = outbox_core::limits::EXCEPTIONS_MAX;
 
 const _: () = assert!(INSERT_ROWS * 9 < 32_766, "SQLite's limit of parameters");
 const _: () = assert!(

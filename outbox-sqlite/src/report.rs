@@ -1,6 +1,7 @@
 //! What relays say of themselves, and which logs they deliver to.
 
-use outbox_core::{Reconciled, RelayReport, RelayStatus, StoreError, another_log, two_logs};
+use outbox_core::store_rules::check_log;
+use outbox_core::{Reconciled, RelayReport, RelayStatus, StoreError};
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
@@ -73,20 +74,12 @@ pub(crate) async fn note_log(
     let row = row.map_err(|e| failed(CONTEXT, e))?;
     let noted: Option<&[u8]> = get(&row, 0)?;
     let noted = noted.and_then(|bytes| Uuid::from_slice(bytes).ok());
-    match (noted, get(&row, 1)?) {
-        (Some(noted), true) if noted == log => return Ok(()),
-        (Some(noted), true) => return Err(another_log(destination, noted, log)),
-        (Some(noted), false) if noted != log => {
-            let leader: Option<String> = get(&row, 2)?;
-            let relays = relays(&mut tx).await?;
-            let alive = relays.iter().filter(|(relay, _)| relay.alive);
-            if let Some(leader) = leader
-                && alive.into_iter().any(|(relay, _)| relay.instance == leader)
-            {
-                return Err(two_logs(destination, &leader));
-            }
-        }
-        _ => {}
+    let (same_address, owner): (bool, Option<String>) = (get(&row, 1)?, get(&row, 2)?);
+    let relays = relays(&mut tx).await?;
+    let is_alive = |owner: &String| relays.iter().any(|(r, _)| r.alive && r.instance == *owner);
+    let leader = owner.filter(is_alive);
+    if !check_log(destination, log, noted, same_address, leader.as_deref())? {
+        return Ok(());
     }
     let note = sqlx::query(NOTE)
         .bind(log.as_bytes().to_vec())

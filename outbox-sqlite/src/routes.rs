@@ -1,26 +1,12 @@
 //! Which messages a destination covers, from which seq on.
 
-use outbox_core::{Seq, StoreError, TopicPattern};
+use outbox_core::store_rules::Route;
+use outbox_core::{Seq, StoreError};
 use sqlx::SqliteConnection;
 
 use crate::error::{corrupt, failed};
 use crate::limits::RELAY_SILENCE_MAX;
 use crate::row::{get, now};
-
-/// One pattern of one destination, in force for a stretch of the log.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Route {
-    pub(crate) destination: String,
-    pub(crate) pattern: TopicPattern,
-    pub(crate) from: Seq,
-    pub(crate) to: Option<Seq>,
-}
-
-impl Route {
-    fn covers(&self, topic: &str, seq: Seq) -> bool {
-        self.from <= seq && self.to.is_none_or(|to| seq <= to) && self.pattern.matches(topic)
-    }
-}
 
 /// The routes of all destinations that still matter behind some seq.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -47,14 +33,11 @@ impl Routes {
         let mut all = Vec::new();
         for row in rows.map_err(|e| failed("read the routes", e))? {
             let pattern: &str = get(&row, 1)?;
-            all.push(Route {
-                destination: get(&row, 0)?,
-                pattern: pattern
-                    .parse()
-                    .map_err(|_| corrupt("the pattern", pattern))?,
-                from: get(&row, 2)?,
-                to: get(&row, 3)?,
-            });
+            let pattern = pattern
+                .parse()
+                .map_err(|_| corrupt("the pattern", pattern))?;
+            let (from, to) = (get(&row, 2)?, get(&row, 3)?);
+            all.push(Route::new(get(&row, 0)?, pattern, from, to));
         }
         let counter = counter.map(|row| get(&row, 0)).transpose()?;
         Ok(Self { all, counter })
@@ -113,12 +96,7 @@ mod tests {
     use super::*;
 
     fn route(destination: &str, pattern: &str, from: Seq, to: Option<Seq>) -> Route {
-        Route {
-            destination: destination.to_owned(),
-            pattern: pattern.parse().expect("pattern"),
-            from,
-            to,
-        }
+        Route::new(destination, pattern.parse().expect("pattern"), from, to)
     }
 
     #[tokio::test]

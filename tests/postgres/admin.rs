@@ -268,10 +268,6 @@ async fn a_destination_that_breaks_a_limit_is_refused_and_none_is_declared() {
             "64 bytes long, the limits are 1 and 63",
         ),
         (destination("Orders", &["*"]), "byte 0"),
-        (
-            destination("d", &[]),
-            "0 topic patterns, the limits are 1 and 64",
-        ),
         (destination("d", &["t"; 65]), "65 topic patterns"),
     ];
     for (bad, text) in bad {

@@ -1,6 +1,6 @@
 //! Messages from a file, with the position in it.
 
-use outbox_core::{Message, StoreError};
+use outbox_core::{Message, StoreError, store_rules};
 use sqlx::{PgConnection, Row};
 
 use super::Desk;
@@ -20,16 +20,19 @@ pub(super) async fn import(
     messages: &[Message],
 ) -> Result<(), StoreError> {
     let context = "import messages";
-    if source.is_empty() || source.len() > SOURCE_BYTES_MAX {
+    if source.len() > SOURCE_BYTES_MAX {
         return Err(StoreError::Refused {
             problem: format!(
-                "the source's name is {} bytes long, the limits are 1 and {SOURCE_BYTES_MAX}",
+                "the source's name is {} bytes long, the limit is {SOURCE_BYTES_MAX}",
                 source.len()
             ),
             cure: "give it another name".to_owned(),
         });
     }
-    let (old, new) = (position(from)?, position(to)?);
+    let (old, new) = (
+        store_rules::import_position(from)?,
+        store_rules::import_position(to)?,
+    );
     let mut tx = desk.begin().await?;
     let moved = desk
         .query(ADMIN_IMPORT_MOVE)
@@ -41,11 +44,7 @@ pub(super) async fn import(
         .or_store(context)?;
     if moved.rows_affected() == 0 {
         let found = read(desk, &mut tx, source).await?;
-        return Err(StoreError::Refused {
-            problem: format!("{source:?} was imported up to {found}, not {from}"),
-            cure: "let the other import of it finish, then start again: it goes on from there"
-                .to_owned(),
-        });
+        return Err(store_rules::import_conflict(source, from, found));
     }
     let outbox = Outbox::with_schema(desk.schema).pooled();
     outbox
@@ -68,11 +67,4 @@ async fn read(desk: &Desk<'_>, tx: &mut PgConnection, source: &str) -> Result<u6
     let row = query.fetch_one(tx).await.or_store(context)?;
     let position: i64 = row.try_get(0).or_store(context)?;
     u64::try_from(position).map_err(|_| damaged(context, format!("it is {position}")))
-}
-
-fn position(position: u64) -> Result<i64, StoreError> {
-    i64::try_from(position).map_err(|_| StoreError::Refused {
-        problem: format!("position {position} is beyond the limit {}", i64::MAX),
-        cure: "split the file".to_owned(),
-    })
 }

@@ -4,23 +4,19 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use chrono::{DateTime, TimeDelta, Utc};
+use chrono::{DateTime, Utc};
 use outbox_core::{CommitLedger, Committed, Extent, Fate, Seq, StoreError};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
-use super::Desk;
 use super::request::known;
+use super::{Desk, look};
 use crate::PostgresStore;
 use crate::error::{OrStoreError, damaged};
 use crate::role::{READER, Takes};
 use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT};
 
 const CONTEXT: &str = "read what was committed";
-
-/// How far outside of its window a search by time looks, for `created_at` and `seq` can differ in order by that
-/// much.
-const SLACK: TimeDelta = TimeDelta::seconds(10);
 
 #[async_trait]
 impl CommitLedger for PostgresStore {
@@ -48,14 +44,7 @@ impl CommitLedger for PostgresStore {
 
 async fn extent(desk: &Desk<'_>, since: DateTime<Utc>) -> Result<Extent, StoreError> {
     let mut tx = desk.begin().await?;
-    let extent = desk.query(ADMIN_EXTENT);
-    // An age may reach back beyond the calendar.
-    let extent = extent.bind(
-        since
-            .checked_sub_signed(SLACK)
-            .unwrap_or(since)
-            .max(DateTime::UNIX_EPOCH),
-    );
+    let extent = desk.query(ADMIN_EXTENT).bind(look::search_from(since));
     let row = extent.fetch_one(&mut *tx).await.or_store(CONTEXT)?;
     let read = || {
         Ok(Extent {

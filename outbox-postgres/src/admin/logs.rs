@@ -1,6 +1,7 @@
 //! Which log a destination is delivered to, where its address means another one on each machine.
 
 use outbox_core::StoreError;
+use outbox_core::store_rules::check_log;
 use sqlx::Row;
 use uuid::Uuid;
 
@@ -22,25 +23,13 @@ pub(super) async fn note(desk: &Desk<'_>, destination: &str, log: Uuid) -> Resul
         let noted: Option<Uuid> = row.try_get(0).or_store(CONTEXT)?;
         let same_address: bool = row.try_get(1).or_store(CONTEXT)?;
         let leader: Option<String> = row.try_get(2).or_store(CONTEXT)?;
-        match (noted, leader) {
-            (Some(noted), _) if same_address && noted == log => return Ok(()),
-            (Some(noted), _) if same_address => {
-                return Err(outbox_core::another_log(destination, noted, log));
-            }
-            (Some(noted), Some(leader)) if noted != log => {
-                return Err(outbox_core::two_logs(destination, &leader));
-            }
-            (noted, _) => {
-                let write = desk
-                    .query(ADMIN_LOG_NOTE)
-                    .bind(destination)
-                    .bind(log)
-                    .bind(noted);
-                let written = write.execute(&mut *tx).await.or_store(CONTEXT)?;
-                if written.rows_affected() == 1 {
-                    return tx.commit().await.or_store(CONTEXT);
-                }
-            }
+        if !check_log(destination, log, noted, same_address, leader.as_deref())? {
+            return Ok(());
+        }
+        let write = desk.query(ADMIN_LOG_NOTE).bind(destination).bind(log);
+        let written = write.bind(noted).execute(&mut *tx).await;
+        if written.or_store(CONTEXT)?.rows_affected() == 1 {
+            return tx.commit().await.or_store(CONTEXT);
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Single messages: those with a delivery row, and any by its id.
 
 use chrono::{DateTime, TimeDelta, Utc};
+use outbox_core::store_rules::{exception_limit, exception_page};
 use outbox_core::{
-    DeliveryState, ExceptionCursor, ExceptionFilter, ExceptionPage, ExceptionRow, Headers,
-    MessageDetail, Seq, StoreError,
+    DeliveryState, ExceptionFilter, ExceptionPage, ExceptionRow, Headers, MessageDetail, Seq,
+    StoreError,
 };
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
@@ -13,11 +14,8 @@ use super::{Desk, declare::last_seq, edit::edits, request::known};
 use crate::error::{OrStoreError, damaged};
 use crate::sql::{ADMIN_EXCEPTIONS, ADMIN_MESSAGE, ADMIN_MESSAGE_STATUSES, ADMIN_SEQ_AT};
 
-/// Rows of an answer when the caller names no limit.
-const EXCEPTIONS_DEFAULT: usize = 100;
-
-/// Most rows of an answer, whatever the caller says: about 4 MB with the longest error texts.
-const EXCEPTIONS_MAX: usize = 2_000;
+/// How much earlier a search by time starts: more than `created_at` and `seq` can differ in order.
+const SEARCH_SLACK: TimeDelta = TimeDelta::seconds(10);
 
 /// Within this time of the one in its id most messages are enqueued: in a busy log that is where to look first.
 const ID_TIME_NEAR: TimeDelta = TimeDelta::seconds(15);
@@ -32,10 +30,6 @@ pub(super) async fn exceptions(
     filter: &ExceptionFilter,
 ) -> Result<ExceptionPage, StoreError> {
     let context = "list delivery rows";
-    let limit = match filter.limit {
-        0 => EXCEPTIONS_DEFAULT,
-        limit => limit.min(EXCEPTIONS_MAX),
-    };
     let mut tx = desk.begin().await?;
     // Nothing found at a mistyped destination would read as if all were well there.
     if let Some(wanted) = &filter.destination {
@@ -53,28 +47,13 @@ pub(super) async fn exceptions(
                 .and_then(|after| after.destination.as_deref()),
         )
         // One more says whether there is more.
-        .bind(limit as i64 + 1)
+        .bind(exception_limit(filter) as i64 + 1)
         .fetch_all(&mut *tx)
         .await
         .or_store(context)?;
     tx.commit().await.or_store(context)?;
     let rows: Result<_, _> = rows.iter().map(exception).collect();
-    Ok(page(rows?, limit))
-}
-
-/// The first `limit` rows, and with them all of the same seq and destination.
-fn page(mut rows: Vec<ExceptionRow>, limit: usize) -> ExceptionPage {
-    let place = |row: &ExceptionRow| (row.seq, row.destination.clone());
-    let Some(last) = rows.get(limit - 1).map(place) else {
-        return ExceptionPage { rows, next: None };
-    };
-    let end = rows.partition_point(|row| place(row) <= last);
-    let next = (end < rows.len()).then_some(ExceptionCursor {
-        seq: last.0,
-        destination: Some(last.1),
-    });
-    rows.truncate(end);
-    ExceptionPage { rows, next }
+    Ok(exception_page(filter, rows?))
 }
 
 fn exception(row: &PgRow) -> Result<ExceptionRow, StoreError> {
@@ -167,6 +146,16 @@ pub(super) async fn stretch(
         false => seq_at(desk, tx, last + slack).await?,
     };
     Ok((from, to))
+}
+
+/// Clamps a bound on `created_at` to 1970. PostgreSQL rejects the earliest times that Rust allows.
+pub(super) fn clamped(time: DateTime<Utc>) -> DateTime<Utc> {
+    time.max(DateTime::UNIX_EPOCH)
+}
+
+/// Returns the time at which a search for messages created from `time` on must start.
+pub(super) fn search_from(time: DateTime<Utc>) -> DateTime<Utc> {
+    clamped(time) - SEARCH_SLACK
 }
 
 /// The first seq created at `time` or later, give or take some seconds.

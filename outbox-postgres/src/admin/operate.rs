@@ -3,21 +3,24 @@
 //! What changes more than one table is a function of the schema (`migrations/postgres/0010_retention.sql`): the
 //! operator's role may run those, and has no right on what they change.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
+use outbox_core::store_rules::{check_not_led, check_rename};
 use outbox_core::{Operate, Removal, RequestAction, Selection, Seq, Served, StoreError};
 use sqlx::postgres::{PgArguments, PgRow};
 use sqlx::query::Query;
 use sqlx::{PgConnection, Postgres, Row};
 
 use super::Desk;
-use super::declare::{check_former, check_name};
+use super::declare::renamed_to;
 use super::request::{self, known};
 use crate::PostgresStore;
 use crate::error::OrStoreError;
 use crate::role::{OPERATOR, READER, Takes};
 use crate::sql::{
-    ADMIN_CANCEL, ADMIN_DESTINATION, ADMIN_PAUSE, ADMIN_REMOVAL, ADMIN_REMOVE, ADMIN_RENAME,
-    ADMIN_RESENDS, ADMIN_SERVED, ADMIN_TAKE_BACK, ADMIN_UNROUTED_FORGET, ADMIN_UNROUTED_RESEND,
+    ADMIN_CANCEL, ADMIN_PAUSE, ADMIN_REMOVAL, ADMIN_REMOVE, ADMIN_RENAME, ADMIN_RESENDS,
+    ADMIN_SERVED, ADMIN_TAKE_BACK, ADMIN_UNROUTED_FORGET, ADMIN_UNROUTED_RESEND,
 };
 
 const CONTEXT: &str = "decide about a destination";
@@ -56,27 +59,11 @@ impl Operate for PostgresStore {
     }
 
     async fn rename(&self, old: &str, new: &str) -> Result<(), StoreError> {
-        check_name(new)?;
         let desk = self.desk();
         let mut tx = desk.begin().await?;
-        let taken = desk.query(ADMIN_DESTINATION).bind(new);
-        if taken
-            .fetch_optional(&mut *tx)
-            .await
-            .or_store(CONTEXT)?
-            .is_some()
-        {
-            return Err(StoreError::Refused {
-                problem: format!("there is a destination {new:?} already"),
-                cure: format!("if it was made by mistake, `outbox destination remove {new}`"),
-            });
-        }
-        // Back to a name that it had itself is fine.
-        if let Err(refused) = check_former(&desk, &mut tx, new).await
-            && !refused.to_string().contains(&format!("now called {old:?}"))
-        {
-            return Err(refused);
-        }
+        let existing = request::names(&desk, &mut tx).await?;
+        let renamed_to = renamed_to(&desk, &mut tx, new).await?;
+        check_rename(old, new, &existing, renamed_to.as_deref())?;
         drop(tx);
         let rename = desk.query(ADMIN_RENAME).bind(old.to_owned());
         let rename = rename.bind(new.to_owned());
@@ -130,6 +117,8 @@ impl Operate for PostgresStore {
         for destination in destinations {
             known(&desk, &mut tx, destination).await?;
         }
+        // The SQL function writes a request for each entry, also for a repeated one.
+        let destinations = Vec::from_iter(BTreeSet::from_iter(destinations.iter().cloned()));
         let resend = desk.query(ADMIN_UNROUTED_RESEND).bind(topic);
         let row = resend.bind(destinations).fetch_one(&mut *tx).await;
         let count = count(&denied(&desk, row)?)?;
@@ -167,15 +156,7 @@ fn denied(desk: &Desk<'_>, answer: sqlx::Result<PgRow>) -> Result<PgRow, StoreEr
 
 /// Nothing was changed when a living relay leads the destination.
 fn not_led(row: &PgRow, destination: &str) -> Result<(), StoreError> {
-    match row.try_get::<Option<String>, _>(0).or_store(CONTEXT)? {
-        None => Ok(()),
-        Some(relay) => Err(StoreError::Refused {
-            problem: format!("relay {relay:?} leads destination {destination:?}"),
-            cure: format!(
-                "take {destination:?} out of the files of all relays and start them again; then repeat this"
-            ),
-        }),
-    }
+    check_not_led(destination, row.try_get(0).or_store(CONTEXT)?)
 }
 
 fn count(row: &PgRow) -> Result<u64, StoreError> {

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use chrono::TimeDelta;
+use outbox_core::store_rules::{RequestPlan, check_exists, selected};
 use outbox_core::{RequestAction, Selection, Seq, StoreError};
 use sqlx::{PgConnection, Row};
 
@@ -16,14 +16,6 @@ use crate::sql::{
 };
 
 const CONTEXT: &str = "leave a request";
-
-/// Most messages of one request row: what a leader applies in one settlement. With a rate, at most those of a
-/// second.
-const SEQS_MAX: usize = 1_000;
-
-/// How far outside of its window a search by time looks, for `created_at` and `seq` can differ in
-/// order by that much.
-const WINDOW_SLACK: TimeDelta = TimeDelta::seconds(10);
 
 /// How many messages are selected.
 pub(super) async fn count(
@@ -69,16 +61,13 @@ pub(super) async fn leave(
         }
         _ => HashSet::new(),
     };
-    let seqs = seqs.iter().filter(|seq| !asked.contains(*seq));
-    let seqs: Vec<Seq> = seqs.copied().collect();
-    let rate = rate.map(|rate| i32::try_from(rate.max(1)).unwrap_or(i32::MAX));
-    let part = rate.map_or(SEQS_MAX, |rate| SEQS_MAX.min(rate.unsigned_abs() as usize));
-    for part in seqs.chunks(part) {
+    let plan = RequestPlan::new(action, seqs, rate, &asked);
+    for part in &plan.parts {
         desk.query(ADMIN_REQUEST_INSERT)
             .bind(destination)
             .bind(action.as_str())
             .bind(part)
-            .bind(rate)
+            .bind(plan.rate)
             .execute(&mut *tx)
             .await
             .or_store(CONTEXT)?;
@@ -110,28 +99,17 @@ pub(super) async fn known(
     tx: &mut PgConnection,
     wanted: &str,
 ) -> Result<(), StoreError> {
-    let rows = desk
-        .query(ADMIN_DESTINATIONS)
-        .fetch_all(tx)
-        .await
-        .or_store(CONTEXT)?;
-    let names: Vec<String> = rows
-        .iter()
-        .map(|row| row.try_get(0))
-        .collect::<Result<_, _>>()
-        .or_store(CONTEXT)?;
-    if names.iter().any(|name| name == wanted) {
-        return Ok(());
-    }
-    let hint = match names.as_slice() {
-        [] => "; no destination was declared yet".to_owned(),
-        names => format!("; there are {}", names.join(", ")),
-    };
-    Err(StoreError::NotFound {
-        what: "destination",
-        name: wanted.to_owned(),
-        hint,
-    })
+    check_exists(wanted, &names(desk, tx).await?)
+}
+
+/// Returns the names of all destinations, sorted.
+pub(super) async fn names(
+    desk: &Desk<'_>,
+    tx: &mut PgConnection,
+) -> Result<Vec<String>, StoreError> {
+    let rows = desk.query(ADMIN_DESTINATIONS).fetch_all(tx).await;
+    rows.and_then(|rows| rows.iter().map(|row| row.try_get(0)).collect())
+        .or_store(CONTEXT)
 }
 
 /// The seqs of what is selected, in order, each once.
@@ -141,10 +119,7 @@ async fn select(
     destination: &str,
     selection: &Selection,
 ) -> Result<Vec<Seq>, StoreError> {
-    let mut seqs = find(desk, tx, destination, selection).await?;
-    seqs.sort_unstable();
-    seqs.dedup();
-    Ok(seqs)
+    find(desk, tx, destination, selection).await.map(selected)
 }
 
 async fn find(
@@ -176,8 +151,8 @@ async fn find(
         } => desk
             .query(ADMIN_REQUEST_DEAD)
             .bind(destination)
-            .bind(*since)
-            .bind(*until)
+            .bind(since.map(look::clamped))
+            .bind(until.map(look::clamped))
             .bind(*expired),
         Selection::Window {
             since,
@@ -185,11 +160,14 @@ async fn find(
             topic,
             key,
         } => {
-            let from = look::seq_at(desk, tx, *since - WINDOW_SLACK).await?;
+            let from = look::seq_at(desk, tx, look::search_from(*since)).await?;
             // Up to the end: a clock that was ahead for a while has given times that do not grow.
             let to = last_seq(desk, tx).await?;
             let query = desk.query(ADMIN_REQUEST_WINDOW).bind(destination);
-            let query = query.bind(*since).bind(*until).bind(from).bind(to);
+            let query = query
+                .bind(look::clamped(*since))
+                .bind(look::clamped(*until));
+            let query = query.bind(from).bind(to);
             query
                 .bind(topic.as_ref().map(ToString::to_string))
                 .bind(key.clone())

@@ -57,6 +57,7 @@ pub(crate) async fn adopt(store: &SqliteStore) -> Result<Vec<String>, StoreError
         set.map_err(|e| failed(CONTEXT, e))?;
     }
     rename(&mut tx, home.found).await?;
+    audit::note(&mut tx, "adopt", "the store", 0).await?;
     let destinations = destinations(&mut tx).await?;
     for destination in &destinations {
         audit::note(&mut tx, "adopt", &destination.name, 0).await?;

@@ -22,6 +22,16 @@ pub(crate) async fn note(
     noted.map(drop).map_err(|e| failed("note a decision", e))
 }
 
+/// Records that a destination was paused or resumed.
+pub(crate) async fn note_pause(
+    tx: &mut SqliteConnection,
+    destination: &str,
+    paused: bool,
+) -> Result<(), StoreError> {
+    let action = if paused { "pause" } else { "resume" };
+    note(tx, action, destination, 0).await
+}
+
 /// The newest decisions that match.
 pub(crate) async fn read(
     tx: &mut SqliteConnection,

@@ -1,8 +1,7 @@
 //! Destinations and their routes, as declared.
 
-use std::collections::BTreeSet;
-
-use outbox_core::{Destination, Seq, Start, StoreError, limits};
+use outbox_core::store_rules::{Declaration, check_destination};
+use outbox_core::{Destination, Seq, Start, StoreError};
 use sqlx::SqliteConnection;
 
 use super::audit;
@@ -64,7 +63,7 @@ pub(crate) async fn declare(
     destinations: &[Destination],
 ) -> Result<(), StoreError> {
     for destination in destinations {
-        check(destination)?;
+        check_destination(destination)?;
     }
     // A time is looked for before the lock is taken: it may take a walk through the log. Messages
     // that arrive meanwhile are later than what is found.
@@ -76,11 +75,7 @@ pub(crate) async fn declare(
     drop(read);
     let mut tx = store.write().await?;
     for (destination, start) in destinations.iter().zip(starts) {
-        let found = find(&mut tx, &destination.name).await?;
-        if found.as_ref().is_none_or(|(known, _)| known != destination) {
-            audit::note(&mut tx, "declare", &destination.name, 0).await?;
-        }
-        match found {
+        match find(&mut tx, &destination.name).await? {
             None => create(&mut tx, destination, start).await?,
             Some((known, paused)) => change(&mut tx, &known, paused, destination).await?,
         }
@@ -94,38 +89,6 @@ pub(crate) async fn declared(tx: &mut SqliteConnection) -> Result<Vec<Destinatio
     let rows = sqlx::query(ALL).fetch_all(tx).await;
     let rows = rows.map_err(|e| failed("read the destinations", e))?;
     rows.iter().map(|row| config(get(row, 0)?)).collect()
-}
-
-/// Whether a destination may be called so.
-pub(crate) fn check_name(name: &str) -> Result<(), StoreError> {
-    let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_' || b == b'-';
-    let limit = limits::NAME_BYTES_MAX;
-    if name.is_empty() || name.len() > limit || !name.bytes().all(allowed) {
-        return Err(StoreError::Refused {
-            problem: format!(
-                "the destination name {name:?} ({} bytes) is not a name",
-                name.len()
-            ),
-            cure: format!("give 1 to {limit} bytes of a-z 0-9 _ -"),
-        });
-    }
-    Ok(())
-}
-
-/// Names and numbers of patterns within bounds.
-fn check(destination: &Destination) -> Result<(), StoreError> {
-    let name = &destination.name;
-    check_name(name)?;
-    let (count, limit) = (destination.patterns.len(), limits::PATTERNS_MAX);
-    if count > limit {
-        return Err(StoreError::Refused {
-            problem: format!(
-                "destination {name:?} has {count} topic patterns, the limit is {limit}"
-            ),
-            cure: "use fewer, wider patterns".to_owned(),
-        });
-    }
-    Ok(())
 }
 
 /// The destination as it was declared, and whether it is paused.
@@ -142,20 +105,15 @@ async fn find(
         .transpose()
 }
 
-/// A name that a destination had is not given to another one by a file that nobody has changed yet: that would
-/// send everything again.
-pub(crate) async fn check_former(tx: &mut SqliteConnection, name: &str) -> Result<(), StoreError> {
-    let row = sqlx::query(FORMER)
-        .bind(name.to_owned())
-        .fetch_optional(tx)
-        .await
-        .map_err(|e| failed(CONTEXT, e))?;
-    let Some(row) = row else { return Ok(()) };
-    let now: String = get(&row, 0)?;
-    Err(StoreError::Refused {
-        problem: format!("destination {name:?} was renamed, and is now called {now:?}"),
-        cure: format!("call it {now:?} in the relay's file, or give a new one a name of its own"),
-    })
+/// Returns the destination that was formerly called `name`.
+pub(crate) async fn renamed_to(
+    tx: &mut SqliteConnection,
+    name: &str,
+) -> Result<Option<String>, StoreError> {
+    let row = sqlx::query(FORMER).bind(name.to_owned());
+    let row = row.fetch_optional(tx).await;
+    let row = row.map_err(|e| failed(CONTEXT, e))?;
+    row.map(|row| get(&row, 0)).transpose()
 }
 
 /// The cursor that a new destination would begin with.
@@ -180,7 +138,9 @@ async fn create(
     destination: &Destination,
     start: Seq,
 ) -> Result<(), StoreError> {
-    check_former(tx, &destination.name).await?;
+    let renamed_to = renamed_to(tx, &destination.name).await?;
+    let plan = Declaration::create(destination, renamed_to.as_deref())?;
+    audit::note(tx, "declare", &destination.name, 0).await?;
     // `End` means the last seq now, under the lock.
     let cursor = match destination.start {
         Start::End => last_seq(tx).await?,
@@ -190,8 +150,8 @@ async fn create(
     let statements = [
         sqlx::query(CREATE)
             .bind(name.clone())
-            .bind(json(destination)?)
-            .bind(destination.paused),
+            .bind(json(&plan.config)?)
+            .bind(plan.paused),
         sqlx::query(CREATE_LEASE).bind(name.clone()),
         sqlx::query(CREATE_PROGRESS)
             .bind(name.clone())
@@ -205,8 +165,8 @@ async fn create(
             .await
             .map_err(|e| failed(CONTEXT, e))?;
     }
-    for pattern in patterns(destination) {
-        open_route(tx, &name, pattern, cursor + 1).await?;
+    for pattern in &plan.open {
+        open_route(tx, &name, pattern.as_str(), cursor + 1).await?;
     }
     let covered = sqlx::query(COVERED).bind(name).bind(cursor).execute(tx);
     covered.await.map(drop).map_err(|e| failed(CONTEXT, e))
@@ -218,33 +178,28 @@ async fn change(
     paused: bool,
     declared: &Destination,
 ) -> Result<(), StoreError> {
-    let declared = Destination {
-        start: known.start,
-        ..declared.clone()
-    };
-    if *known == declared {
+    let routed: Vec<String> = known.patterns.iter().map(ToString::to_string).collect();
+    let Some(plan) = Declaration::update(declared, known, paused, &routed) else {
         return Ok(());
-    }
-    // What an operator has paused since stays so, until the file says something new.
-    let paused = match known.paused == declared.paused {
-        true => paused,
-        false => declared.paused,
     };
+    audit::note(tx, "declare", &declared.name, 0).await?;
+    if plan.paused != paused {
+        audit::note_pause(tx, &declared.name, plan.paused).await?;
+    }
     let change = sqlx::query(CHANGE)
         .bind(declared.name.clone())
-        .bind(json(&declared)?)
-        .bind(paused);
+        .bind(json(&plan.config)?)
+        .bind(plan.paused);
     change
         .execute(&mut *tx)
         .await
         .map_err(|e| failed(CONTEXT, e))?;
     let last = last_seq(tx).await?;
-    let (old, new) = (patterns(known), patterns(&declared));
-    for pattern in old.difference(&new) {
+    for pattern in &plan.close {
         for sql in [DROP_ROUTE, CLOSE_ROUTE] {
             let close = sqlx::query(sql)
                 .bind(declared.name.clone())
-                .bind((*pattern).to_owned())
+                .bind(pattern.clone())
                 .bind(last);
             close
                 .execute(&mut *tx)
@@ -252,14 +207,10 @@ async fn change(
                 .map_err(|e| failed(CONTEXT, e))?;
         }
     }
-    for pattern in new.difference(&old) {
-        open_route(tx, &declared.name, pattern, last + 1).await?;
+    for pattern in &plan.open {
+        open_route(tx, &declared.name, pattern.as_str(), last + 1).await?;
     }
     Ok(())
-}
-
-fn patterns(destination: &Destination) -> BTreeSet<&str> {
-    destination.patterns.iter().map(|p| p.as_str()).collect()
 }
 
 async fn open_route(

@@ -1,12 +1,13 @@
 //! Decisions about destinations, resends, and messages that no route covers.
 
 use async_trait::async_trait;
+use outbox_core::store_rules::{check_not_led, check_rename};
 use outbox_core::{Operate, Removal, RequestAction, Selection, Seq, Served, StoreError};
 use sqlx::sqlite::{SqliteArguments, SqliteRow};
 use sqlx::{AssertSqlSafe, Sqlite, SqliteConnection};
 
 use super::audit;
-use super::declare::{check_former, check_name};
+use super::declare::renamed_to;
 use super::request;
 use crate::error::failed;
 use crate::limits::RELAY_SILENCE_MAX;
@@ -61,9 +62,10 @@ impl Operate for SqliteStore {
         let mut tx = self.write().await?;
         request::check_name(&mut tx, destination).await?;
         let pause = sqlx::query(PAUSE).bind(destination.to_owned()).bind(paused);
-        run(&mut tx, pause).await?;
-        let action = if paused { "pause" } else { "resume" };
-        audit::note(&mut tx, action, destination, 0).await?;
+        let changed = pause.execute(&mut *tx).await;
+        if changed.map_err(|e| failed(CONTEXT, e))?.rows_affected() > 0 {
+            audit::note_pause(&mut tx, destination, paused).await?;
+        }
         commit(tx).await
     }
 
@@ -89,6 +91,7 @@ impl Operate for SqliteStore {
     async fn remove(&self, destination: &str) -> Result<(), StoreError> {
         const REMOVE: &str = "DELETE FROM outbox_destination WHERE name = ?";
         let mut tx = self.write().await?;
+        request::check_name(&mut tx, destination).await?;
         check_idle(&mut tx, destination).await?;
         run(
             &mut tx,
@@ -101,21 +104,16 @@ impl Operate for SqliteStore {
     }
 
     async fn rename(&self, old: &str, new: &str) -> Result<(), StoreError> {
-        check_name(new)?;
         let mut tx = self.write().await?;
+        let existing = request::names(&mut tx).await?;
+        let renamed_to = renamed_to(&mut tx, new).await?;
+        check_rename(old, new, &existing, renamed_to.as_deref())?;
         check_idle(&mut tx, old).await?;
-        if request::check_name(&mut tx, new).await.is_ok() {
-            return Err(StoreError::Refused {
-                problem: format!("there is a destination {new:?} already"),
-                cure: format!("if it was made by mistake, `outbox destination remove {new}`"),
-            });
-        }
-        // Back to a name that it had itself is fine.
+        // The new name may be one of its former names.
         const TAKE_BACK: &str = "UPDATE outbox_destination SET former = (SELECT json_group_array(value) \
              FROM json_each(former) WHERE value <> ?2) WHERE name = ?1";
         let take_back = sqlx::query(TAKE_BACK).bind(old.to_owned());
         run(&mut tx, take_back.bind(new.to_owned())).await?;
-        check_former(&mut tx, new).await?;
         run(&mut tx, sqlx::query(LEAVE_NAME).bind(old.to_owned())).await?;
         run(&mut tx, sqlx::query("PRAGMA defer_foreign_keys = ON")).await?;
         for sql in RENAME {
@@ -210,6 +208,9 @@ impl Operate for SqliteStore {
             run(&mut tx, route).await?;
             request::write(&mut tx, destination, RequestAction::Resend, &missed, None).await?;
         }
+        if destinations.is_empty() {
+            audit::note(&mut tx, "forget_unrouted", topic, missed.len() as u64).await?;
+        }
         forget(&mut tx, topic).await?;
         commit(tx).await?;
         Ok(missed.len() as u64)
@@ -240,20 +241,11 @@ async fn one(tx: &mut SqliteConnection, query: Query<'_>) -> Result<SqliteRow, S
     query.fetch_one(tx).await.map_err(|e| failed(CONTEXT, e))
 }
 
-/// The destination exists, and no living relay leads it.
+/// Checks that no live relay leads the destination.
 async fn check_idle(tx: &mut SqliteConnection, name: &str) -> Result<(), StoreError> {
-    request::check_name(tx, name).await?;
     let all = served(tx).await?;
     let led_by = all.into_iter().find(|d| d.name == name);
-    let Some(relay) = led_by.and_then(|d| d.led_by) else {
-        return Ok(());
-    };
-    Err(StoreError::Refused {
-        problem: format!("relay {relay:?} leads destination {name:?}"),
-        cure: format!(
-            "take {name:?} out of the files of all relays and start them again; then repeat this"
-        ),
-    })
+    check_not_led(name, led_by.and_then(|d| d.led_by).as_deref())
 }
 
 /// Who serves each destination.

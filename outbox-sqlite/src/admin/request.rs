@@ -2,13 +2,12 @@
 
 use std::collections::HashSet;
 
+use outbox_core::store_rules::{RequestPlan, check_exists, selected};
 use outbox_core::{RequestAction, Selection, Seq, StoreError};
-use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::audit;
 use crate::error::{failed, other};
-use crate::limits::REQUEST_MESSAGES_MAX;
 use crate::routes::Routes;
 use crate::row::{get, now, to_micros};
 use crate::store::{SqliteStore, commit};
@@ -74,20 +73,15 @@ pub(crate) async fn write(
         RequestAction::Resend => asked(tx, destination, rate.is_some()).await?,
         _ => HashSet::new(),
     };
-    let seqs = seqs.iter().filter(|seq| !asked.contains(*seq));
-    let seqs: Vec<Seq> = seqs.copied().collect();
-    let rate = rate.map(|rate| rate.max(1));
-    let part = rate.map_or(REQUEST_MESSAGES_MAX, |r| {
-        REQUEST_MESSAGES_MAX.min(r as usize)
-    });
-    for part in seqs.chunks(part) {
+    let plan = RequestPlan::new(action, seqs, rate, &asked);
+    for part in &plan.parts {
         let json = serde_json::to_string(part).map_err(|e| other(CONTEXT, e))?;
         let leave = sqlx::query(LEAVE)
             .bind(destination.to_owned())
             .bind(action.as_str())
             .bind(json)
             .bind(now())
-            .bind(rate);
+            .bind(plan.rate);
         leave
             .execute(&mut *tx)
             .await
@@ -95,9 +89,12 @@ pub(crate) async fn write(
     }
     if action == RequestAction::Discard {
         // An earlier resend may be a slow one, and would send them after all.
-        take_back(tx, destination, &seqs).await?;
+        take_back(tx, destination, seqs).await?;
     }
-    audit::note(tx, action.as_str(), destination, seqs.len() as u64).await?;
+    let written: usize = plan.parts.iter().map(Vec::len).sum();
+    if written > 0 {
+        audit::note(tx, action.as_str(), destination, written as u64).await?;
+    }
     let bump = sqlx::query(BUMP).bind(destination.to_owned()).execute(tx);
     bump.await.map(drop).map_err(|e| failed(CONTEXT, e))
 }
@@ -147,27 +144,15 @@ pub(crate) async fn take_back(
 
 /// A name that is not there is answered with those that are.
 pub(crate) async fn check_name(tx: &mut SqliteConnection, name: &str) -> Result<(), StoreError> {
+    check_exists(name, &names(tx).await?)
+}
+
+/// Returns the names of all destinations, sorted.
+pub(crate) async fn names(tx: &mut SqliteConnection) -> Result<Vec<String>, StoreError> {
     const NAMES: &str = "SELECT name FROM outbox_destination ORDER BY name";
-    let rows = sqlx::query(NAMES)
-        .fetch_all(tx)
-        .await
-        .map_err(|e| failed(CONTEXT, e))?;
-    let names = rows
-        .iter()
-        .map(|row| get(row, 0))
-        .collect::<Result<Vec<String>, _>>()?;
-    if names.iter().any(|n| n == name) {
-        return Ok(());
-    }
-    let hint = match names.is_empty() {
-        true => "; no destination was declared yet".to_owned(),
-        false => format!("; there are {}", names.join(", ")),
-    };
-    Err(StoreError::NotFound {
-        what: "destination",
-        name: name.to_owned(),
-        hint,
-    })
+    let rows = sqlx::query(NAMES).fetch_all(tx).await;
+    let rows = rows.map_err(|e| failed(CONTEXT, e))?;
+    rows.iter().map(|row| get(row, 0)).collect()
 }
 
 async fn select(
@@ -245,9 +230,7 @@ async fn select(
                 .await
         }
     };
-    let seq = |row: &SqliteRow| get(row, 0);
-    rows.map_err(|e| failed(CONTEXT, e))?
-        .iter()
-        .map(seq)
-        .collect()
+    let rows = rows.map_err(|e| failed(CONTEXT, e))?;
+    let seqs: Result<_, _> = rows.iter().map(|row| get(row, 0)).collect();
+    seqs.map(selected)
 }

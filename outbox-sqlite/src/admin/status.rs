@@ -1,9 +1,10 @@
 //! What operators look at: status, delivery rows, one message.
 
+use outbox_core::store_rules::{exception_limit, exception_page};
 use outbox_core::{
-    Backlog, Destination, DestinationStatus, ExceptionCursor, ExceptionFilter, ExceptionPage,
-    ExceptionRow, MessageDetail, Pending, RelayReport, RelayStatus, Seq, Status, StoreError,
-    UnroutedStatus, consumers_of, lead_of,
+    Backlog, Destination, DestinationStatus, ExceptionFilter, ExceptionPage, ExceptionRow,
+    MessageDetail, Pending, RelayReport, RelayStatus, Seq, Status, StoreError, UnroutedStatus,
+    consumers_of, lead_of,
 };
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
@@ -13,11 +14,11 @@ use super::edit::edits;
 use super::request::check_name;
 use crate::backlog::measure;
 use crate::error::failed;
-use crate::limits::{BACKLOG_ROWS_ASKED, EXCEPTIONS_DEFAULT, EXCEPTIONS_MAX};
+use crate::limits::{BACKLOG_ROWS_ASKED, RATE_IDLE};
 use crate::opening::config;
 use crate::report::relays;
 use crate::routes::Routes;
-use crate::row::{Strings, from_micros, get, message_columns, pending, state, uuid};
+use crate::row::{Strings, from_micros, get, message_columns, now, pending, state, uuid};
 use crate::store::last_seq;
 
 const CONTEXT: &str = "read the status";
@@ -29,7 +30,7 @@ const DESTINATIONS: &str = "SELECT d.config, d.paused, l.owner, l.epoch, p.curso
        WHERE v.destination = d.name AND v.key IS NOT NULL AND (v.state IN ('retrying', 'parked') \
          OR (v.state = 'dead' AND v.blocks_key)) \
        UNION SELECT k.topic, k.key FROM outbox_parked_key k WHERE k.destination = d.name)), \
-     d.reconciled \
+     d.reconciled, CASE WHEN p.settled_at > ? THEN p.rate ELSE 0.0 END \
      FROM outbox_destination d JOIN outbox_lease l ON l.destination = d.name \
      JOIN outbox_progress p ON p.destination = d.name ORDER BY d.name";
 
@@ -64,7 +65,9 @@ pub(crate) async fn status(tx: &mut SqliteConnection) -> Result<Status, StoreErr
     let last_seq = last_seq(tx).await?;
     let relays = relays(tx).await?;
     let backlogs = measure(tx, BACKLOG_ROWS_ASKED).await?;
-    let rows = sqlx::query(DESTINATIONS).fetch_all(&mut *tx).await;
+    let idle_before = now() - RATE_IDLE.as_micros() as i64;
+    let rows = sqlx::query(DESTINATIONS).bind(idle_before);
+    let rows = rows.fetch_all(&mut *tx).await;
     let mut destinations = Vec::new();
     for (row, backlog) in rows.map_err(|e| failed(CONTEXT, e))?.iter().zip(backlogs) {
         destinations.push(destination(tx, row, backlog, &relays).await?);
@@ -116,6 +119,7 @@ async fn destination(
         pending: backlog.pending,
         pending_exact: backlog.exact,
         oldest_pending_seconds: backlog.oldest_seconds,
+        seqs_per_second: get(row, 8)?,
         gaps: 0,
         retrying: count(0)?,
         parked: count(1)?,
@@ -139,10 +143,6 @@ pub(crate) async fn exceptions(
     if let Some(wanted) = &filter.destination {
         check_name(tx, wanted).await?;
     }
-    let limit = match filter.limit {
-        0 => EXCEPTIONS_DEFAULT,
-        limit => limit.min(EXCEPTIONS_MAX),
-    };
     let after = filter.after.as_ref();
     let rows = sqlx::query(EXCEPTIONS)
         .bind(filter.destination.clone())
@@ -150,18 +150,12 @@ pub(crate) async fn exceptions(
         .bind(after.map_or(0, |after| after.seq))
         .bind(after.and_then(|after| after.destination.clone()))
         // One more says whether there is more.
-        .bind(limit as i64 + 1)
+        .bind(exception_limit(filter) as i64 + 1)
         .fetch_all(tx)
         .await;
     let rows = rows.map_err(|e| failed("read the exceptions", e))?;
-    let more = rows.len() > limit;
-    let rows = rows.iter().take(limit).map(exception_row);
-    let rows = rows.collect::<Result<Vec<_>, _>>()?;
-    let next = rows.last().filter(|_| more).map(|row| ExceptionCursor {
-        seq: row.seq,
-        destination: Some(row.destination.clone()),
-    });
-    Ok(ExceptionPage { rows, next })
+    let rows: Result<_, _> = rows.iter().map(exception_row).collect();
+    Ok(exception_page(filter, rows?))
 }
 
 fn exception_row(row: &SqliteRow) -> Result<ExceptionRow, StoreError> {

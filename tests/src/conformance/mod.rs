@@ -32,6 +32,7 @@ pub mod requesting;
 
 pub mod deciding;
 pub mod operating;
+pub mod rules;
 
 pub mod copying;
 pub mod importing;
@@ -213,6 +214,23 @@ macro_rules! store_conformance {
                 a_discarded_message_is_not_shown_as_sent,
                 a_destination_without_messages_is_removed_for_nothing,
             }
+            rules {
+                sql_matches_topics_as_patterns_do,
+                names_are_validated_alike_by_declare_and_rename,
+                rename_reports_its_errors_in_one_order,
+                destination_may_have_no_patterns,
+                new_start_or_pattern_order_is_not_a_change,
+                audit_records_each_change_of_the_paused_state,
+                audit_records_the_adoption_of_the_store,
+                audit_records_unrouted_messages_resent_to_no_destination,
+                unrouted_messages_are_requested_once_per_destination,
+                repeated_seq_is_counted_and_requested_once,
+                message_edited_twice_is_requested_once,
+                resend_rate_is_clamped,
+                earliest_and_latest_times_are_valid_bounds,
+                import_has_the_same_bounds_in_every_store,
+                status_reports_the_rate_of_the_cursor,
+            }
             importing {
                 an_import_enqueues_and_moves_its_position,
                 an_import_from_a_wrong_position_writes_nothing,
@@ -306,6 +324,7 @@ mod tests {
             include_str!("requesting.rs"),
             include_str!("operating.rs"),
             include_str!("deciding.rs"),
+            include_str!("rules.rs"),
             include_str!("importing.rs"),
             include_str!("copying.rs"),
             include_str!("retaining.rs"),

@@ -1,0 +1,30 @@
+//! Rules that every store applies. For store implementers; applications do not need this module.
+//!
+//! A store reads the facts from its database, passes them to a function here, and writes the
+//! result or returns the error. Nothing here does I/O. Where a store must also enforce a rule in
+//! SQL, the store conformance suite checks that both agree.
+//!
+//! | Operation | Rule |
+//! |---|---|
+//! | Match a message to a destination | [`Route`] |
+//! | Any call that names a destination | [`check_exists`] |
+//! | Declare | [`check_destination`], [`Declaration`] |
+//! | Rename, remove | [`check_rename`], [`check_not_led`] |
+//! | Resend, discard, unblock | [`selected`], [`RequestPlan`] |
+//! | List delivery records | [`exception_limit`], [`exception_page`] |
+//! | Record a destination's broker log | [`check_log`] |
+//! | Import | [`import_position`], [`import_conflict`] |
+
+mod declare;
+mod destination;
+mod exceptions;
+mod import;
+mod request;
+mod route;
+
+pub use declare::{Declaration, check_destination};
+pub use destination::{check_exists, check_log, check_not_led, check_rename};
+pub use exceptions::{exception_limit, exception_page};
+pub use import::{import_conflict, import_position};
+pub use request::{RequestPlan, selected};
+pub use route::Route;

@@ -1,0 +1,78 @@
+//! Operator requests: resend, discard and unblock.
+
+use std::collections::HashSet;
+
+use crate::limits::REQUEST_MESSAGES_MAX;
+use crate::{RequestAction, Seq};
+
+/// Returns the seqs that a store found for a [`Selection`](crate::Selection), sorted and without
+/// duplicates. Their number is the count that the operator sees.
+pub fn selected(mut found: Vec<Seq>) -> Vec<Seq> {
+    found.sort_unstable();
+    found.dedup();
+    found
+}
+
+/// The rows that a store writes for one request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RequestPlan {
+    /// The seqs of each row. A row holds at most [`REQUEST_MESSAGES_MAX`] seqs, and at most one
+    /// second's worth if there is a rate. Empty if there is nothing to write.
+    pub parts: Vec<Vec<Seq>>,
+    /// Messages per second for every row: at least 1, and within an SQL `integer`.
+    pub rate: Option<i32>,
+}
+
+impl RequestPlan {
+    /// Plans a request for `seqs`.
+    ///
+    /// `queued` holds the seqs of resends that the leader has not applied yet. A resend skips
+    /// them, so that a repeated command sends no duplicates; other actions ignore `queued`. The
+    /// store includes rate-limited resends in `queued` only if `rate` is set, because they can
+    /// take days.
+    pub fn new(
+        action: RequestAction,
+        seqs: &[Seq],
+        rate: Option<u32>,
+        queued: &HashSet<Seq>,
+    ) -> Self {
+        let mut seqs = selected(seqs.to_vec());
+        if action == RequestAction::Resend {
+            seqs.retain(|seq| !queued.contains(seq));
+        }
+        let size = rate.map_or(usize::MAX, |rate| rate as usize);
+        let parts = seqs.chunks(size.clamp(1, REQUEST_MESSAGES_MAX));
+        Self {
+            parts: parts.map(<[Seq]>::to_vec).collect(),
+            rate: rate.map(|rate| i32::try_from(rate.max(1)).unwrap_or(i32::MAX)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_resend_skips_queued_messages() {
+        let plan = |action| RequestPlan::new(action, &[3, 1, 2, 3], None, &[2].into()).parts;
+        assert_eq!(plan(RequestAction::Resend), [[1, 3]]);
+        assert_eq!(plan(RequestAction::Discard), [[1, 2, 3]]);
+    }
+
+    #[test]
+    fn rate_bounds_the_size_of_a_row() {
+        let plan = |count: Seq, rate| {
+            let seqs: Vec<Seq> = (1..=count).collect();
+            let plan = RequestPlan::new(RequestAction::Resend, &seqs, rate, &HashSet::new());
+            (plan.parts.iter().map(Vec::len).collect(), plan.rate)
+        };
+        assert_eq!(plan(0, None), (vec![], None));
+        assert_eq!(plan(1_001, None), (vec![1_000, 1], None));
+        assert_eq!(plan(25, Some(10)), (vec![10, 10, 5], Some(10)));
+        assert_eq!(plan(2, Some(0)), (vec![1, 1], Some(1)));
+        let fastest = plan(1_001, Some(u32::MAX));
+        assert_eq!(fastest, (vec![1_000, 1], Some(i32::MAX)));
+    }
+}
