@@ -4,7 +4,10 @@ mod adopt;
 mod audit;
 mod declare;
 pub(crate) mod edit;
+mod import;
 mod ledger;
+mod logs;
+mod look;
 pub(crate) mod migrate;
 pub(crate) mod operate;
 pub(crate) mod request;
@@ -14,15 +17,11 @@ use async_trait::async_trait;
 use outbox_core::{
     Admin, Adoption, AuditFilter, Decision, Destination, Edit, ExceptionFilter, ExceptionPage,
     Finding, Message, MessageDetail, Reconciled, RequestAction, Selection, Status, StoreError,
-    store_rules,
 };
-use sqlx::SqliteConnection;
 use uuid::Uuid;
 
-use crate::error::failed;
-use crate::row::get;
-use crate::store::{SqliteStore, commit};
-use crate::{doctor, enqueue, report};
+use crate::store::SqliteStore;
+use crate::{doctor, report};
 
 #[async_trait]
 impl Admin for SqliteStore {
@@ -43,11 +42,11 @@ impl Admin for SqliteStore {
     }
 
     async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError> {
-        status::exceptions(&mut *self.read().await?, filter).await
+        look::exceptions(&mut *self.read().await?, filter).await
     }
 
     async fn message(&self, id: Uuid) -> Result<Option<MessageDetail>, StoreError> {
-        status::message(&mut *self.read().await?, id).await
+        look::message(&mut *self.read().await?, id).await
     }
 
     async fn request(
@@ -72,7 +71,7 @@ impl Admin for SqliteStore {
     }
 
     async fn note_log(&self, destination: &str, log: Uuid) -> Result<(), StoreError> {
-        report::note_log(self, destination, log).await
+        logs::note_log(self, destination, log).await
     }
 
     async fn audit(&self, filter: &AuditFilter) -> Result<Vec<Decision>, StoreError> {
@@ -98,44 +97,10 @@ impl Admin for SqliteStore {
         to: u64,
         messages: &[Message],
     ) -> Result<(), StoreError> {
-        for message in messages {
-            message.validate()?;
-        }
-        let mut tx = self.write().await?;
-        let found = import_position(&mut tx, source).await?;
-        if found != from {
-            return Err(store_rules::import_conflict(source, from, found));
-        }
-        enqueue::insert(&mut tx, messages).await?;
-        move_import(&mut tx, source, to).await?;
-        commit(tx).await
+        import::import(self, source, from, to, messages).await
     }
 
     async fn import_position(&self, source: &str) -> Result<u64, StoreError> {
-        import_position(&mut *self.read().await?, source).await
+        import::import_position(&mut *self.read().await?, source).await
     }
-}
-
-async fn import_position(tx: &mut SqliteConnection, source: &str) -> Result<u64, StoreError> {
-    const POSITION: &str = "SELECT position FROM outbox_import WHERE source = ?";
-    let row = sqlx::query(POSITION)
-        .bind(source.to_owned())
-        .fetch_optional(tx)
-        .await;
-    let row = row.map_err(|e| failed("read the import's position", e))?;
-    row.map_or(Ok(0), |row| get(&row, 0))
-}
-
-async fn move_import(tx: &mut SqliteConnection, source: &str, to: u64) -> Result<(), StoreError> {
-    const MOVE: &str = "INSERT INTO outbox_import (source, position) VALUES (?, ?) \
-         ON CONFLICT (source) DO UPDATE SET position = excluded.position";
-    let to = store_rules::import_position(to)?;
-    let moved = sqlx::query(MOVE)
-        .bind(source.to_owned())
-        .bind(to)
-        .execute(tx)
-        .await;
-    moved
-        .map(drop)
-        .map_err(|e| failed("move the import's position", e))
 }

@@ -1,10 +1,8 @@
-//! What relays say of themselves, and which logs they deliver to.
+//! What relays say of themselves.
 
-use outbox_core::store_rules::check_log;
 use outbox_core::{Reconciled, RelayReport, RelayStatus, StoreError};
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
-use uuid::Uuid;
 
 use crate::admin::request::check_name;
 use crate::error::{failed, other};
@@ -53,41 +51,6 @@ pub(crate) async fn relays(
     };
     let rows = rows.map_err(|e| failed("read the relays", e))?;
     rows.iter().map(relay).collect()
-}
-
-/// Compares `log` with the one that `destination` was delivered to, or notes it when there is none or the
-/// address is another.
-pub(crate) async fn note_log(
-    store: &SqliteStore,
-    destination: &str,
-    log: Uuid,
-) -> Result<(), StoreError> {
-    const NOTED: &str = "SELECT d.log, d.log_address IS json_extract(d.config, '$.broker'), l.owner \
-         FROM outbox_destination d JOIN outbox_lease l ON l.destination = d.name WHERE d.name = ?";
-    const NOTE: &str = "UPDATE outbox_destination \
-         SET log = ?, log_address = json_extract(config, '$.broker') WHERE name = ?";
-    const CONTEXT: &str = "note which log it is";
-    let mut tx = store.write().await?;
-    check_name(&mut tx, destination).await?;
-    let row = sqlx::query(NOTED).bind(destination.to_owned());
-    let row = row.fetch_one(&mut *tx).await;
-    let row = row.map_err(|e| failed(CONTEXT, e))?;
-    let noted: Option<&[u8]> = get(&row, 0)?;
-    let noted = noted.and_then(|bytes| Uuid::from_slice(bytes).ok());
-    let (same_address, owner): (bool, Option<String>) = (get(&row, 1)?, get(&row, 2)?);
-    let relays = relays(&mut tx).await?;
-    let is_alive = |owner: &String| relays.iter().any(|(r, _)| r.alive && r.instance == *owner);
-    let leader = owner.filter(is_alive);
-    if !check_log(destination, log, noted, same_address, leader.as_deref())? {
-        return Ok(());
-    }
-    let note = sqlx::query(NOTE)
-        .bind(log.as_bytes().to_vec())
-        .bind(destination.to_owned());
-    note.execute(&mut *tx)
-        .await
-        .map_err(|e| failed(CONTEXT, e))?;
-    commit(tx).await
 }
 
 /// Keeps what was found when the ledgers of `destination` were compared.

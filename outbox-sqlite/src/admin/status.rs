@@ -1,24 +1,18 @@
-//! What operators look at: status, delivery rows, one message.
+//! The status of the store and its destinations.
 
-use outbox_core::store_rules::{exception_limit, exception_page};
 use outbox_core::{
-    Backlog, Destination, DestinationStatus, ExceptionFilter, ExceptionPage, ExceptionRow,
-    MessageDetail, Pending, RelayReport, RelayStatus, Seq, Status, StoreError, UnroutedStatus,
-    consumers_of, lead_of,
+    Backlog, Destination, DestinationStatus, RelayReport, RelayStatus, Status, StoreError,
+    UnroutedStatus, consumers_of, lead_of,
 };
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
-use uuid::Uuid;
 
-use super::edit::edits;
-use super::request::check_name;
 use crate::backlog::measure;
 use crate::error::failed;
 use crate::limits::{BACKLOG_ROWS_ASKED, RATE_IDLE};
 use crate::opening::config;
 use crate::report::relays;
-use crate::routes::Routes;
-use crate::row::{Strings, from_micros, get, message_columns, now, pending, state, uuid};
+use crate::row::{get, now};
 use crate::store::last_seq;
 
 const CONTEXT: &str = "read the status";
@@ -39,26 +33,6 @@ const COUNTS: &str = "SELECT sum(state = 'retrying'), sum(state = 'parked'), \
      FROM outbox_delivery WHERE destination = ?";
 
 const UNROUTED: &str = "SELECT topic, count, first, last FROM outbox_unrouted ORDER BY topic";
-
-const EXCEPTIONS: &str = "SELECT d.destination, d.seq, m.id, d.topic, d.key, d.state, d.attempts, \
-     d.next_attempt, d.last_error, d.blocks_key, m.created_at, d.updated_at \
-     FROM outbox_delivery d JOIN outbox_message m ON m.seq = d.seq \
-     WHERE (?1 IS NULL OR d.destination = ?1) AND (?2 IS NULL OR d.state = ?2) \
-     AND (d.seq > ?3 OR (d.seq = ?3 AND d.destination > ?4)) \
-     ORDER BY d.seq, d.destination LIMIT ?5";
-
-/// There is no index by id: this reads the log once. It is an operator's question, not a service's.
-const MESSAGE: &str = concat!(
-    "SELECT ",
-    message_columns!(),
-    ", m.payload FROM outbox_message m WHERE m.id = ? LIMIT 1"
-);
-
-/// Each destination's cursor, the row of a seq if any, and whether a marker stands for it.
-const STATUSES: &str = "SELECT d.name, p.cursor, v.state, EXISTS (SELECT 1 FROM outbox_parked_key k \
-     WHERE k.destination = d.name AND k.topic = ?2 AND k.key = ?3 AND k.from_seq <= ?1) \
-     FROM outbox_destination d JOIN outbox_progress p ON p.destination = d.name \
-     LEFT JOIN outbox_delivery v ON v.destination = d.name AND v.seq = ?1 ORDER BY d.name";
 
 /// The store at a glance.
 pub(crate) async fn status(tx: &mut SqliteConnection) -> Result<Status, StoreError> {
@@ -132,104 +106,4 @@ async fn destination(
         reconciled: get::<Option<&str>>(row, 7)?.and_then(|found| serde_json::from_str(found).ok()),
         name,
     })
-}
-
-/// Delivery rows that match, by seq and destination.
-pub(crate) async fn exceptions(
-    tx: &mut SqliteConnection,
-    filter: &ExceptionFilter,
-) -> Result<ExceptionPage, StoreError> {
-    // Nothing found at a mistyped destination would read as if all were well there.
-    if let Some(wanted) = &filter.destination {
-        check_name(tx, wanted).await?;
-    }
-    let after = filter.after.as_ref();
-    let rows = sqlx::query(EXCEPTIONS)
-        .bind(filter.destination.clone())
-        .bind(filter.state.map(|s| s.as_str()))
-        .bind(after.map_or(0, |after| after.seq))
-        .bind(after.and_then(|after| after.destination.clone()))
-        // One more says whether there is more.
-        .bind(exception_limit(filter) as i64 + 1)
-        .fetch_all(tx)
-        .await;
-    let rows = rows.map_err(|e| failed("read the exceptions", e))?;
-    let rows: Result<_, _> = rows.iter().map(exception_row).collect();
-    Ok(exception_page(filter, rows?))
-}
-
-fn exception_row(row: &SqliteRow) -> Result<ExceptionRow, StoreError> {
-    Ok(ExceptionRow {
-        destination: get(row, 0)?,
-        seq: get(row, 1)?,
-        // What cannot be read of a message is no reason to hide its row.
-        id: uuid(row, 2).unwrap_or_default(),
-        topic: get(row, 3)?,
-        key: get(row, 4)?,
-        state: state(row, 5)?,
-        attempts: get(row, 6)?,
-        next_attempt: get::<Option<i64>>(row, 7)?.map(from_micros).transpose()?,
-        last_error: get(row, 8)?,
-        blocks_key: get(row, 9)?,
-        created_at: from_micros(get(row, 10)?).unwrap_or_default(),
-        updated_at: get::<Option<i64>>(row, 11)?.map(from_micros).transpose()?,
-    })
-}
-
-/// One message with its state at every destination.
-pub(crate) async fn message(
-    tx: &mut SqliteConnection,
-    id: Uuid,
-) -> Result<Option<MessageDetail>, StoreError> {
-    let row = sqlx::query(MESSAGE)
-        .bind(id.as_bytes().to_vec())
-        .fetch_optional(&mut *tx)
-        .await;
-    let Some(row) = row.map_err(|e| failed("read a message", e))? else {
-        return Ok(None);
-    };
-    let found = pending(&row, &mut Strings::default())?;
-    let statuses = statuses(tx, &found).await?;
-    let edits = edits(tx, found.seq).await?;
-    Ok(Some(MessageDetail {
-        seq: found.seq,
-        id: found.id,
-        topic: found.topic.to_string(),
-        key: found.key.map(|k| k.to_string()),
-        content_type: found.content_type.to_string(),
-        headers: found.headers.map(|h| (*h).clone()).unwrap_or_default(),
-        payload: found.payload,
-        created_at: found.created_at,
-        statuses,
-        edits,
-    }))
-}
-
-async fn statuses(
-    tx: &mut SqliteConnection,
-    message: &Pending,
-) -> Result<Vec<(String, String)>, StoreError> {
-    let routes = Routes::read(tx, 0).await?;
-    let rows = sqlx::query(STATUSES)
-        .bind(message.seq)
-        .bind(message.topic.to_string())
-        .bind(message.key.as_deref().map(str::to_owned))
-        .fetch_all(tx)
-        .await;
-    let mut statuses = Vec::new();
-    for row in rows.map_err(|e| failed("read a message", e))? {
-        let (name, cursor): (String, Seq) = (get(&row, 0)?, get(&row, 1)?);
-        let (state, marked): (Option<&str>, bool) = (get(&row, 2)?, get(&row, 3)?);
-        let covered = routes.cover_for(&name, &message.topic, message.seq);
-        let status = match state {
-            Some(state) => state,
-            None if !covered => "unrouted",
-            None if message.seq > cursor => "pending",
-            None if marked => "parked",
-            None => "sent",
-        };
-        let status = status.to_owned();
-        statuses.push((name, status));
-    }
-    Ok(statuses)
 }
