@@ -6,7 +6,11 @@ mod compaction;
 mod damage;
 mod disk;
 mod expiry;
+#[expect(dead_code, reason = "the fuzz targets use the rest")]
+#[path = "../../../fuzz/src/fixture.rs"]
+mod fixture;
 mod flush;
+mod formats;
 mod full_disk;
 mod in_file;
 mod looking;
