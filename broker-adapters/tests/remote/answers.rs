@@ -26,7 +26,7 @@ async fn losing_an_answer(broker: SocketAddr) -> SocketAddr {
 }
 
 /// A request or an answer, with its length before it.
-async fn frame(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
+pub async fn frame(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let length = stream.read_u32().await?;
     let mut frame = length.to_be_bytes().to_vec();
     frame.resize(4 + length as usize, 0);

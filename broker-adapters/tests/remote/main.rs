@@ -3,6 +3,7 @@
 mod anew;
 mod answers;
 mod groups;
+mod releases;
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
