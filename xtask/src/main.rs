@@ -8,8 +8,11 @@
 //! - `cargo xtask siege`: hostile clients against the broker, beside honest ones;
 //! - `cargo xtask services up NAME…`: real servers to try the relay against, until Ctrl-C;
 //! - `cargo xtask fuzz [TARGET] [--seconds N]`: hostile bytes, for a while;
+//! - `cargo xtask api`: compares the public Rust API with every release;
+//! - `cargo xtask release add [COMMIT]`: records a release's data and interfaces for the tests;
 //! - `cargo xtask dist`: the program as people install it, in an archive.
 
+mod api;
 mod bench;
 mod cargo;
 mod chaos;
@@ -18,6 +21,7 @@ mod fuzz;
 mod lanes;
 mod librdkafka;
 mod postgres;
+mod release;
 mod runner;
 mod services;
 mod setup;
@@ -44,6 +48,9 @@ usage: cargo xtask test [SUITE]          format, lints, docs and all tests; or o
        cargo xtask bench NAME [--json]   drain, latency, write-cost, held-xmin, gaps, idle,
                                          flights, reconcile or consume [--messages N], adapters
                                          or broker (and which of their rows)
+       cargo xtask api                   check the docs, and compare the Rust API with every release
+       cargo xtask release add [COMMIT] [--binary FILE] [--into DIRECTORY]
+                                         record a release's data and interfaces in tests/releases
        cargo xtask dist                  the program as people install it, in target/archive";
 
 fn main() -> ExitCode {
@@ -65,6 +72,8 @@ fn main() -> ExitCode {
             Some((target, seconds)) => fuzz_only(target, seconds),
             None => return usage(),
         },
+        ["api"] => api::check(|command| command),
+        ["release", "add", ref rest @ ..] => release::add(rest),
         ["dist"] => dist::run(),
         ["bench", name, ref rest @ ..] if !name.starts_with('-') => bench::run(name, rest),
         _ => return usage(),

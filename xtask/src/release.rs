@@ -1,0 +1,190 @@
+//! `cargo xtask release add`: records what a release stores and offers.
+//!
+//! The recorders are two tests in `tests/cli/releases/`. Variables point them at the release's
+//! binary and at a directory that is kept.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::api;
+use crate::cargo::{build, cargo, root, step};
+
+/// Holds one directory per release.
+pub const DIRECTORY: &str = "tests/releases";
+/// Files that the recorders must write.
+const RECORDED: [&str; 5] = [
+    "ledger.json",
+    "log.tar.xz",
+    "postgres.sql.xz",
+    "sqlite.db.xz",
+    "surface.txt",
+];
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Arguments {
+    commit: Option<String>,
+    binary: Option<PathBuf>,
+    into: Option<PathBuf>,
+}
+
+impl Arguments {
+    fn parse(mut words: &[&str]) -> Result<Self> {
+        let mut parsed = Self::default();
+        while let [word, rest @ ..] = words {
+            words = rest;
+            let path = match *word {
+                "--binary" => &mut parsed.binary,
+                "--into" => &mut parsed.into,
+                commit if parsed.commit.is_none() && !commit.starts_with('-') => {
+                    parsed.commit = Some(commit.to_owned());
+                    continue;
+                }
+                _ => bail!("unexpected argument {word:?}. Hint: run cargo xtask for the usage"),
+            };
+            let [value, rest @ ..] = words else {
+                bail!("{word} needs a path");
+            };
+            *path = Some(std::path::absolute(value)?);
+            words = rest;
+        }
+        Ok(parsed)
+    }
+}
+
+/// Writes the fixtures and snapshots of a commit (default `HEAD`) into a new directory.
+///
+/// # Errors
+/// If the directory exists or a step fails. The directory is then not created.
+pub fn add(words: &[&str]) -> Result<bool> {
+    let arguments = Arguments::parse(words)?;
+    let commit = format!(
+        "{}^{{commit}}",
+        arguments.commit.as_deref().unwrap_or("HEAD")
+    );
+    let commit = output(git().args(["rev-parse", "--verify", "--short=7", &commit]))?;
+    let into = arguments.into;
+    let into = into.unwrap_or_else(|| root().join(DIRECTORY).join(&commit));
+    ensure!(
+        !into.exists(),
+        "{} exists, and a recorded release is never replaced. Hint: pass --into DIRECTORY",
+        into.display()
+    );
+    let target = api::target_directory()?;
+    let work = target.join("releases").join(&commit);
+    if work.exists() {
+        std::fs::remove_dir_all(&work)?;
+    }
+    let recorded = work.join("recorded");
+    std::fs::create_dir_all(&recorded)?;
+
+    let source = source(&commit, &work)?;
+    let binary = match arguments.binary {
+        Some(binary) => binary,
+        None => build_binary(&source, &target, &work)?,
+    };
+    let version = output(Command::new(&binary).arg("--version"))?;
+    eprintln!("xtask: recording {version} as {commit}");
+    record(&binary, &source, &recorded)?;
+    std::fs::write(recorded.join(api::SNAPSHOT), api::snapshot(&source)?)?;
+
+    std::fs::create_dir_all(&into)?;
+    for file in RECORDED.into_iter().chain([api::SNAPSHOT]) {
+        std::fs::copy(recorded.join(file), into.join(file))?;
+    }
+    std::fs::remove_dir_all(&work)?;
+    eprintln!("xtask: wrote {}", into.display());
+    Ok(true)
+}
+
+/// Returns a directory with the commit's files: the working tree if it has them, else an export.
+fn source(commit: &str, work: &Path) -> Result<PathBuf> {
+    if output(git().args(["diff", "--name-only", commit, "--"]))?.is_empty() {
+        return Ok(root().to_owned());
+    }
+    let (archive, source) = (work.join("source.tar"), work.join("source"));
+    std::fs::create_dir(&source)?;
+    output(git().args(["archive", commit, "--output"]).arg(&archive))?;
+    // Cargo compares modification times, so the files must be newer than any earlier build.
+    let mut tar = Command::new("tar");
+    output(tar.arg("-xmf").arg(archive).current_dir(&source))?;
+    Ok(source)
+}
+
+/// Makes a Cargo command build the workspace in `source`, reusing the dependencies in `target`.
+pub fn build_in(command: &mut Command, source: &Path, target: &Path) {
+    command.current_dir(source).env("CARGO_TARGET_DIR", target);
+    if source != root() {
+        // Cargo would take another commit's artifacts for those of the working tree. It names them
+        // differently under a wrapper, and `env` is a wrapper that changes nothing.
+        command.env("RUSTC_WORKSPACE_WRAPPER", "env");
+    }
+}
+
+/// Builds `outbox` with every adapter and copies it, because the next build replaces it.
+fn build_binary(source: &Path, target: &Path, work: &Path) -> Result<PathBuf> {
+    // Selecting a test gives the dependencies the same features as in `cargo xtask test`.
+    let mut command = cargo(["test", "--workspace", "--no-run", "--test", "cli"]);
+    build_in(&mut command, source, target);
+    ensure!(step("build the release", &mut command)?, "the build failed");
+    let copy = work.join("outbox");
+    std::fs::copy(target.join("debug/outbox"), &copy)?;
+    Ok(copy)
+}
+
+fn record(binary: &Path, source: &Path, into: &Path) -> Result<()> {
+    let arguments = ["test", "--workspace", "--no-run", "--test", "cli"];
+    let built = build("build the recorders", &arguments)?.context("the build failed")?;
+    let tests = built.0.iter().find(|one| one.is_test && one.name == "cli");
+    let tests = tests.context("cargo did not build the test binary cli")?;
+    let mut command = Command::new(&tests.file);
+    command
+        .arg("releases::recording::")
+        .current_dir(&tests.folder)
+        .env("OUTBOX_TEST_RELEASE_BINARY", binary)
+        .env("OUTBOX_TEST_RELEASE_SOURCE", source)
+        .env("OUTBOX_TEST_RELEASE_INTO", into);
+    ensure!(step("record", &mut command)?, "recording failed");
+    for file in RECORDED {
+        ensure!(into.join(file).exists(), "the recorders wrote no {file}");
+    }
+    Ok(())
+}
+
+fn git() -> Command {
+    let mut git = Command::new("git");
+    git.current_dir(root());
+    git
+}
+
+fn output(command: &mut Command) -> Result<String> {
+    let output = command.output();
+    let output = output.with_context(|| format!("failed to run {command:?}"))?;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "{command:?} failed: {}",
+        error.trim()
+    );
+    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn arguments_are_parsed_in_any_order() {
+        let parsed = Arguments::parse(&["--into", "/a", "v1", "--binary", "/b"]).expect("valid");
+        let expected = Arguments {
+            commit: Some("v1".to_owned()),
+            binary: Some("/b".into()),
+            into: Some("/a".into()),
+        };
+        assert_eq!(parsed, expected);
+        for wrong in [&["--into"][..], &["v1", "v2"], &["--force"]] {
+            assert!(Arguments::parse(wrong).is_err(), "{wrong:?}");
+        }
+    }
+}
