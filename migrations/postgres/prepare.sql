@@ -54,6 +54,14 @@ begin
             or exists (select from pg_roles m
                         where m.rolcanlogin and not m.rolsuper and m.oid <> me.oid and m.rolname <> {trusted}
                           and pg_has_role(m.oid, r.oid, 'member')))
+       -- Schema public belongs to pg_database_owner, which stands for the database's owner. An outbox that is already
+       -- there is upgraded, unless that would revoke the use of other functions from PUBLIC.
+       and not (r.rolname = 'pg_database_owner'
+                and exists (select from pg_database d join pg_roles dba on dba.oid = d.datdba
+                             where d.datname = current_database() and (dba.rolsuper or dba.oid = me.oid))
+                and exists (select from pg_proc p where p.pronamespace = home and p.proname = 'lock_outgoing')
+                and not exists (select from pg_proc p where p.pronamespace = home
+                                   and has_function_privilege('public', p.oid, 'execute')))
        and (me.rolsuper or not pg_has_role(r.oid, me.oid, 'usage'))
      order by o.place, o.oid
      limit 1;

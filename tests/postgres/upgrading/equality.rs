@@ -97,6 +97,35 @@ async fn superuser_rejects_tables_that_a_login_can_change_as_outbox_maintainer()
 }
 
 #[tokio::test]
+async fn store_in_schema_public_is_upgraded_unless_other_functions_would_be_revoked() {
+    let server = own_server().await;
+    let create = "create role app login createrole";
+    run(&server.url("postgres"), create).await.expect("role");
+    for owner in [None, Some("app")] {
+        let (database, url) = database(&server, owner).await;
+        if owner.is_some() {
+            let give = format!("alter database {} owner to app", database.name());
+            run(database.url(), &give).await.expect("owner");
+        }
+        install_3d6b46d(&url, "public").await;
+        let own = "create function public.price() returns int return 1";
+        run(&url, own).await.expect("function");
+        let store = connect(&url, "public").await;
+        let rejected = store.migrate().await.expect_err("shared").to_string();
+        assert!(
+            rejected.contains("--trust-owner pg_database_owner"),
+            "{rejected}"
+        );
+        run(&url, "drop function public.price").await.expect("drop");
+        store.migrate().await.expect("migrate");
+        store.status().await.expect("status");
+        let writer = database.login("outbox_writer").await.expect("login");
+        let enqueue = "select public.enqueue('t', '{}', key => 'k')";
+        run(&writer, enqueue).await.expect("enqueue");
+    }
+}
+
+#[tokio::test]
 async fn schema_files_equal_a_migrated_schema() {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../migrations/schema/postgres");
     let files = std::fs::read_dir(directory).expect("the directory");
