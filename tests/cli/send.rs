@@ -335,3 +335,49 @@ fn the_json_has_the_documented_keys() {
         ]
     );
 }
+
+/// Stores a position as a release wrote it for `events(1..4)`, which has 63 bytes.
+fn store_released_position(place: &Place, file: &str, target: &str) {
+    let path = place.path().join(file).canonicalize().expect("a path");
+    let source = format!("{}#9b4c8c2f{target}", path.display());
+    let database = place.path().join("outbox-data/outbox.db");
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    runtime.block_on(async {
+        let pool = outbox_sqlite::pool(database).await.expect("opened");
+        let insert = sqlx::query("insert into outbox_import values (?, 531728128)").bind(source);
+        insert.execute(&pool).await.expect("stored");
+        pool.close().await;
+    });
+}
+
+#[test]
+fn positions_of_both_releases_are_resumed() {
+    for target in ["", ">events"] {
+        let place = Place::new();
+        place.run(&["migrate"]).ended_with(0);
+        let file = place.write("events.ndjson", events(1..4));
+        store_released_position(&place, &file, target);
+        let finished = send(&place, &file);
+        assert_eq!(finished.ended_with(0).json()["enqueued"], 0, "{target:?}");
+        let warned = finished.stderr.contains("did not record the topic");
+        assert_eq!(warned, target.is_empty(), "{finished:?}");
+
+        place.write("events.ndjson", events(1..6));
+        let grown = send(&place, &file).ended_with(0).json();
+        assert_eq!(grown["resumed_at_byte"], 63, "{target:?}");
+        assert_eq!(send(&place, &file).ended_with(0).json()["enqueued"], 0);
+        assert_eq!(taken(&place), 2, "{target:?}");
+    }
+}
+
+#[test]
+fn changed_file_with_a_position_of_the_first_release_is_rejected() {
+    let place = Place::new();
+    place.run(&["migrate"]).ended_with(0);
+    let file = place.write("events.ndjson", events(1..2) + &events(7..9));
+    store_released_position(&place, &file, "");
+    send(&place, &file)
+        .ended_with(INPUT)
+        .complained("Nothing was enqueued");
+    assert_eq!(taken(&place), 0);
+}

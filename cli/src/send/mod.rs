@@ -162,7 +162,12 @@ impl Input {
         let unreadable =
             |e| Problem::new(Exit::Input, format!("read {}: {e}", args.file.display()));
         let source = Source::open(&args.file, target).map_err(unreadable)?;
-        let stored = admin.import_position(&source.name).await?;
+        let own = admin.import_position(&source.name).await?;
+        // A version 1 position does not record its topic, so it applies to every topic.
+        let stored = match own {
+            0 => admin.import_position(&source.legacy_name).await?,
+            own => own,
+        };
         let Some(start) = source.offset(stored).map_err(unreadable)? else {
             let text = format!(
                 "go on with {}: it begins like a file that was enqueued before, but is not the \
@@ -172,6 +177,15 @@ impl Input {
             );
             return Err(Problem::new(Exit::Input, text));
         };
+        if stored != own {
+            admin.import(&source.name, own, stored, &[]).await?;
+            tracing::warn!(
+                "skipping the first {start} bytes of {}: an earlier release enqueued them, and did \
+                 not record the topic. Hint: to send them to another topic, copy the file to a new \
+                 name",
+                args.file.display()
+            );
+        }
         Ok(Self {
             name: source.name.clone(),
             source: Some(source),

@@ -7,6 +7,9 @@
 //!   never changes, and the topic that its lines go to;
 //! - the number holds, beside the offset, a checksum of the bytes right before it, so that a file
 //!   which begins alike but goes on differently is refused.
+//!
+//! The shape of the name is the version of this format: `PATH#FINGERPRINT` is version 1, and
+//! `PATH#FINGERPRINT>TARGET` is version 2.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
@@ -35,6 +38,8 @@ pub struct Source {
     pub len: u64,
     /// Its name in the store.
     pub name: String,
+    /// Its name in version 1 of the format, which kept one position for all topics.
+    pub legacy_name: String,
 }
 
 impl Source {
@@ -57,12 +62,13 @@ impl Source {
             let text = format!("it has {len} bytes, the limit is {OFFSET_MAX}");
             return Err(io::Error::other(text));
         }
-        let name = format!("{}#{:08x}>{target}", path.display(), head_checksum(&file)?);
+        let legacy_name = format!("{}#{:08x}", path.display(), head_checksum(&file)?);
         Ok(Self {
             file,
             path,
             len,
-            name,
+            name: format!("{legacy_name}>{target}"),
+            legacy_name,
         })
     }
 
