@@ -25,8 +25,8 @@ pub struct RelayOptions {
     /// 100 ms. Longer: a later take-over after a crash. Shorter: a relay that is merely slow loses
     /// its leases.
     pub lease_ttl: Duration,
-    /// Where a page ends. Default [`PageLimit::default`]; at most [`limits::PAGE_ROWS_MAX`] rows. A
-    /// destination holds at most three pages.
+    /// Where a page ends. Default [`PageLimit::default`]. More rows than
+    /// [`limits::PAGE_ROWS_MAX`] count as that many. A destination holds at most three pages.
     pub page: PageLimit,
     /// Shortest time between two settles that only move the cursor. Default 50 ms. After a crash
     /// up to so much is sent again. Zero: settle after each page.
@@ -125,10 +125,6 @@ impl RelayOptions {
         if self.page.rows == 0 || self.page.bytes == 0 {
             let value = format!("{:?}", self.page);
             return refuse("page", value, "both limits must be at least 1");
-        }
-        if self.page.rows > limits::PAGE_ROWS_MAX {
-            let value = self.page.rows.to_string();
-            return refuse("page.rows", value, "it must be at most 16,384");
         }
         if self.poll_busy.is_zero() || self.poll_busy > self.poll_idle {
             let value = format!("{:?} to {:?}", self.poll_busy, self.poll_idle);

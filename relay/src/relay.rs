@@ -54,6 +54,8 @@ impl Relay {
     ) -> Self {
         let clock = Arc::new(StoreClock::new(options.clock));
         options.clock = clock.clone();
+        // Larger pages could leave more messages unsettled than a broker deduplicates.
+        options.page.rows = options.page.rows.min(outbox_core::limits::PAGE_ROWS_MAX);
         Self {
             store,
             brokers,

@@ -18,7 +18,7 @@ fn check(file: &str) -> crate::harness::Ran {
 
 #[test]
 fn an_unknown_key_is_named_with_line_and_column() {
-    check("[store]\nurl = \"sqlite:a.db\"\nurll = \"postgres://app:hunter2@db/x\"\n")
+    check("[store]\nurl = \"sqlite:a.db\"\nurll = \"postgres://app:hunter2@localhost:1/x\"\n")
         .ended_with(CONFIG)
         .complained(
             "outbox: failed to read the configuration: outbox.toml:3:1: unknown field `urll`",
@@ -27,7 +27,7 @@ fn an_unknown_key_is_named_with_line_and_column() {
 
 #[test]
 fn a_line_with_a_password_is_never_quoted() {
-    let ran = check("[store]\nurl = \"postgres://app:hunter2@db/x\" junk\n");
+    let ran = check("[store]\nurl = \"postgres://app:hunter2@localhost:1/x\" junk\n");
     ran.ended_with(CONFIG).complained("outbox.toml:2:");
     assert!(!ran.stderr.contains("hunter2"), "{ran:?}");
 }
@@ -43,10 +43,24 @@ fn a_wrong_type_is_named_with_line_and_column() {
 }
 
 #[test]
+fn command_env_takes_names_and_never_repeats_a_value() {
+    let ran = check("[alerts]\ncommand_env = [\"A\", \"TOKEN=hunter2\"]\n");
+    ran.ended_with(CONFIG).complained("entry (number 2)");
+    assert!(!ran.stderr.contains("hunter2"), "{ran:?}");
+    let variables = [("OUTBOX_ALERTS_COMMAND_ENV", "TOKEN, AWS_*")];
+    let ran = Place::new().run_with(&variables, &["config", "check", "--json"]);
+    assert_eq!(
+        ran.ended_with(0).json()["settings"]["alerts.command_env"]["value"],
+        serde_json::json!(["TOKEN", "AWS_*"])
+    );
+}
+
+#[test]
 fn a_value_out_of_bounds_is_named_with_the_bounds() {
     check("[relay]\npage_rows = 0\n")
         .ended_with(CONFIG)
-        .complained("outbox.toml:2:13: page_rows is 0, allowed are 1 to 16384");
+        .complained("outbox.toml:2:13: page_rows is 0, allowed are 1 to 65536");
+    check("[relay]\npage_rows = 65536\n").ended_with(0);
     check("[relay]\nlease_ttl = \"10\"\n")
         .ended_with(CONFIG)
         .complained("outbox.toml:2:13: relay.lease_ttl: \"10\" is not a length of time");
@@ -154,7 +168,7 @@ fn a_wrong_variable_or_flag_is_named() {
     let ran = place.run(&["relay", "--lease-ttl", "1ms"]);
     ran.ended_with(CONFIG)
         .complained("--lease-ttl: lease_ttl is 1ms, allowed are 200ms to 600s");
-    let ran = place.run(&["status", "--store", "mysql://app:hunter2@db/x"]);
+    let ran = place.run(&["status", "--store", "mysql://app:hunter2@localhost:1/x"]);
     ran.ended_with(CONFIG)
         .complained("no store is called \"mysql\"");
     assert!(!ran.stderr.contains("hunter2"), "{ran:?}");
@@ -205,7 +219,7 @@ fn exactly_once_at_a_broker_that_cannot_is_told_by_whoever_is_asked() {
     let place = Place::new();
     place.run(&["migrate"]).ended_with(0);
     let destination = "[[destination]]\nname = \"orders\"\ntopics = [\"*\"]\nexactly_once = true\n";
-    let file = format!("{destination}broker = \"https://example.com/{{topic}}\"\n");
+    let file = format!("{destination}broker = \"https://localhost:1/{{topic}}\"\n");
     place.write("outbox.toml", file);
     let told =
         "failed to open the broker of destination \"orders\": it has exactly_once = true, but";
@@ -256,7 +270,7 @@ fn only_commands_that_use_a_secret_ask_for_it() {
         "outbox.toml",
         "[alerts]\nwebhook = { env = \"HOOK\" }\n\
          [[broker.user]]\nname = \"shop\"\npassword = { env = \"SHOP_PASSWORD\" }\n\
-         [[destination]]\nname = \"a\"\ntopics = [\"*\"]\nbroker = \"https://example.com/{topic}\"\n\
+         [[destination]]\nname = \"a\"\ntopics = [\"*\"]\nbroker = \"https://localhost:1/{topic}\"\n\
          options = { secret = { env = \"WEBHOOK_SECRET\" } }\n",
     );
     place.write("event.json", "{}\n");
@@ -264,7 +278,7 @@ fn only_commands_that_use_a_secret_ask_for_it() {
     for command in [&["migrate"][..], &send, &["status"], &["dead", "list"]] {
         place.run(command).ended_with(0);
     }
-    let others = [("HOOK", "https://example.com"), ("SHOP_PASSWORD", "x")];
+    let others = [("HOOK", "https://localhost:1"), ("SHOP_PASSWORD", "x")];
     for command in [&["relay"][..], &["doctor"], &["config", "check"]] {
         place
             .run_with(&others, command)
@@ -475,20 +489,20 @@ fn config_check_says_where_each_value_comes_from() {
 #[test]
 fn config_check_prints_everything_but_secrets() {
     let place = Place::new();
-    place.write("url", "postgres://app:hunter2@db/shop\n");
+    place.write("url", "postgres://app:hunter2@localhost:1/shop\n");
     place.write(
         "outbox.toml",
         "[store]\nurl = { file = \"url\" }\n[alerts]\nwebhook = { env = \"HOOK\" }\n\
          [[destination]]\nname = \"orders\"\ntopics = [\"orders.*\"]\nbroker = \"log:./log\"\n\
          retry = { initial = \"2s\", max_attempts = 0 }\n",
     );
-    let variables = [("HOOK", "https://hooks.example/T0/SECRET")];
+    let variables = [("HOOK", "https://localhost:1/T0/SECRET")];
     let ran = place.run_with(&variables, &["config", "check", "--json"]);
     let json = ran.ended_with(0).json();
     assert_eq!(json["file"], "outbox.toml");
     assert_eq!(
         json["settings"]["store.url"]["value"],
-        "postgres://app:***@db/shop"
+        "postgres://app:***@localhost:1/shop"
     );
     assert_eq!(json["settings"]["alerts.webhook"]["value"], "(set)");
     assert_eq!(json["destinations"][0]["name"], "orders");

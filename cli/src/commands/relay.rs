@@ -195,7 +195,8 @@ fn sinks(alerts: &Alerts) -> Result<Vec<Arc<dyn AlertSink>>, Problem> {
         }
     }
     if let Some((program, arguments)) = alerts.command.as_ref().and_then(|c| c.split_first()) {
-        sinks.push(Arc::new(CommandSink::new(program, arguments)));
+        let sink = CommandSink::new(program, arguments);
+        sinks.push(Arc::new(sink.pass_env(alerts.command_env.iter().flatten())));
     }
     Ok(sinks)
 }

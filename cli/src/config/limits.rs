@@ -14,8 +14,9 @@ pub const LEASE_TTL_MAX: u64 = 600 * SECOND;
 pub const POLL_IDLE_MIN: u64 = 50;
 /// Longest wait of the idle poll: a message waits at most this long for its relay to look.
 pub const POLL_IDLE_MAX: u64 = 3_600 * SECOND;
-/// Most rows of a page: the relay's memory is three pages for each destination.
-pub const PAGE_ROWS_MAX: u64 = core::PAGE_ROWS_MAX as u64;
+/// Largest `relay.page_rows` that any release accepted. The relay reads at most
+/// [`core::PAGE_ROWS_MAX`] rows at a time, whatever is set.
+pub const PAGE_ROWS_MAX: u64 = 65_536;
 /// Fewest bytes of a page: it must hold any one message.
 pub const PAGE_BYTES_MIN: u64 = core::PAYLOAD_BYTES_MAX as u64;
 /// Most bytes of a page (256 MiB).

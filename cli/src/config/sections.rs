@@ -104,6 +104,9 @@ pub struct Alerts {
     /// A program and its arguments.
     #[serde(deserialize_with = "command")]
     pub command: Option<Vec<String>>,
+    /// Names of further environment variables that the command inherits.
+    #[serde(deserialize_with = "variable_names")]
+    pub command_env: Option<Vec<String>>,
 }
 
 impl Default for Alerts {
@@ -113,6 +116,7 @@ impl Default for Alerts {
             webhook: None,
             slack: None,
             command: None,
+            command_env: None,
         }
     }
 }
@@ -140,5 +144,27 @@ fn command<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<Vec<Stri
             "is empty: give a program and its arguments",
         )),
         false => Ok(Some(command)),
+    }
+}
+
+/// Splits at commas, because a variable gives the whole list as one text. The error does not
+/// repeat the entry: `NAME=value` is the likely mistake, and the value may be a secret.
+fn variable_names<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    let entries = Vec::<String>::deserialize(deserializer)?;
+    let names = entries.iter().flat_map(|entry| entry.split(','));
+    let names: Vec<String> = names.map(|name| name.trim().to_owned()).collect();
+    let is_valid = |name: &String| {
+        let mut stem = name.strip_suffix('*').unwrap_or(name).chars();
+        !name.is_empty() && stem.all(|c| c.is_ascii_alphanumeric() || c == '_')
+    };
+    match names.iter().position(|name| !is_valid(name)) {
+        None => Ok(Some(names)),
+        Some(index) => Err(D::Error::custom(format!(
+            "has an entry (number {}) that is not a variable name. Hint: list names such as \
+             \"PAGER_TOKEN\" or \"AWS_*\", and set their values in the relay's environment",
+            index + 1
+        ))),
     }
 }

@@ -1,6 +1,7 @@
 //! Alerts to a command.
 
 use std::error::Error;
+use std::ffi::OsStr;
 use std::process::Stdio;
 
 use async_trait::async_trait;
@@ -26,11 +27,14 @@ const VARIABLES: [&str; 9] = [
 ///
 /// It runs without a shell, and is killed, with whatever it has started, when it takes longer than
 /// an alert may. Its output is dropped; a status other than 0 is logged as a failure. Of the relay's
-/// environment it sees `PATH`, `HOME` and a few more, and no secrets.
+/// environment it sees `PATH`, `HOME` and a few more, and those named by
+/// [`CommandSink::pass_env`].
 #[derive(Clone, Debug)]
 pub struct CommandSink {
     program: String,
     arguments: Vec<String>,
+    /// Names of the variables that the command inherits; a final `*` matches any suffix.
+    variables: Vec<String>,
 }
 
 /// Why a command is no sink.
@@ -57,7 +61,25 @@ impl CommandSink {
         Self {
             program: program.into(),
             arguments: arguments.into_iter().map(Into::into).collect(),
+            variables: VARIABLES.map(str::to_owned).into(),
         }
+    }
+
+    /// Also passes these variables of the relay's environment to the command. A name that ends
+    /// with `*` matches by prefix, so `"*"` passes everything, the relay's secrets included.
+    #[must_use]
+    pub fn pass_env(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.variables.extend(names.into_iter().map(Into::into));
+        self
+    }
+
+    fn passes(&self, name: &OsStr) -> bool {
+        let name = name.as_encoded_bytes();
+        let matches = |pattern: &String| match pattern.strip_suffix('*') {
+            Some(prefix) => name.starts_with(prefix.as_bytes()),
+            None => name == pattern.as_bytes(),
+        };
+        self.variables.iter().any(matches)
     }
 }
 
@@ -90,11 +112,7 @@ impl AlertSink for CommandSink {
         let child = Command::new(&self.program)
             .args(&self.arguments)
             .env_clear()
-            .envs(
-                VARIABLES
-                    .iter()
-                    .filter_map(|name| Some((name, std::env::var_os(name)?))),
-            )
+            .envs(std::env::vars_os().filter(|(name, _)| self.passes(name)))
             .stdin(Stdio::piped())
             .stdout(Stdio::null())
             .stderr(Stdio::null())
@@ -153,6 +171,19 @@ mod tests {
         assert!(std::env::var_os("CARGO_MANIFEST_DIR").is_some());
         let sink = shell(r#"test -n "$PATH" && test -z "$CARGO_MANIFEST_DIR""#);
         sink.send(&alert()).await.expect("a clean environment");
+    }
+
+    #[tokio::test]
+    async fn variables_are_passed_by_name_or_prefix() {
+        for (name, passed) in [
+            ("CARGO_MANIFEST_DIR", true),
+            ("CARGO_MANIFEST_*", true),
+            ("*", true),
+            ("CARGO_MANIFEST", false),
+        ] {
+            let sink = shell(r#"test -n "$CARGO_MANIFEST_DIR""#).pass_env([name]);
+            assert_eq!(sink.send(&alert()).await.is_ok(), passed, "{name}");
+        }
     }
 
     #[tokio::test]

@@ -27,6 +27,22 @@ async fn every_committed_message_is_sent_once_in_order_and_settled() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn page_rows_above_the_limit_are_accepted_and_capped() {
+    let bed = Bed::new(ScriptedBroker::plain());
+    for _ in 0..70_000 {
+        bed.enqueue("k");
+    }
+    let mut options = bed.options("a");
+    options.page.rows = 65_536;
+    let relay = bed.start_with(options);
+    bed.done().await;
+    assert_eq!(bed.broker.seqs(), (1..=70_000).collect::<Vec<_>>());
+    let largest = bed.broker.state().largest_batch;
+    assert_eq!(largest, outbox_core::limits::PAGE_ROWS_MAX);
+    relay.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_backlog_of_many_pages_goes_out_in_order() {
     let bed = Bed::new(ScriptedBroker::plain());
     for n in 0..30_000 {

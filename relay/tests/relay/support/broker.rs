@@ -44,6 +44,7 @@ pub struct Stored {
 pub struct State {
     pub stored: Vec<Stored>,
     pub batches: u64,
+    pub largest_batch: usize,
     pub calls: u64,
     pub outage: bool,
     pub fenced: bool,
@@ -78,6 +79,7 @@ impl ScriptedBroker {
         let state = State {
             stored: Vec::new(),
             batches: 0,
+            largest_batch: 0,
             calls: 0,
             outage: false,
             fenced: false,
@@ -280,6 +282,7 @@ impl Broker for ScriptedBroker {
             return Answer::untried(batch, Stopped::Forked { seq });
         }
         state.batches += 1;
+        state.largest_batch = state.largest_batch.max(count);
         state.store(batch, count, self.capabilities.drops_duplicates)
     }
 }
