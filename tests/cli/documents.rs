@@ -71,14 +71,14 @@ fn the_configuration_in_the_readme_and_the_manual_is_valid() {
             .and_then(|rest| rest.split("```").next());
         let place = Place::new();
         let secret = place.path().join("alert-url");
-        std::fs::write(&secret, "https://hooks.example/x").expect("written");
+        std::fs::write(&secret, "https://localhost:1/x").expect("written");
         let example = example.unwrap_or_else(|| panic!("{document} has no example"));
         let secret = secret.to_str().expect("a path");
         place.write(
             "outbox.toml",
             example.replace("/run/secrets/alert-url", secret),
         );
-        let variables = [("DATABASE_URL", "postgres://db/shop")];
+        let variables = [("DATABASE_URL", "postgres://localhost:1/shop")];
         let json = place
             .run_with(&variables, &["config", "check", "--json"])
             .ended_with(0)

@@ -11,6 +11,10 @@ use tempfile::TempDir;
 /// Longest wait for something that must happen.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
+/// Pause between two checks of a condition. Most checks start a process, and without a pause they
+/// would take a CPU core from the process that the test waits for.
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
+
 /// What one run said, and how it ended.
 #[derive(Debug)]
 pub struct Ran {
@@ -73,6 +77,7 @@ impl Place {
     /// The command, not started yet.
     pub fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(env!("CARGO_BIN_EXE_outbox"));
+        outbox_tests::servers::isolation::isolate(&mut command);
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("OUTBOX_") {
                 command.env_remove(name);
@@ -163,8 +168,11 @@ impl Place {
             .args(["--quiet", "--return", "--command", &words.join(" ")])
             .arg("/dev/null")
             .current_dir(self.path());
-        for (name, _) in wanted.get_envs() {
-            terminal.env_remove(name);
+        for (name, value) in wanted.get_envs() {
+            match value {
+                Some(value) => terminal.env(name, value),
+                None => terminal.env_remove(name),
+            };
         }
         let terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::piped());
         Asked(Running(Some(terminal.spawn().expect("script is there"))))
@@ -263,6 +271,6 @@ pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
             Instant::now() < deadline,
             "waited {PATIENCE:?} in vain: {what}"
         );
-        std::thread::yield_now();
+        std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -95,7 +95,8 @@ pub fn sources() -> PathBuf {
 }
 
 /// Runs a tool that sets something up.
-pub async fn install(command: Command, what: &str) {
+pub async fn install(mut command: Command, what: &str) {
+    outbox_tests::servers::isolation::allow_downloads(command.as_std_mut());
     run(command, what, INSTALL_PATIENCE).await;
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::OnceLock;
 
+use outbox_tests::servers::isolation::allow_downloads;
 use outbox_tests::servers::{Jars, downloads, kafka};
 use serde_json::{Value, json};
 
@@ -197,7 +198,7 @@ pub fn jars() -> Option<&'static Jars> {
 
 fn run(command: &mut Command) {
     let program = command.get_program().to_owned();
-    let output = command.stdin(Stdio::null()).output();
+    let output = allow_downloads(command).stdin(Stdio::null()).output();
     let output = output.unwrap_or_else(|error| panic!("cannot run {program:?}: {error}"));
     assert!(
         output.status.success(),

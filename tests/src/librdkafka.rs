@@ -126,7 +126,11 @@ fn sources(folder: &Path) -> Result<PathBuf> {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let metadata = run(
         folder,
-        Command::new(cargo).args(["metadata", "--format-version", "1"]),
+        outbox_test_servers::isolation::allow_downloads(&mut Command::new(cargo)).args([
+            "metadata",
+            "--format-version",
+            "1",
+        ]),
     )?;
     let metadata: Value = serde_json::from_slice(&metadata)?;
     let manifest = metadata["packages"]

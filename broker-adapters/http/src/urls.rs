@@ -64,3 +64,18 @@ impl Urls {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// `Urls` opens no connection, so a broken guard cannot reach these addresses.
+    #[test]
+    fn private_and_metadata_addresses_are_rejected() {
+        for host in ["169.254.169.254", "[fd00:ec2::254]", "0xa9.254.43518"] {
+            let address = format!("http://{host}/in").parse().expect(host);
+            let error = Urls::of_address(&address).err().expect(host);
+            assert!(error.to_string().contains("allow_private"), "{error}");
+        }
+    }
+}

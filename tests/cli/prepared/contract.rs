@@ -91,7 +91,7 @@ async fn the_openapi_document_is_what_the_server_does() {
     let (_, told) = world.post(
         SHOP,
         "/v1/prepared",
-        &json!({ "check_url": "http://elsewhere" }),
+        &json!({ "check_url": "http://localhost:1" }),
     );
     let known = told["error"]
         .as_str()

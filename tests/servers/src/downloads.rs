@@ -7,6 +7,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, Result, bail};
 
+use crate::isolation::allow_downloads;
+
 /// Has `make` fill a folder called `name`, unless an earlier run has done so by the same `recipe`: the versions
 /// and sources that go into it.
 ///
@@ -92,7 +94,7 @@ pub fn target_folder() -> Result<PathBuf> {
 /// When it does not run, or ends badly: with the end of what it said.
 pub fn run(command: &mut Command, purpose: &str, cure: &str) -> Result<()> {
     let program = command.get_program().to_string_lossy().into_owned();
-    let output = match command.stdin(Stdio::null()).output() {
+    let output = match allow_downloads(command).stdin(Stdio::null()).output() {
         Ok(output) => output,
         Err(error) => bail!("failed to {purpose}: cannot run {program} ({error}): {cure}"),
     };

@@ -17,6 +17,7 @@ pub mod artemis;
 mod cluster;
 pub mod downloads;
 pub mod elasticmq;
+pub mod isolation;
 mod jars;
 pub mod kafka;
 pub mod mosquitto;

@@ -117,7 +117,7 @@ impl Binaries {
 }
 
 fn apt_get(arguments: &[&str]) -> Result<()> {
-    let output = Command::new("apt-get")
+    let output = outbox_test_servers::isolation::allow_downloads(&mut Command::new("apt-get"))
         .args(arguments)
         .env("DEBIAN_FRONTEND", "noninteractive")
         .output()

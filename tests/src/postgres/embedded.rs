@@ -126,7 +126,7 @@ fn link(package: &Path) -> Result<()> {
 
 fn run(command: &mut Command) -> Result<Vec<u8>> {
     let name = command.get_program().to_string_lossy().into_owned();
-    let output = command
+    let output = outbox_test_servers::isolation::allow_downloads(command)
         .output()
         .with_context(|| format!("failed to run {name}"))?;
     if !output.status.success() {
