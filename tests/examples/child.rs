@@ -12,7 +12,7 @@ use tokio::time::timeout;
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How long a package manager may take: it downloads.
-const INSTALL_PATIENCE: Duration = Duration::from_secs(300);
+const INSTALL_PATIENCE: Duration = Duration::from_secs(600);
 
 /// A Rust example that runs.
 pub struct Example {
