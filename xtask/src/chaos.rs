@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::Result;
+use outbox_test_servers::isolation::isolate;
 
 use crate::cargo::{Built, build, root, step};
 
@@ -27,7 +28,7 @@ pub fn run(rest: &[&str]) -> Result<bool> {
     };
     step(
         "chaos",
-        Command::new(built.program("outbox-chaos")?)
+        isolate(&mut Command::new(built.program("outbox-chaos")?))
             .args(rest)
             .current_dir(root()),
     )
@@ -61,7 +62,7 @@ const SHORT: [&str; 9] = [
 pub fn run_short(built: &Built) -> Result<bool> {
     step(
         "chaos",
-        Command::new(built.program("outbox-chaos")?)
+        isolate(&mut Command::new(built.program("outbox-chaos")?))
             .args(SHORT)
             .current_dir(root()),
     )

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::sync::{Mutex, PoisonError};
 
 use anyhow::{Result, anyhow};
+use outbox_test_servers::isolation::isolate;
 
 use crate::cargo::{Built, Program, program};
 use crate::postgres::Postgres;
@@ -30,15 +31,32 @@ const LONGEST: [(&str, &str); 11] = [
 ];
 
 /// One test binary, on the machine's own PostgreSQL or on another version.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Job<'a> {
     /// The test binary.
-    pub tests: &'a Program,
+    tests: &'a Program,
+    /// Its arguments, which select tests.
+    arguments: Vec<&'a str>,
     /// `"newest"`, or a number.
-    pub major: Option<&'a str>,
+    major: Option<&'a str>,
 }
 
-impl Job<'_> {
+impl<'a> Job<'a> {
+    /// A job on the machine's own PostgreSQL.
+    pub fn new(tests: &'a Program, arguments: Vec<&'a str>) -> Self {
+        Self {
+            tests,
+            arguments,
+            major: None,
+        }
+    }
+
+    /// The same job on another major version.
+    pub fn on(self, major: &'a str) -> Self {
+        let major = Some(major);
+        Self { major, ..self }
+    }
+
     fn rank(&self) -> usize {
         let own = (self.tests.package.as_str(), self.tests.name.as_str());
         let found = LONGEST.iter().position(|one| *one == own);
@@ -62,8 +80,8 @@ pub fn run(built: &Built, mut jobs: Vec<Job<'_>>) -> Result<Vec<Ran>> {
         let mut ran = Vec::new();
         while let Some(job) = next() {
             match job.major {
-                None => ran.push(run_one(job.tests, &own, "", Show::SuiteBySuite)?),
-                Some(major) => ran.extend(run_on(built, job.tests, major, Show::SuiteBySuite)?),
+                None => ran.push(run_one(&job, &own, "", Show::SuiteBySuite)?),
+                Some(major) => ran.extend(run_on(built, &job, major, Show::SuiteBySuite)?),
             }
         }
         Ok(ran)
@@ -92,24 +110,26 @@ pub fn own_server(built: &Built) -> Result<Postgres> {
 ///
 /// # Errors
 /// When something does not start.
-pub fn run_on(built: &Built, tests: &Program, major: &str, show: Show) -> Result<Option<Ran>> {
+pub fn run_on(built: &Built, job: &Job<'_>, major: &str, show: Show) -> Result<Option<Ran>> {
     let Some(server) = Postgres::start(built, Some(major))? else {
-        let name = &tests.name;
+        let name = &job.tests.name;
         eprintln!(
             "xtask: NOT TESTED: {name} on PostgreSQL {major}: it cannot be had here (see above)"
         );
         return Ok(None);
     };
-    run_one(tests, &server, &format!(" on PostgreSQL {major}"), show).map(Some)
+    run_one(job, &server, &format!(" on PostgreSQL {major}"), show).map(Some)
 }
 
 /// Runs a test binary as cargo does.
 ///
 /// # Errors
 /// When it does not start.
-pub fn run_one(tests: &Program, server: &Postgres, how: &str, show: Show) -> Result<Ran> {
+pub fn run_one(job: &Job<'_>, server: &Postgres, how: &str, show: Show) -> Result<Ran> {
+    let tests = job.tests;
     let mut command = Command::new(&tests.file);
-    command
+    isolate(&mut command)
+        .args(&job.arguments)
         .current_dir(&tests.folder)
         .env("CARGO", program())
         .env("CARGO_MANIFEST_DIR", &tests.folder);

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::Result;
+use outbox_test_servers::isolation::isolate;
 
 use crate::cargo::{build, root};
 use crate::runner::{Show, run_tests};
@@ -24,7 +25,7 @@ pub fn run(rest: &[&str]) -> Result<bool> {
     let mut command = Command::new(built.program("librdkafka_suite")?);
     let ran = run_tests(
         "librdkafka's tests",
-        command.args(rest).current_dir(root()),
+        isolate(&mut command).args(rest).current_dir(root()),
         Show::Live,
     )?;
     report(ran.totals, ran.code == Some(0))

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::Result;
+use outbox_test_servers::isolation::isolate;
 
 use crate::cargo::{Built, root, step};
 use crate::chaos;
@@ -32,7 +33,7 @@ pub fn run_short(built: &Built) -> Result<bool> {
 fn lay(built: &Built, arguments: &[&str]) -> Result<bool> {
     step(
         "siege",
-        Command::new(built.program("outbox-chaos")?)
+        isolate(&mut Command::new(built.program("outbox-chaos")?))
             .arg("siege")
             .args(arguments)
             .current_dir(root()),

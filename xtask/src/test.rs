@@ -1,84 +1,155 @@
-//! `cargo xtask test`: everything that must hold.
+//! `cargo xtask test`: the quick loop, the default run, and `--all`.
 
 use std::collections::BTreeSet;
 use std::process::Command;
+use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
 use crate::cargo::{Built, Program, build, cargo, patiently, step};
 use crate::lanes::{self, Job};
 use crate::runner::{Ran, Show, run_tests};
+use crate::tiers::{self, LONG, NOT_QUICK, QUICK_BUILD};
 use crate::totals::Totals;
 use crate::{chaos, fuzz, setup, siege};
 
 /// Test binaries of the tests package that run once more on the newest PostgreSQL, and on any that is asked for.
-const OF_STORE: [&str; 2] = ["store", "postgres"];
-/// Seconds for each fuzz target beside the tests.
+const OF_STORE: [&str; 1] = ["postgres"];
+/// Seconds for each fuzz target in `--all`.
 const FUZZ_SECONDS: u32 = 10;
 /// What `with_postgres` calls the newest PostgreSQL that is supported.
 const NEWEST: &str = "newest";
 
-/// Format, all tests, those of the store again on the newest PostgreSQL, lints, docs, the short runs of the
-/// outside witness and of the siege, and each fuzz target for a few seconds.
+/// The result of the steps that have run so far.
+#[derive(Debug, Default)]
+struct Outcome {
+    totals: Totals,
+    failed: bool,
+}
+
+impl Outcome {
+    fn step(&mut self, passed: bool) {
+        self.failed |= !passed;
+    }
+
+    fn tests(&mut self, ran: impl IntoIterator<Item = Ran>) {
+        for ran in ran {
+            self.step(ran.code == Some(0));
+            self.totals += ran.totals;
+        }
+    }
+
+    fn report(self) -> Result<bool> {
+        report(self.totals, !self.failed)
+    }
+}
+
+/// The tests of the core, both stores and the relay. Needs only Rust and PostgreSQL.
 ///
 /// # Errors
 /// When a step could not be started; `false` when one failed.
-pub fn everything() -> Result<bool> {
+pub fn quick() -> Result<bool> {
+    let started = Instant::now();
+    let arguments: Vec<&str> = QUICK_BUILD.split_whitespace().collect();
+    let Some(built) = build("build the quick tests", &arguments)? else {
+        return report(Totals::default(), false);
+    };
+    let left_out = tiers::count(NOT_QUICK, &tests(&built).collect::<Vec<_>>())?;
+    let jobs = tests(&built).filter_map(|one| Some(Job::new(one, tiers::except(NOT_QUICK, one)?)));
+    let mut outcome = Outcome::default();
+    outcome.tests(lanes::run(&built, jobs.collect())?);
+    eprintln!("xtask: {left_out} tests of these suites are left to `cargo xtask test`");
+    took("the quick loop", started);
+    outcome.report()
+}
+
+/// The default run, followed by the long suites if `all` is set.
+///
+/// # Errors
+/// When a step could not be started; `false` when one failed.
+pub fn everything(all: bool) -> Result<bool> {
+    let started = Instant::now();
     setup::provide()?;
-    let mut passed = step("format", &mut cargo(["fmt", "--all", "--check"]))?;
-    passed &= step(
-        "format of the fuzz targets",
-        &mut cargo([
-            "fmt",
-            "--manifest-path",
-            "log-broker/fuzz/Cargo.toml",
-            "--check",
-        ]),
-    )?;
+    let mut outcome = Outcome::default();
+    outcome.step(check_format()?);
     let Some(built) = build_tests()? else {
         return report(Totals::default(), false);
     };
-    let all = tests(&built).map(|tests| Job { tests, major: None });
-    let again = of_store(&built).map(|tests| Job {
-        tests,
-        major: Some(NEWEST),
-    });
-    let jobs = again.chain(all).collect();
-    let (ran, beside) = std::thread::scope(|scope| {
-        let beside = scope.spawn(in_the_time_that_tests_leave);
-        let ran = lanes::run(&built, jobs);
-        let beside = beside.join();
-        (
-            ran,
-            beside.unwrap_or_else(|panic| std::panic::resume_unwind(panic)),
-        )
-    });
-    let (steps_passed, examples) = beside?;
-    passed &= steps_passed;
-    let mut totals = Totals::default();
-    for ran in ran?.into_iter().chain([examples]) {
-        passed &= ran.code == Some(0);
-        totals += ran.totals;
+    let long = tiers::count(LONG, &tests(&built).collect::<Vec<_>>())?;
+    default_suites(&built, &mut outcome)?;
+    took("the default run", started);
+    if all {
+        long_suites(&built, &mut outcome)?;
+        took("the run with --all", started);
+    } else {
+        eprintln!("xtask: {long} long tests, the siege and fuzzing are left to --all");
     }
-    passed &= chaos::run_short(&built)?;
-    passed &= siege::run_short(&built)?;
-    let fuzzed = fuzz::run(None, FUZZ_SECONDS)?;
-    passed &= fuzzed.is_some_and(|fuzzed| fuzzed.failed == 0);
-    totals += fuzzed.unwrap_or_default();
-    report(totals, passed)
+    outcome.report()
 }
 
-/// What only compiles runs beside the tests, which mostly wait. One after another: cargo locks its folder.
-fn in_the_time_that_tests_leave() -> Result<(bool, Ran)> {
-    let lints = [
-        "clippy",
-        "--workspace",
-        "--all-targets",
-        "--",
-        "-D",
-        "warnings",
-    ];
-    let mut passed = step("lints", &mut patiently(&cargo(lints)))?;
+fn took(what: &str, started: Instant) {
+    let seconds = started.elapsed().as_secs();
+    eprintln!("xtask: {what} took {} min {} s", seconds / 60, seconds % 60);
+}
+
+fn check_format() -> Result<bool> {
+    let fuzz = "log-broker/fuzz/Cargo.toml";
+    let workspace = step("format", &mut cargo(["fmt", "--all", "--check"]))?;
+    let mut fuzz = cargo(["fmt", "--manifest-path", fuzz, "--check"]);
+    Ok(step("format of the fuzz targets", &mut fuzz)? && workspace)
+}
+
+/// Every test that is not long, the store's again on the newest PostgreSQL, the static checks, and
+/// a short chaos run.
+fn default_suites(built: &Built, outcome: &mut Outcome) -> Result<()> {
+    let job = |one| Some(Job::new(one, tiers::except(LONG, one)?));
+    let again = of_store(built).filter_map(job).map(|job| job.on(NEWEST));
+    let jobs = again.chain(tests(built).filter_map(job)).collect();
+    let (ran, (checks_passed, examples)) = beside_tests(built, jobs, static_checks)?;
+    outcome.step(checks_passed);
+    outcome.tests(ran.into_iter().chain([examples]));
+    outcome.step(chaos::run_short(built)?);
+    Ok(())
+}
+
+/// The long tests, a short siege of the bundled broker, and each fuzz target.
+fn long_suites(built: &Built, outcome: &mut Outcome) -> Result<()> {
+    let jobs = tests(built).filter_map(|one| Some(Job::new(one, tiers::only(LONG, one)?)));
+    let build_fuzzers = || {
+        step(
+            "build the fuzz targets",
+            &mut patiently(&fuzz::build_all()?),
+        )
+    };
+    let (ran, fuzzers_built) = beside_tests(built, jobs.collect(), build_fuzzers)?;
+    outcome.step(fuzzers_built);
+    outcome.tests(ran);
+    outcome.step(siege::run_short(built)?);
+    let fuzzed = fuzz::run(None, FUZZ_SECONDS)?;
+    outcome.step(fuzzed.is_some_and(|fuzzed| fuzzed.failed == 0));
+    outcome.totals += fuzzed.unwrap_or_default();
+    Ok(())
+}
+
+/// Runs `compile` at the same time as `jobs`, which mostly wait for servers.
+fn beside_tests<T: Send>(
+    built: &Built,
+    jobs: Vec<Job<'_>>,
+    compile: impl FnOnce() -> Result<T> + Send,
+) -> Result<(Vec<Ran>, T)> {
+    std::thread::scope(|scope| {
+        let compiled = scope.spawn(compile);
+        let ran = lanes::run(built, jobs);
+        let compiled = compiled.join();
+        let compiled = compiled.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        Ok((ran?, compiled?))
+    })
+}
+
+/// Lints, docs and their examples. One after another, because cargo locks its target directory.
+fn static_checks() -> Result<(bool, Ran)> {
+    let lints = "clippy --workspace --all-targets -- -D warnings";
+    let mut passed = step("lints", &mut patiently(&cargo(lints.split(' '))))?;
     let mut docs = cargo(["doc", "--workspace", "--no-deps"]);
     docs.env("RUSTDOCFLAGS", "-D warnings");
     passed &= step("docs", &mut patiently(&docs))?;
@@ -86,10 +157,6 @@ fn in_the_time_that_tests_leave() -> Result<(bool, Ran)> {
         "examples in the documentation",
         &mut patiently(&cargo(["test", "--workspace", "--no-fail-fast", "--doc"])),
         Show::SuiteBySuite,
-    )?;
-    passed &= step(
-        "build the fuzz targets",
-        &mut patiently(&fuzz::build_all()?),
     )?;
     Ok((passed, examples))
 }
@@ -140,9 +207,10 @@ fn one_by_one<'a>(
         Some(_) => None,
     };
     for tests in selected {
+        let job = Job::new(tests, Vec::new());
         let ran = match &own {
-            Some(server) => Some(lanes::run_one(tests, server, "", Show::Live)?),
-            None => lanes::run_on(built, tests, major.unwrap_or(NEWEST), Show::Live)?,
+            Some(server) => Some(lanes::run_one(&job, server, "", Show::Live)?),
+            None => lanes::run_on(built, &job, major.unwrap_or(NEWEST), Show::Live)?,
         };
         passed &= ran.is_some_and(|ran| ran.code == Some(0));
         totals += ran.map_or_else(Totals::default, |ran| ran.totals);
