@@ -10,7 +10,18 @@ create table {schema}._additive_migrations (
 );
 
 do $$
+declare
+    reader text;
 begin
+    -- Every binary reads both tables, also under a login whose privileges were granted by hand.
+    for reader in
+        select case a.grantee when 0 then 'public' else a.grantee::regrole::text end
+          from pg_class c, aclexplode(c.relacl) a
+         where c.oid = '{schema_in_text}._migrations'::regclass
+           and a.privilege_type = 'SELECT' and a.grantee <> c.relowner
+    loop
+        execute 'grant select on {schema_in_text}._additive_migrations to ' || reader;
+    end loop;
     perform {schema}.grant_if(r, 'select on {schema_in_text}._additive_migrations')
        from unnest(array['outbox_relay', 'outbox_operator', 'outbox_reader']) r;
     perform {schema}.own_all();

@@ -1,11 +1,12 @@
 //! Schemas that are newer than the binary, or whose migration history is corrupt.
 
-use outbox_core::{Admin, Store, StoreError};
+use outbox_core::{Admin, Operate, Store, StoreError};
 use outbox_migrations::{POSTGRES_VERSION, postgres, postgres_script};
+use outbox_tests::postgres::TestDb;
 
 use super::run;
 use crate::catalogue::{assert_same, catalogue};
-use crate::stage::Stage;
+use crate::stage::{Stage, connect};
 
 fn record(table: &str, version: i64) -> String {
     format!("insert into outbox.{table} values ({version}, 'future', now(), true, '', 0);")
@@ -76,6 +77,27 @@ async fn schema_that_is_ahead_by_additive_migrations_is_accepted() {
     assert_eq!(i64::from(store.migrate().await.expect("migrate")), next);
     let findings = store.doctor().await.expect("doctor");
     assert_eq!(findings[0].text, format!("the schema is at version {next}"));
+}
+
+#[tokio::test]
+async fn login_with_direct_grants_can_check_the_upgraded_schema() {
+    let database = TestDb::new().await;
+    let url = database.url();
+    let released = postgres_script("outbox", 0, 21, None);
+    run(url, &released).await.expect("version 21");
+    let login = database.login("").await.expect("a login");
+    let role = format!("{}_login_0", database.name());
+    let grants = format!(
+        "grant usage on schema outbox to {role}; grant select on all tables in schema outbox to {role}"
+    );
+    run(url, &grants).await.expect("grant");
+    connect(url, "outbox")
+        .await
+        .migrate()
+        .await
+        .expect("migrate");
+    let store = connect(&login, "outbox").await;
+    store.destinations().await.expect("both history tables");
 }
 
 /// Its relay reads the highest version of `_migrations`, and its `migrate` compares every row.
