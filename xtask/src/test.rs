@@ -11,7 +11,7 @@ use crate::lanes::{self, Job};
 use crate::runner::{Ran, Show, run_tests};
 use crate::tiers::{self, LONG, NOT_QUICK, QUICK_BUILD};
 use crate::totals::Totals;
-use crate::{chaos, fuzz, setup, siege};
+use crate::{api, chaos, fuzz, setup, siege};
 
 /// Test binaries of the tests package that run once more on the newest PostgreSQL, and on any that is asked for.
 const OF_STORE: [&str; 1] = ["postgres"];
@@ -146,13 +146,11 @@ fn beside_tests<T: Send>(
     })
 }
 
-/// Lints, docs and their examples. One after another, because cargo locks its target directory.
+/// Lints, docs, the Rust API and doc tests, one at a time: cargo locks its target directory.
 fn static_checks() -> Result<(bool, Ran)> {
     let lints = "clippy --workspace --all-targets -- -D warnings";
     let mut passed = step("lints", &mut patiently(&cargo(lints.split(' '))))?;
-    let mut docs = cargo(["doc", "--workspace", "--no-deps"]);
-    docs.env("RUSTDOCFLAGS", "-D warnings");
-    passed &= step("docs", &mut patiently(&docs))?;
+    passed &= api::check(|docs| patiently(&docs))?;
     let examples = run_tests(
         "examples in the documentation",
         &mut patiently(&cargo(["test", "--workspace", "--no-fail-fast", "--doc"])),

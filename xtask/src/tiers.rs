@@ -44,6 +44,8 @@ pub const NOT_QUICK: &[Tests] = &[
     tests("outbox-tests", "postgres", "dump::"),
     tests("outbox-tests", "postgres", "incarnation::"),
     tests("outbox-tests", "postgres", "servers::"),
+    tests("outbox-tests", "postgres", "upgrading::load::"),
+    tests("outbox-tests", "postgres", "upgraded_schema_of_"),
     // These take ten seconds or more each.
     tests("outbox-tests", "postgres", "an_idle_minute"),
     tests("outbox-tests", "postgres", "no_insert_fails_or_waits"),
