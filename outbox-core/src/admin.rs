@@ -203,6 +203,7 @@ pub struct DestinationStatus {
     /// Relay that holds its lease. A dead one does until another takes over.
     pub owner: Option<String>,
     /// What that relay says of it; `None` when it does not beat any more, or has said nothing yet.
+    #[serde(flatten, serialize_with = "crate::deprecated::lead_and_rate")]
     pub lead: Option<LeadReport>,
     /// Lease epoch.
     pub epoch: i64,
@@ -216,10 +217,6 @@ pub struct DestinationStatus {
     pub pending_exact: bool,
     /// Age of the oldest of them, in seconds; `None` when there is none.
     pub oldest_pending_seconds: Option<f64>,
-    /// Seqs that the cursor passed per second over the latest settles; 0 after 10 s without one.
-    /// Includes other destinations' messages and rolled-back seqs. [`LeadReport`] has the rate of
-    /// sent messages.
-    pub seqs_per_second: f64,
     /// Open gaps.
     pub gaps: u64,
     /// Rows by state.

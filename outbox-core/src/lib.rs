@@ -52,7 +52,7 @@ pub use consume::{
 };
 pub use delivery::{DeliveryState, Exception, KeyRef, Pending, Seq};
 #[allow(deprecated)]
-pub use deprecated::{PublishError, Receipt};
+pub use deprecated::{FormerStatusFields, PublishError, Receipt};
 pub use destination::{Destination, DestinationName, OnDead, Order, Start};
 pub use edit::{Edit, Edited};
 pub use error::{Class, Failure, StoreError, another_log, two_logs};

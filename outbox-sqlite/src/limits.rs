@@ -61,10 +61,12 @@ pub const RELAY_SILENCE_MAX: Duration = Duration::from_secs(60);
 /// The same for a relay's gauges, every few seconds.
 pub const BACKLOG_ROWS_MEASURED: u32 = 1_000;
 
-/// The shortest window over which `seqs_per_second` in a status is measured.
+/// The window over which release 3d6b46d measured `seqs_per_second`.
+#[deprecated(note = "relays measure the rate; see `LeadReport::sent_per_second`")]
 pub const RATE_WINDOW: Duration = Duration::from_secs(2);
 
-/// A destination whose cursor has not moved for this long is idle: its `seqs_per_second` is 0.
+/// The idle time after which release 3d6b46d reported a `seqs_per_second` of 0.
+#[deprecated(note = "relays measure the rate; see `LeadReport::sent_per_second`")]
 pub const RATE_IDLE: Duration = Duration::from_secs(10);
 
 /// Delivery rows of one answer to an operator, when no limit was given.

@@ -5,20 +5,12 @@ use serde_json::{Value, json};
 use sqlx::SqliteConnection;
 
 use crate::error::{failed, other};
-use crate::limits::{RATE_IDLE, RATE_WINDOW};
 use crate::row::{get, now, to_micros};
 use crate::store::{holds, lost};
 
-/// Moves the cursor, never back, and updates the rate. A new rate window starts when the current
-/// one is `?4` long, or when the destination was idle for `?5`.
-const CURSOR: &str = "UPDATE outbox_progress SET \
-     rate = CASE WHEN ?3 - settled_at > ?5 THEN 0.0 \
-                 WHEN ?3 - window_at >= ?4 \
-                 THEN (?2 - window_cursor) * 1000000.0 / (?3 - window_at) ELSE rate END, \
-     window_cursor = CASE WHEN ?3 - settled_at > ?5 THEN cursor \
-                          WHEN ?3 - window_at >= ?4 THEN ?2 ELSE window_cursor END, \
-     window_at = CASE WHEN ?3 - settled_at > ?5 OR ?3 - window_at >= ?4 THEN ?3 ELSE window_at END, \
-     cursor = ?2, settled_at = ?3 WHERE destination = ?1 AND cursor < ?2";
+/// Moves the cursor, never back.
+const CURSOR: &str = "UPDATE outbox_progress SET cursor = ?2, settled_at = ?3 \
+     WHERE destination = ?1 AND cursor < ?2";
 
 /// Keeps where the cursor stood before it moves, unless that was kept within the last ten seconds.
 const KEEP: &str = "INSERT OR IGNORE INTO outbox_progress_history (destination, settled_at, cursor) \
@@ -122,15 +114,9 @@ async fn move_cursor(
     destination: &str,
     through: Seq,
 ) -> Result<(), StoreError> {
-    let query = |sql: &'static str| {
-        let query = sqlx::query(sql).bind(destination.to_owned());
-        query.bind(through).bind(now())
-    };
-    let cursor = query(CURSOR)
-        .bind(RATE_WINDOW.as_micros() as i64)
-        .bind(RATE_IDLE.as_micros() as i64);
-    for statement in [query(KEEP), cursor] {
-        let moved = statement.execute(&mut *tx).await;
+    for sql in [KEEP, CURSOR] {
+        let moved = sqlx::query(sql).bind(destination.to_owned());
+        let moved = moved.bind(through).bind(now()).execute(&mut *tx).await;
         moved.map_err(|e| failed("settle", e))?;
     }
     Ok(())

@@ -156,7 +156,6 @@ fn destination(
         pending: backlog.pending,
         pending_exact: backlog.exact,
         oldest_pending_seconds: backlog.oldest_seconds,
-        seqs_per_second: row.try_get(16)?,
         gaps: count(7)?,
         parked_keys: count(8)?,
         blocked_keys: count(9)?,

@@ -1,6 +1,5 @@
 -- Caller: status. Locks: none. Index: primary keys; delivery is counted whole, and small.
 -- What waits in the log is counted by backlog.sql.
--- The rate covers the last 100 settles, and is 0 once the newest is 10 s old.
 select d.name, d.config ->> 'broker', d.paused, l.owner, coalesce(l.epoch, 0), coalesce(p.cursor, 0),
        coalesce((select array_agg(r.pattern order by r.id) from {schema}.route r
                   where r.destination = d.name and r.to_seq is null), '{}'),
@@ -12,16 +11,7 @@ select d.name, d.config ->> 'broker', d.paused, l.owner, coalesce(l.epoch, 0), c
                   and (b.state in ('retrying', 'parked') or (b.state = 'dead' and b.blocks_key))
                union
                select k.topic, k.key from {schema}.parked_key k where k.destination = d.name) blocked),
-       e.retrying, e.parked, e.scheduled, e.dead, e.expired, d.reconciled,
-       coalesce((select (max(n.cursor) - min(n.cursor))
-                        / nullif(extract(epoch from max(n.settled_at) - min(n.settled_at)), 0)
-                   from ((select a.id, a.cursor, a.settled_at from {schema}.progress_0 a
-                           where a.destination = d.name order by a.id desc limit 100)
-                         union all
-                         (select b.id, b.cursor, b.settled_at from {schema}.progress_1 b
-                           where b.destination = d.name order by b.id desc limit 100)
-                         order by id desc limit 100) n
-                 having max(n.settled_at) > clock_timestamp() - interval '10 seconds'), 0)::float8
+       e.retrying, e.parked, e.scheduled, e.dead, e.expired, d.reconciled
   from {schema}.destination d
   left join {schema}.lease l on l.destination = d.name
   left join {schema}.progress p on p.destination = d.name

@@ -9,7 +9,7 @@ use sqlx::sqlite::SqliteRow;
 
 use crate::backlog::measure;
 use crate::error::failed;
-use crate::limits::{BACKLOG_ROWS_ASKED, RATE_IDLE};
+use crate::limits::BACKLOG_ROWS_ASKED;
 use crate::opening::config;
 use crate::report::relays;
 use crate::row::{get, now};
@@ -24,7 +24,7 @@ const DESTINATIONS: &str = "SELECT d.config, d.paused, l.owner, l.epoch, p.curso
        WHERE v.destination = d.name AND v.key IS NOT NULL AND (v.state IN ('retrying', 'parked') \
          OR (v.state = 'dead' AND v.blocks_key)) \
        UNION SELECT k.topic, k.key FROM outbox_parked_key k WHERE k.destination = d.name)), \
-     d.reconciled, CASE WHEN p.settled_at > ? THEN p.rate ELSE 0.0 END \
+     d.reconciled \
      FROM outbox_destination d JOIN outbox_lease l ON l.destination = d.name \
      JOIN outbox_progress p ON p.destination = d.name ORDER BY d.name";
 
@@ -39,9 +39,7 @@ pub(crate) async fn status(tx: &mut SqliteConnection) -> Result<Status, StoreErr
     let last_seq = last_seq(tx).await?;
     let relays = relays(tx).await?;
     let backlogs = measure(tx, BACKLOG_ROWS_ASKED).await?;
-    let idle_before = now() - RATE_IDLE.as_micros() as i64;
-    let rows = sqlx::query(DESTINATIONS).bind(idle_before);
-    let rows = rows.fetch_all(&mut *tx).await;
+    let rows = sqlx::query(DESTINATIONS).fetch_all(&mut *tx).await;
     let mut destinations = Vec::new();
     for (row, backlog) in rows.map_err(|e| failed(CONTEXT, e))?.iter().zip(backlogs) {
         destinations.push(destination(tx, row, backlog, &relays).await?);
@@ -93,7 +91,6 @@ async fn destination(
         pending: backlog.pending,
         pending_exact: backlog.exact,
         oldest_pending_seconds: backlog.oldest_seconds,
-        seqs_per_second: get(row, 8)?,
         gaps: 0,
         retrying: count(0)?,
         parked: count(1)?,

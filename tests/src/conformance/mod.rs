@@ -229,7 +229,6 @@ macro_rules! store_conformance {
                 resend_rate_is_clamped,
                 earliest_and_latest_times_are_valid_bounds,
                 import_has_the_same_bounds_in_every_store,
-                status_reports_the_rate_of_the_cursor,
             }
             importing {
                 an_import_enqueues_and_moves_its_position,

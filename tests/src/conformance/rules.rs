@@ -1,7 +1,5 @@
 //! The rules of [`outbox_core::store_rules`] through each store, including their copies in SQL.
 
-use std::time::{Duration, Instant};
-
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::{
     AuditFilter, DeliveryState, Destination, Edit, RequestAction, Selection, Seq, Session, Start,
@@ -271,31 +269,4 @@ pub async fn import_has_the_same_bounds_in_every_store(f: &dyn Fixture) {
     assert!(matches!(error, StoreError::Refused { .. }), "{error}");
     assert_eq!(admin.import_position("").await.expect("position"), 5);
     assert_eq!(status(f).await.last_seq, 1);
-}
-
-/// `seqs_per_second` is 0 until the cursor moves, and is part of the JSON form.
-pub async fn status_reports_the_rate_of_the_cursor(f: &dyn Fixture) {
-    let started = Instant::now();
-    let mut session = lead_all(f, "d").await;
-    declare(f, &destination("idle", &["*"])).await;
-    let rates = async || {
-        let status = f.admin().status().await.expect("status");
-        let json = serde_json::to_value(status).expect("JSON");
-        [0, 1].map(|n| json["destinations"][n]["seqs_per_second"].as_f64())
-    };
-    assert_eq!(rates().await, [Some(0.0); 2]);
-    // A store may need a window of a few seconds before it reports a rate.
-    let [moving, idle] = loop {
-        let rates = rates().await;
-        if rates[0] != Some(0.0) {
-            break rates;
-        }
-        assert!(started.elapsed() < Duration::from_secs(60), "no rate");
-        f.enqueue(messages("t", 10)).await.expect("enqueue");
-        let all = read(&mut *session, 10).await;
-        session.settle(&through(all[9].seq)).await.expect("settle");
-    };
-    let slowest = 10.0 / started.elapsed().as_secs_f64();
-    assert!(moving.is_some_and(|rate| rate >= slowest), "{moving:?}");
-    assert_eq!(idle, Some(0.0));
 }

@@ -183,7 +183,6 @@ pub async fn status(fixture: &dyn Fixture) -> Status {
     status.relays.clear();
     for one in &mut status.destinations {
         one.lead = None;
-        one.seqs_per_second = 0.0;
         one.oldest_pending_seconds = one.oldest_pending_seconds.map(|_| 0.0);
     }
     status
