@@ -14,6 +14,7 @@
 //! - [`PreparedStore`]: messages of services whose data is in another database.
 //! - [`Broker`]: where a batch is published, with one [`Outcome`] for each message.
 //! - [`Source`] and [`Inbox`]: what the consumer reads, and how it applies once.
+//! - [`InboxAdmin`]: the contract of an inbox, as the operator sees it.
 //! - [`CommitLedger`] and [`Ledger`]: what was committed, and what has arrived where.
 //! - [`AlertSink`] and [`Clock`]: the outside world.
 
@@ -30,6 +31,7 @@ mod deprecated;
 mod destination;
 mod edit;
 mod error;
+mod inbox_admin;
 mod ledger;
 mod message;
 mod operate;
@@ -56,6 +58,7 @@ pub use deprecated::{FormerStatusFields, PublishError, Receipt};
 pub use destination::{Destination, DestinationName, OnDead, Order, Start};
 pub use edit::{Edit, Edited};
 pub use error::{Class, Failure, StoreError, another_log, two_logs};
+pub use inbox_admin::{InboxAdmin, InboxAdminError};
 pub use ledger::{CommitLedger, Committed, Extent, Fate, Ledger, LedgerError, Sighting};
 pub use message::{Headers, InvalidMessage, Message, RESERVED_HEADERS};
 pub use operate::{ExceptionCursor, Operate, Removal, Served};

@@ -7,6 +7,7 @@ use sqlx::{AssertSqlSafe, Postgres, Row, Transaction};
 
 use crate::admin::version::refuse_strangers;
 use crate::inbox::{PostgresInbox, failed};
+use crate::inbox_admin::{NoPrivilege, NoSchema};
 use crate::store::BEGIN;
 
 /// Without what the records say: readers have no right to that.
@@ -99,7 +100,7 @@ impl PostgresInbox {
         own.map_err(|error| match error {
             // The consumer's own schema, which its inbox makes.
             StoreError::Schema { .. } => {
-                InboxError::Other(format!("schema {:?} does not exist", self.schema()).into())
+                InboxError::Other(NoSchema(self.schema().to_owned()).into())
             }
             error => InboxError::Other(error.into()),
         })?;
@@ -125,7 +126,7 @@ impl PostgresInbox {
             "{error}: an inbox belongs to its consumer. Cure: run, as the schema's owner, `grant usage on schema \
              {schema} to {login}; grant {rights} on {tables} to {login}`"
         );
-        InboxError::Other(text.into())
+        InboxError::Other(NoPrivilege(text).into())
     }
 }
 

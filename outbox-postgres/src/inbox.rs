@@ -358,7 +358,7 @@ fn aborted(error: sqlx::Error) -> InboxError {
     }
 }
 
-fn code(error: &sqlx::Error) -> Option<String> {
+pub(crate) fn code(error: &sqlx::Error) -> Option<String> {
     error
         .as_database_error()?
         .code()

@@ -26,6 +26,7 @@ mod error;
 mod gaps;
 mod identity;
 mod inbox;
+mod inbox_admin;
 mod lease;
 mod lock_wait;
 mod maintain;

@@ -66,7 +66,7 @@ pub(crate) fn is_corrupt(error: &sqlx::Error) -> bool {
 }
 
 /// `sqlite_sequence` is made with the first AUTOINCREMENT table, ours or a service's.
-fn is_missing_table(message: &str) -> bool {
+pub(crate) fn is_missing_table(message: &str) -> bool {
     let missing = message.strip_prefix("no such table: ");
     missing.is_some_and(|table| table.starts_with("outbox_") || table == "sqlite_sequence")
 }

@@ -58,6 +58,7 @@ mod report;
 mod applied;
 mod dead_letters;
 mod inbox;
+mod inbox_admin;
 mod prune;
 mod standing;
 

@@ -1,6 +1,7 @@
 //! The consumer on real databases: applied once, in key order, whatever breaks.
 //!
 //! - `inbox_postgres`: the inbox' contract, with transactions that meet.
+//! - `inbox_admin`: the operator's contract of an inbox, on both databases.
 //! - `applying_postgres`, `applying_sqlite`: a consumer with handlers that write rows.
 //! - `pooled`: the same behind PgBouncer.
 //! - `network`: a consumer of the network broker, with small and large records.
@@ -12,6 +13,7 @@
 
 mod applying_postgres;
 mod applying_sqlite;
+mod inbox_admin;
 mod inbox_postgres;
 mod network;
 mod pooled;

@@ -39,6 +39,7 @@ pub mod importing;
 pub mod refusing;
 pub mod retaining;
 
+pub mod inbox_admin;
 pub mod late;
 pub mod model;
 

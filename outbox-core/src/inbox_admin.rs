@@ -1,0 +1,88 @@
+//! The contract of a consumer's inbox, as the operator sees it.
+
+use std::error::Error as StdError;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use chrono::{DateTime, Utc};
+use uuid::Uuid;
+
+use crate::{ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, Sighting};
+
+/// What operator tools do to an [`Inbox`](crate::Inbox). Every method is safe to call while
+/// consumers are running.
+#[async_trait]
+pub trait InboxAdmin: Send + Sync {
+    /// Returns the dead letters that match `filter`, by ascending id, without their content.
+    async fn dead_letters(
+        &self,
+        filter: &DeadLetterFilter,
+    ) -> Result<Vec<DeadLetter>, InboxAdminError>;
+
+    /// Returns one dead letter with its key, headers and payload, or `None` if the id is unknown.
+    async fn dead_letter_content(
+        &self,
+        id: i64,
+    ) -> Result<Option<DeadLetterContent>, InboxAdminError>;
+
+    /// Deletes a dead letter and returns whether it existed. Ids are never reused, so this cannot
+    /// delete a later failure of the same record.
+    async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxAdminError>;
+
+    /// Deletes the message ids that were accepted more than `age` ago, and the dead letters of
+    /// those messages. Returns the number of ids. A pruned message is applied again if it is
+    /// redelivered.
+    async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError>;
+
+    /// Returns the progress that each consumer last reported, largest lag first, at most 10,000.
+    async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxAdminError>;
+
+    /// Returns the names of the consumers that have applied or dead-lettered a message, sorted.
+    async fn consumers(&self) -> Result<Vec<String>, InboxAdminError>;
+
+    /// Returns up to `limit` messages that `consumer` applied at or after `since` and whose ids
+    /// are greater than `after`, by ascending id.
+    async fn applied(
+        &self,
+        consumer: &str,
+        since: DateTime<Utc>,
+        after: Uuid,
+        limit: u32,
+    ) -> Result<Vec<Sighting>, InboxAdminError>;
+
+    /// Returns whether the inbox still holds an id that `consumer` applied before `time`.
+    async fn reaches_back(
+        &self,
+        consumer: &str,
+        time: DateTime<Utc>,
+    ) -> Result<bool, InboxAdminError>;
+
+    /// Returns the time up to which ids of `consumer` were pruned, or `None` if no prune is
+    /// recorded.
+    async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxAdminError>;
+
+    /// Returns whether `consumer` has applied the message `id` and the id is not yet pruned.
+    async fn has_applied(&self, consumer: &str, id: Uuid) -> Result<bool, InboxAdminError> {
+        let before = Uuid::from_u128(id.as_u128().saturating_sub(1));
+        let next = self.applied(consumer, DateTime::UNIX_EPOCH, before, 1);
+        Ok(next.await?.first().is_some_and(|next| next.id == id))
+    }
+}
+
+/// Why an [`InboxAdmin`] operation failed. The text completes "failed to …".
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum InboxAdminError {
+    /// The database is unavailable. The same call may succeed later.
+    #[error("reach the inbox: {0}")]
+    Outage(#[source] Box<dyn StdError + Send + Sync>),
+    /// The inbox's schema, or one of its tables or columns, does not exist.
+    #[error("use the inbox: {0}")]
+    Missing(#[source] Box<dyn StdError + Send + Sync>),
+    /// The login lacks a privilege.
+    #[error("use the inbox: {0}")]
+    Denied(#[source] Box<dyn StdError + Send + Sync>),
+    /// Any other error from the database.
+    #[error("use the inbox: {0}")]
+    Other(#[source] Box<dyn StdError + Send + Sync>),
+}

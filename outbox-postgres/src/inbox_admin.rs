@@ -1,0 +1,99 @@
+//! The operator's port to the inbox: the methods of [`PostgresInbox`], with classified errors.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use chrono::{DateTime, Utc};
+use outbox_core::{
+    ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, InboxAdmin, InboxAdminError,
+    InboxError, Sighting,
+};
+use uuid::Uuid;
+
+use crate::inbox::{PostgresInbox, code};
+
+#[async_trait]
+impl InboxAdmin for PostgresInbox {
+    async fn dead_letters(
+        &self,
+        filter: &DeadLetterFilter,
+    ) -> Result<Vec<DeadLetter>, InboxAdminError> {
+        Self::dead_letters(self, filter).await.map_err(classify)
+    }
+
+    async fn dead_letter_content(
+        &self,
+        id: i64,
+    ) -> Result<Option<DeadLetterContent>, InboxAdminError> {
+        Self::dead_letter_content(self, id).await.map_err(classify)
+    }
+
+    async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxAdminError> {
+        Self::remove_dead_letter(self, id).await.map_err(classify)
+    }
+
+    async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError> {
+        Self::prune(self, age).await.map_err(classify)
+    }
+
+    async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxAdminError> {
+        Self::standings(self).await.map_err(classify)
+    }
+
+    async fn consumers(&self) -> Result<Vec<String>, InboxAdminError> {
+        Self::consumers(self).await.map_err(classify)
+    }
+
+    async fn applied(
+        &self,
+        consumer: &str,
+        since: DateTime<Utc>,
+        after: Uuid,
+        limit: u32,
+    ) -> Result<Vec<Sighting>, InboxAdminError> {
+        Self::applied(self, consumer, since, after, limit)
+            .await
+            .map_err(classify)
+    }
+
+    async fn reaches_back(
+        &self,
+        consumer: &str,
+        time: DateTime<Utc>,
+    ) -> Result<bool, InboxAdminError> {
+        Self::reaches_back(self, consumer, time)
+            .await
+            .map_err(classify)
+    }
+
+    async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxAdminError> {
+        Self::pruned_up_to(self, consumer).await.map_err(classify)
+    }
+}
+
+/// The inbox's schema does not exist. Carried inside [`InboxError::Other`].
+#[derive(Debug, thiserror::Error)]
+#[error("schema {0:?} does not exist")]
+pub(crate) struct NoSchema(pub String);
+
+/// A missing privilege, with the SQL that grants it. Carried inside [`InboxError::Other`].
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct NoPrivilege(pub String);
+
+/// Classifies by SQLSTATE, because the server's messages depend on `lc_messages`.
+fn classify(error: InboxError) -> InboxAdminError {
+    let cause = match error {
+        InboxError::Outage(cause) => return InboxAdminError::Outage(cause),
+        InboxError::Other(cause) => cause,
+    };
+    match cause.downcast_ref().and_then(code).as_deref() {
+        // invalid_schema_name, undefined_table, undefined_column
+        Some("3F000" | "42P01" | "42703") => InboxAdminError::Missing(cause),
+        // insufficient_privilege
+        Some("42501") => InboxAdminError::Denied(cause),
+        _ if cause.is::<NoSchema>() => InboxAdminError::Missing(cause),
+        _ if cause.is::<NoPrivilege>() => InboxAdminError::Denied(cause),
+        _ => InboxAdminError::Other(cause),
+    }
+}
