@@ -1,7 +1,7 @@
 //! How the process ends: one enum, one mapping from every error, one table in `docs/cli.md`.
 
 use outbox_broker_adapters::ConnectError;
-use outbox_core::StoreError;
+use outbox_core::{InboxAdminError, StoreError};
 use outbox_relay::HttpError;
 use serde::Serialize;
 
@@ -110,6 +110,22 @@ impl From<StoreError> for Problem {
             _ => Exit::Failed,
         };
         Self::new(exit, error.to_string())
+    }
+}
+
+impl From<InboxAdminError> for Problem {
+    fn from(error: InboxAdminError) -> Self {
+        let text = error.to_string();
+        match error {
+            InboxAdminError::Outage(_) => Self::new(Exit::Unreachable, text),
+            InboxAdminError::Missing(_) => {
+                let cure = "no inbox is there. Cure: name the consumer's database with --store (and \
+                            its schema with --schema); its inbox makes the tables by migrate()";
+                Self::new(Exit::Schema, format!("{text}: {cure}"))
+            }
+            InboxAdminError::Denied(_) => Self::new(Exit::Refused, text),
+            _ => Self::new(Exit::Failed, text),
+        }
     }
 }
 

@@ -1,15 +1,22 @@
 //! Opens the configured store, whichever it is.
+//!
+//! [`backend`] is the only place where the CLI chooses a kind of store. A new kind needs a scheme
+//! in [`StoreUrl`], an arm in [`backend`] and a file beside `postgres.rs` and `sqlite.rs`.
 
-use std::path::{Path, PathBuf};
+mod inbox;
+mod postgres;
+mod sqlite;
+
+use std::path::PathBuf;
 use std::sync::Arc;
 
-use outbox_core::{Admin, PreparedStore, Store};
-use outbox_postgres::{PostgresOptions, PostgresStore};
-use outbox_sqlite::SqliteStore;
+use async_trait::async_trait;
+use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Store};
 use sqlx::postgres::PgConnectOptions;
 
 use crate::config::StoreSettings;
 use crate::exit::{Exit, Problem};
+pub use inbox::InboxAddress;
 
 /// A store's address, told apart by its scheme.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -140,82 +147,53 @@ pub enum IfMissing {
     Fail,
 }
 
-/// Opens the store. An embedded one is also brought to this program's schema when it may be
-/// created; a Postgres one is migrated by `outbox migrate` only.
+/// The ports of one kind of store, at one address. Nothing is opened until a method asks for it.
+#[async_trait]
+pub trait Backend: Send + Sync {
+    /// Opens the store. An embedded one is also brought to this program's schema when it may be
+    /// created; a Postgres one is migrated by `outbox migrate` only.
+    async fn open(&self, missing: IfMissing) -> Result<OpenStore, Problem>;
+
+    /// Opens the inbox in this database, which need not hold an outbox.
+    async fn inbox(&self) -> Result<Arc<dyn InboxAdmin>, Problem>;
+
+    /// Where prepared messages are kept: over connections of their own, so that those who prepare
+    /// many delay nobody.
+    async fn prepared(&self) -> Result<Arc<dyn PreparedStore>, Problem>;
+
+    /// Creates or upgrades the schema. Returns its version, and the steps that this login lacked
+    /// the privileges for.
+    async fn migrate(&self, trust_owner: Option<&str>) -> Result<(u32, Vec<Finding>), Problem>;
+
+    /// Returns whether the store does not exist yet and a relay would create it.
+    fn is_to_be_made(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the `schema` setting applies to this kind of store.
+    fn has_schemas(&self) -> bool {
+        false
+    }
+}
+
+/// Returns the backend for the store's URL.
+///
+/// # Errors
+/// [`Exit::Config`] if the URL is invalid.
+pub fn backend(settings: &StoreSettings) -> Result<Box<dyn Backend>, Problem> {
+    let url = StoreUrl::parse(settings.url.expose()).map_err(|e| Problem::new(Exit::Config, e))?;
+    Ok(match url {
+        StoreUrl::Postgres(url) => Box::new(postgres::Postgres::new(url, settings)),
+        StoreUrl::Sqlite(path) => Box::new(sqlite::Sqlite { path }),
+    })
+}
+
+/// Opens the configured store: see [`Backend::open`].
 ///
 /// # Errors
 /// [`Exit::Unreachable`] and what the store said, without the password.
 pub async fn open(settings: &StoreSettings, missing: IfMissing) -> Result<OpenStore, Problem> {
-    match StoreUrl::parse(settings.url.expose()).map_err(|e| Problem::new(Exit::Config, e))? {
-        StoreUrl::Postgres(url) => {
-            let store = postgres(settings, url).await?;
-            Ok(OpenStore {
-                store: Arc::new(store.clone()),
-                admin: Arc::new(store),
-            })
-        }
-        StoreUrl::Sqlite(path) => {
-            prepare_folder(&path, missing)?;
-            let store = SqliteStore::open(&path).await?;
-            match missing {
-                IfMissing::Create => drop(store.migrate().await?),
-                IfMissing::Fail => store.check().await?,
-            }
-            Ok(OpenStore {
-                store: Arc::new(store.clone()),
-                admin: Arc::new(store),
-            })
-        }
-    }
-}
-
-/// The store at `url`, for what only PostgreSQL has.
-///
-/// # Errors
-/// As [`open`].
-pub async fn postgres(settings: &StoreSettings, url: String) -> Result<PostgresStore, Problem> {
-    let options = PostgresOptions {
-        url,
-        schema: settings.schema.clone(),
-        pooled: settings.pooled,
-    };
-    Ok(PostgresStore::connect(options).await?)
-}
-
-/// Where prepared messages are kept: over connections of their own, so that those who prepare many delay nobody.
-///
-/// # Errors
-/// As [`open`]; [`Exit::Config`] for an embedded store.
-pub async fn prepared(settings: &StoreSettings) -> Result<Arc<dyn PreparedStore>, Problem> {
-    match StoreUrl::parse(settings.url.expose()).map_err(|e| Problem::new(Exit::Config, e))? {
-        StoreUrl::Postgres(url) => Ok(Arc::new(postgres(settings, url).await?)),
-        StoreUrl::Sqlite(_) => {
-            let text = "serve prepared messages: [prepared] needs a store on PostgreSQL, and store.url leads to an \
-                        embedded one. Take the section out, or name another store";
-            Err(Problem::new(Exit::Config, text))
-        }
-    }
-}
-
-fn prepare_folder(path: &Path, missing: IfMissing) -> Result<(), Problem> {
-    if path.exists() {
-        return Ok(());
-    }
-    if missing == IfMissing::Fail {
-        let text = format!(
-            "open the store: {} does not exist. Cure: start `outbox relay` here, run `outbox \
-             migrate`, or name the store with --store",
-            path.display()
-        );
-        return Err(Problem::new(Exit::Schema, text));
-    }
-    match path.parent() {
-        Some(folder) => std::fs::create_dir_all(folder).map_err(|e| {
-            let text = format!("create the store's folder {}: {e}", folder.display());
-            Problem::new(Exit::Unreachable, text)
-        }),
-        None => Ok(()),
-    }
+    backend(settings)?.open(missing).await
 }
 
 #[cfg(test)]

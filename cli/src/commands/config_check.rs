@@ -12,7 +12,7 @@ use crate::brokers;
 use crate::config::{ClientSection, InboxSettings, ReconcileSettings, Settings};
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, table};
-use crate::store::{IfMissing, StoreUrl, open};
+use crate::store::{IfMissing, backend, open};
 
 #[derive(Debug, Serialize)]
 struct Checked {
@@ -192,8 +192,7 @@ async fn connect(settings: &Settings) -> (Exit, Vec<Connection>, Option<Vec<Diff
 }
 
 fn is_to_be_made(settings: &Settings) -> bool {
-    let url = StoreUrl::parse(settings.store.url.expose());
-    matches!(url, Ok(StoreUrl::Sqlite(path)) if !path.exists())
+    backend(&settings.store).is_ok_and(|store| store.is_to_be_made())
 }
 
 fn human(checked: &Checked) -> String {

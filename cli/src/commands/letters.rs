@@ -6,10 +6,9 @@ mod redrive;
 mod wanted;
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
-use outbox_core::{DeadLetter, DeadLetterContent, DeadLetterFilter, InboxError};
-use outbox_postgres::{PostgresInbox, PostgresOptions, PostgresStore};
-use outbox_sqlite::SqliteInbox;
+use outbox_core::{DeadLetter, DeadLetterContent, InboxAdmin};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -20,14 +19,8 @@ use crate::args::{LetterSelection, Letters, LettersList};
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, line, table, thousands};
-use crate::store::StoreUrl;
+use crate::store::backend;
 use wanted::{Wanted, selected};
-
-/// The inbox, whichever database it is in.
-pub(super) enum Inbox {
-    Postgres(PostgresInbox),
-    Sqlite(SqliteInbox),
-}
 
 #[derive(Debug, Serialize)]
 struct Listed {
@@ -91,7 +84,7 @@ async fn forget(
     output: Output,
 ) -> Result<Exit, Problem> {
     let inbox = open(&settings.store).await?;
-    let ids = selected(args, false, &inbox).await?;
+    let ids = selected(args, false, &*inbox).await?;
     if args.consent.dry_run {
         return Planned::tell(ids.len(), "forgotten", output);
     }
@@ -102,7 +95,7 @@ async fn forget(
         ask::confirm(&doing, &question, output)?;
     }
     for id in &ids {
-        inbox.remove(*id).await?;
+        inbox.remove_dead_letter(*id).await?;
     }
     output.emit(&Forgotten { forgotten: &ids }, |f| {
         let count = thousands(f.forgotten.len() as u64);
@@ -122,7 +115,7 @@ async fn list(args: &LettersList, settings: &Settings, output: Output) -> Result
         }
     };
     let wanted = Wanted::new(&args.filter, args.all)?;
-    wanted.each(&inbox, args.after, take).await?;
+    wanted.each(&*inbox, args.after, take).await?;
     let full = letters.len() == limit;
     let next = letters.last().filter(|_| full).map(|letter| letter.id);
     output.emit(&Listed { letters, next }, human_list)?;
@@ -143,93 +136,29 @@ async fn groups(args: &LettersList, settings: &Settings, output: Output) -> Resu
         ControlFlow::Continue(())
     };
     let wanted = Wanted::new(&args.filter, args.all)?;
-    wanted.each(&inbox, 0, take).await?;
+    wanted.each(&*inbox, 0, take).await?;
     let act = "`outbox dead redrive --group GROUP --broker URL` puts those of one back";
     output.emit(&counter.grouped(), |grouped| human_groups(grouped, act))?;
     Ok(Exit::Ok)
 }
 
 async fn show(id: i64, settings: &Settings, output: Output) -> Result<Exit, Problem> {
-    let content = open(&settings.store).await?.content(id).await?;
+    let content = content(&*open(&settings.store).await?, id).await?;
     output.emit(&Shown::from(content), human_letter)?;
     Ok(Exit::Ok)
 }
 
-impl Inbox {
-    /// The letters that match, oldest first.
-    pub(super) async fn dead_letters(
-        &self,
-        filter: &DeadLetterFilter,
-    ) -> Result<Vec<DeadLetter>, Problem> {
-        let letters = match self {
-            Self::Postgres(inbox) => inbox.dead_letters(filter).await,
-            Self::Sqlite(inbox) => inbox.dead_letters(filter).await,
-        };
-        letters.map_err(problem)
-    }
-
-    /// One letter with what it says.
-    async fn content(&self, id: i64) -> Result<DeadLetterContent, Problem> {
-        let content = match self {
-            Self::Postgres(inbox) => inbox.dead_letter_content(id).await,
-            Self::Sqlite(inbox) => inbox.dead_letter_content(id).await,
-        };
-        content.map_err(problem)?.ok_or_else(|| {
-            let text =
-                format!("find dead letter {id}: `outbox dead letters --all` shows what there is");
-            Problem::new(Exit::NotFound, text)
-        })
-    }
-
-    async fn remove(&self, id: i64) -> Result<bool, Problem> {
-        let removed = match self {
-            Self::Postgres(inbox) => inbox.remove_dead_letter(id).await,
-            Self::Sqlite(inbox) => inbox.remove_dead_letter(id).await,
-        };
-        removed.map_err(problem)
-    }
+/// One letter with what it says.
+async fn content(inbox: &dyn InboxAdmin, id: i64) -> Result<DeadLetterContent, Problem> {
+    inbox.dead_letter_content(id).await?.ok_or_else(|| {
+        let text =
+            format!("find dead letter {id}: `outbox dead letters --all` shows what there is");
+        Problem::new(Exit::NotFound, text)
+    })
 }
 
-pub(super) async fn open(settings: &StoreSettings) -> Result<Inbox, Problem> {
-    let config = |text| Problem::new(Exit::Config, text);
-    match StoreUrl::parse(settings.url.expose()).map_err(config)? {
-        StoreUrl::Postgres(url) => {
-            let (schema, pooled) = (settings.schema.clone(), settings.pooled);
-            let options = PostgresOptions {
-                url,
-                schema,
-                pooled,
-            };
-            let inbox = PostgresStore::connect(options).await?.inbox();
-            Ok(Inbox::Postgres(inbox))
-        }
-        StoreUrl::Sqlite(path) if !path.exists() => {
-            let text = format!("open the inbox: {} does not exist", path.display());
-            Err(Problem::new(Exit::Schema, text))
-        }
-        StoreUrl::Sqlite(path) => {
-            let pool = outbox_sqlite::pool(&path).await?;
-            Ok(Inbox::Sqlite(SqliteInbox::new(pool)))
-        }
-    }
-}
-
-pub(super) fn problem(error: InboxError) -> Problem {
-    let text = error.to_string();
-    match error {
-        InboxError::Outage(_) => Problem::new(Exit::Unreachable, text),
-        InboxError::Other(_)
-            if text.contains("no such table") || text.contains("does not exist") =>
-        {
-            let cure = "no inbox is there. Cure: name the consumer's database with --store (and \
-                        its schema with --schema); its inbox makes the tables by migrate()";
-            Problem::new(Exit::Schema, format!("{text}: {cure}"))
-        }
-        InboxError::Other(_) if text.contains("permission denied") => {
-            Problem::new(Exit::Refused, text)
-        }
-        InboxError::Other(_) => Problem::new(Exit::Failed, text),
-    }
+async fn open(settings: &StoreSettings) -> Result<Arc<dyn InboxAdmin>, Problem> {
+    backend(settings)?.inbox().await
 }
 
 impl From<DeadLetterContent> for Shown {

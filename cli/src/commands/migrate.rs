@@ -1,6 +1,6 @@
 //! `outbox migrate`: creates or upgrades the schema, or prints what would.
 
-use outbox_core::{Admin, Finding, Severity};
+use outbox_core::Finding;
 use outbox_migrations::{POSTGRES_VERSION, postgres_script};
 use serde::Serialize;
 
@@ -8,10 +8,7 @@ use crate::args::Migrate;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
-use crate::store::{IfMissing, StoreUrl, open, postgres};
-
-/// Checks of the doctor that say what this login could not do.
-const RIGHTS: [&str; 3] = ["roles", "relay_settings", "function_rights"];
+use crate::store::backend;
 
 #[derive(Debug, Serialize)]
 struct Migrated {
@@ -35,21 +32,8 @@ pub async fn run(args: &Migrate, settings: &Settings, output: Output) -> Result<
     if args.print {
         return print(args, settings, output);
     }
-    let url = StoreUrl::parse(settings.store.url.expose());
-    let migrated = match url.map_err(|e| Problem::new(Exit::Config, e))? {
-        StoreUrl::Postgres(url) => {
-            let store = postgres(&settings.store, url).await?;
-            let schema_version = match &args.trust_owner {
-                Some(owner) => store.migrate_trusting(owner).await?,
-                None => store.migrate().await?,
-            };
-            (schema_version, undone(&store).await)
-        }
-        StoreUrl::Sqlite(_) => {
-            let store = open(&settings.store, IfMissing::Create).await?;
-            (store.admin.migrate().await?, Vec::new())
-        }
-    };
+    let store = backend(&settings.store)?;
+    let migrated = store.migrate(args.trust_owner.as_deref()).await?;
     let migrated = Migrated {
         store: settings.store.url.masked_url(),
         schema_version: migrated.0,
@@ -57,19 +41,6 @@ pub async fn run(args: &Migrate, settings: &Settings, output: Output) -> Result<
     };
     output.emit(&migrated, human)?;
     Ok(Exit::Ok)
-}
-
-/// What is left for somebody with more rights. The schema is as it should be, so that the doctor failing is no
-/// failure of this command.
-async fn undone(store: &dyn Admin) -> Vec<Finding> {
-    let findings = store.doctor().await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "the roles could not be examined: run `outbox doctor`");
-        Vec::new()
-    });
-    let undone = findings
-        .into_iter()
-        .filter(|f| f.severity != Severity::Ok && RIGHTS.contains(&f.check.as_str()));
-    undone.collect()
 }
 
 fn human(migrated: &Migrated) -> String {

@@ -15,7 +15,7 @@ use crate::brokers;
 use crate::config::{Alerts, Settings};
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
-use crate::store::{IfMissing, open, prepared};
+use crate::store::{IfMissing, backend, open};
 
 /// What was run, for `--json`: printed when it has stopped.
 #[derive(Debug, Serialize)]
@@ -162,7 +162,7 @@ async fn prepared_options(settings: &Settings) -> Result<Option<PreparedOptions>
         return Ok(None);
     };
     Ok(Some(PreparedOptions {
-        store: prepared(&settings.store).await?,
+        store: backend(&settings.store)?.prepared().await?,
         http,
         clients: section.clients.clone(),
         undecided_max: section.undecided_max.0,

@@ -3,20 +3,18 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use outbox_core::ConsumerStatus;
+use outbox_core::{ConsumerStatus, InboxAdmin};
 use outbox_relay::{Consumers, Watching};
 use tokio::sync::OnceCell;
 
-use super::letters::{self, Inbox};
-use super::reconcile::inbox::connect;
 use crate::config::{InboxSettings, Secret, Settings, unapplied_after};
 use crate::exit::Problem;
+use crate::store::InboxAddress;
 
 /// An inbox, opened when it is first asked: one that is away must not keep the relay from starting.
 struct Watched {
-    of: InboxSettings,
-    settings: Settings,
-    inbox: OnceCell<Inbox>,
+    address: InboxAddress,
+    inbox: OnceCell<Arc<dyn InboxAdmin>>,
 }
 
 /// What the relay of these settings is to watch.
@@ -41,8 +39,7 @@ pub fn watching(settings: &Settings) -> Vec<Watching> {
         .map(|of| Watching {
             unapplied_after: of.unapplied_after.0,
             consumers: Arc::new(Watched {
-                of: of.clone(),
-                settings: settings.clone(),
+                address: InboxAddress::new(of.url.expose(), of.schema.as_ref(), settings),
                 inbox: OnceCell::new(),
             }),
         })
@@ -52,21 +49,8 @@ pub fn watching(settings: &Settings) -> Vec<Watching> {
 #[async_trait]
 impl Consumers for Watched {
     async fn standings(&self) -> Result<Vec<ConsumerStatus>, String> {
-        let (url, schema) = (self.of.url.expose(), self.of.schema.as_ref());
-        let standings = async {
-            let open = || connect(url, schema, &self.settings);
-            self.inbox.get_or_try_init(open).await?.standings().await
-        };
-        standings.await.map_err(|problem: Problem| problem.text)
-    }
-}
-
-impl Inbox {
-    async fn standings(&self) -> Result<Vec<ConsumerStatus>, Problem> {
-        let standings = match self {
-            Self::Postgres(inbox) => inbox.standings().await,
-            Self::Sqlite(inbox) => inbox.standings().await,
-        };
-        standings.map_err(letters::problem)
+        let inbox = self.inbox.get_or_try_init(|| self.address.open()).await;
+        let standings = inbox.map_err(|problem| problem.text)?.standings().await;
+        standings.map_err(|error| Problem::from(error).text)
     }
 }

@@ -11,10 +11,10 @@ use uuid::Uuid;
 
 use super::wanted::{Wanted, each, picked};
 use crate::args::{DeadFilter, DeadResend};
-use crate::commands::reconcile::inbox;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, Unit, line, thousands};
+use crate::store::InboxAddress;
 
 /// How often the store is looked at.
 const LOOK: Duration = Duration::from_millis(500);
@@ -188,7 +188,9 @@ async fn applied(
     id: Uuid,
     deadline: Instant,
 ) -> Result<(), Problem> {
-    let inbox = inbox::connect(url, args.inbox_schema.as_ref(), settings).await?;
+    let inbox = InboxAddress::new(url, args.inbox_schema.as_ref(), settings)
+        .open()
+        .await?;
     let consumer = args.consumer.as_deref().unwrap_or_default();
     while !inbox.has_applied(consumer, id).await? {
         if Instant::now() >= deadline {

@@ -10,13 +10,13 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use outbox_broker_adapters::ConnectError;
 use outbox_core::{
-    Batch, Broker, DeadLetterContent, Fence, Headers, Outcome, Pending, Seq, Stopped,
+    Batch, Broker, DeadLetterContent, Fence, Headers, InboxAdmin, Outcome, Pending, Seq, Stopped,
 };
 use serde::Serialize;
 use uuid::Uuid;
 
 use super::wanted::selected;
-use super::{Inbox, Planned, open};
+use super::{Planned, content, open};
 use crate::args;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
@@ -69,10 +69,10 @@ pub async fn run(
 ) -> Result<Exit, Problem> {
     let (inbox, selection) = (open(&settings.store).await?, &args.selection);
     // What was applied since would only be dropped by the inbox.
-    let ids = selected(selection, false, &inbox).await?;
+    let ids = selected(selection, false, &*inbox).await?;
     // Everything that was named is looked at before anything is done.
     for id in &selection.ids {
-        pending(0, inbox.content(*id).await?)?;
+        pending(0, content(&*inbox, *id).await?)?;
     }
     if selection.consent.dry_run {
         return Planned::tell(ids.len(), "put back", output);
@@ -86,7 +86,7 @@ pub async fn run(
     for ids in ids.chunks(BATCH) {
         let mut letters = Vec::new();
         for &id in ids {
-            let content = inbox.content(id).await?;
+            let content = content(&*inbox, id).await?;
             let consumer = content.letter.consumer.clone();
             seq += 1;
             match pending(seq, content) {
@@ -102,7 +102,7 @@ pub async fn run(
             }
         }
         for letters in letters.chunk_by(|a, b| a.consumer == b.consumer) {
-            put_back(&*broker, &inbox, letters, &mut done.redriven).await?;
+            put_back(&*broker, &*inbox, letters, &mut done.redriven).await?;
         }
         bar.inc(ids.len() as u64);
     }
@@ -117,7 +117,7 @@ pub async fn run(
 /// Puts back records that one consumer gave up, and forgets the letters of those that are durable.
 async fn put_back(
     broker: &dyn Broker,
-    inbox: &Inbox,
+    inbox: &dyn InboxAdmin,
     letters: &[Letter],
     redriven: &mut Vec<PutBack>,
 ) -> Result<(), Problem> {
@@ -144,7 +144,7 @@ async fn put_back(
     for letter in letters {
         let error = match outcomes.next() {
             Some(Outcome::Sent { duplicate: false }) => {
-                inbox.remove(letter.id).await?;
+                inbox.remove_dead_letter(letter.id).await?;
                 redriven.push(PutBack {
                     id: letter.id,
                     message_id: letter.message.id,

@@ -3,9 +3,9 @@
 use std::ops::ControlFlow;
 
 use chrono::Utc;
-use outbox_core::{DeadLetter, DeadLetterFilter};
+use outbox_core::{DeadLetter, DeadLetterFilter, InboxAdmin};
 
-use super::Inbox;
+use super::content;
 use crate::args::{LetterFilter, LetterSelection};
 use crate::commands::dead::cause::{cause, group};
 use crate::commands::dead::wanted::{Window, window};
@@ -35,7 +35,7 @@ impl<'a> Wanted<'a> {
     /// Tells `take` of every letter behind the id `after`, oldest first, until it has enough.
     pub async fn each(
         &self,
-        inbox: &Inbox,
+        inbox: &dyn InboxAdmin,
         after: i64,
         mut take: impl FnMut(DeadLetter) -> ControlFlow<()>,
     ) -> Result<(), Problem> {
@@ -79,10 +79,10 @@ impl<'a> Wanted<'a> {
 pub(super) async fn selected(
     args: &LetterSelection,
     applied_since: bool,
-    inbox: &Inbox,
+    inbox: &dyn InboxAdmin,
 ) -> Result<Vec<i64>, Problem> {
     for id in &args.ids {
-        inbox.content(*id).await?;
+        content(inbox, *id).await?;
     }
     let mut ids = args.ids.clone();
     if ids.is_empty() {

@@ -4,19 +4,18 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
-use outbox_core::{DeadLetterFilter, Ledger, LedgerError, Sighting};
+use outbox_core::{DeadLetterFilter, InboxAdmin, Ledger, LedgerError, Sighting};
 use outbox_reconcile::limits::{MARGIN, PAGE_ROWS};
 use uuid::Uuid;
 
 use crate::args;
-use crate::commands::letters::{self, Inbox};
-use crate::config::{Secret, Settings, StoreSettings};
+use crate::config::Settings;
 use crate::exit::{Exit, Problem};
-use crate::redact::redact_url;
+use crate::store::InboxAddress;
 
 /// One consumer of an inbox.
 pub(super) struct Applied {
-    inbox: Arc<Inbox>,
+    inbox: Arc<dyn InboxAdmin>,
     consumer: String,
     since: DateTime<Utc>,
     /// The last id that was read; `None` when all were.
@@ -29,45 +28,16 @@ pub(super) struct Applied {
     held_since: Option<DateTime<Utc>>,
 }
 
-/// The inbox at `url`.
-pub(in crate::commands) async fn connect(
-    url: &str,
-    schema: Option<&String>,
-    settings: &Settings,
-) -> Result<Inbox, Problem> {
-    let place = StoreSettings {
-        url: Secret::new(url),
-        schema: schema.unwrap_or(&settings.store.schema).clone(),
-        pooled: settings.store.pooled,
-    };
-    let inbox = letters::open(&place).await;
-    inbox.map_err(|problem| named(problem, url, schema, settings))
-}
-
-/// What is wrong with the inbox at `url`.
-fn named(problem: Problem, url: &str, schema: Option<&String>, settings: &Settings) -> Problem {
-    let text = match problem.exit {
-        Exit::Schema if url.starts_with("postgres") => format!(
-            "schema {:?} holds no inbox. Cure: name the one that does with --inbox-schema",
-            schema.unwrap_or(&settings.store.schema)
-        ),
-        _ => problem.text.replace("store.url: ", ""),
-    };
-    // The whole address, for a password may hold what ends one within a text.
-    let place = redact_url(url);
-    Problem::new(problem.exit, format!("open the inbox {place}: {text}"))
-}
-
 /// The consumers of the inbox at `url` that are wanted.
 pub(super) async fn open(
     url: &str,
     args: &args::Reconcile,
     settings: &Settings,
 ) -> Result<Vec<Applied>, Problem> {
-    let schema = args.inbox_schema.as_ref();
-    let named = |problem| named(problem, url, schema, settings);
-    let inbox = Arc::new(connect(url, schema, settings).await?);
-    let there = inbox.consumers().await.map_err(named)?;
+    let address = InboxAddress::new(url, args.inbox_schema.as_ref(), settings);
+    let named = |problem| address.named(problem);
+    let inbox = address.open().await?;
+    let there = inbox.consumers().await.map_err(|e| named(e.into()))?;
     let wanted = match (args.consumer.as_slice(), there.is_empty()) {
         ([], false) => there,
         ([], true) => {
@@ -178,59 +148,6 @@ impl Ledger for Applied {
     }
 }
 
-impl Inbox {
-    /// Whether `consumer` has applied the message `id`.
-    pub(in crate::commands) async fn has_applied(
-        &self,
-        consumer: &str,
-        id: Uuid,
-    ) -> Result<bool, Problem> {
-        let before = Uuid::from_u128(id.as_u128().saturating_sub(1));
-        let next = self
-            .applied(consumer, DateTime::UNIX_EPOCH, before, 1)
-            .await?;
-        Ok(next.first().is_some_and(|next| next.id == id))
-    }
-
-    async fn consumers(&self) -> Result<Vec<String>, Problem> {
-        let consumers = match self {
-            Self::Postgres(inbox) => inbox.consumers().await,
-            Self::Sqlite(inbox) => inbox.consumers().await,
-        };
-        consumers.map_err(letters::problem)
-    }
-
-    async fn reaches_back(&self, consumer: &str, time: DateTime<Utc>) -> Result<bool, Problem> {
-        let reaches_back = match self {
-            Self::Postgres(inbox) => inbox.reaches_back(consumer, time).await,
-            Self::Sqlite(inbox) => inbox.reaches_back(consumer, time).await,
-        };
-        reaches_back.map_err(letters::problem)
-    }
-
-    async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, Problem> {
-        let pruned = match self {
-            Self::Postgres(inbox) => inbox.pruned_up_to(consumer).await,
-            Self::Sqlite(inbox) => inbox.pruned_up_to(consumer).await,
-        };
-        pruned.map_err(letters::problem)
-    }
-
-    async fn applied(
-        &self,
-        consumer: &str,
-        since: DateTime<Utc>,
-        after: Uuid,
-        limit: u32,
-    ) -> Result<Vec<Sighting>, Problem> {
-        let applied = match self {
-            Self::Postgres(inbox) => inbox.applied(consumer, since, after, limit).await,
-            Self::Sqlite(inbox) => inbox.applied(consumer, since, after, limit).await,
-        };
-        applied.map_err(letters::problem)
-    }
-}
-
 fn failed(problem: Problem) -> LedgerError {
     match problem.exit {
         Exit::Unreachable => LedgerError::Outage(problem.text),
@@ -260,7 +177,7 @@ mod tests {
         )
         .await;
         let mut ledger = Applied {
-            inbox: Arc::new(Inbox::Sqlite(inbox)),
+            inbox: Arc::new(inbox),
             consumer: "billing".to_owned(),
             since: Utc::now() - MARGIN,
             after: Some(Uuid::nil()),

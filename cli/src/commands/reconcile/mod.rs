@@ -2,7 +2,7 @@
 
 mod html;
 mod ids;
-pub(super) mod inbox;
+mod inbox;
 mod scheduled;
 mod told;
 

@@ -1,0 +1,78 @@
+//! The ports of a PostgreSQL store.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Severity};
+use outbox_postgres::{PostgresOptions, PostgresStore};
+
+use super::{Backend, IfMissing, OpenStore};
+use crate::config::StoreSettings;
+use crate::exit::Problem;
+
+/// Checks of the doctor that say what this login could not do.
+const RIGHTS: [&str; 3] = ["roles", "relay_settings", "function_rights"];
+
+pub(super) struct Postgres {
+    options: PostgresOptions,
+}
+
+impl Postgres {
+    pub fn new(url: String, settings: &StoreSettings) -> Self {
+        let options = PostgresOptions {
+            url,
+            schema: settings.schema.clone(),
+            pooled: settings.pooled,
+        };
+        Self { options }
+    }
+
+    async fn connect(&self) -> Result<PostgresStore, Problem> {
+        Ok(PostgresStore::connect(self.options.clone()).await?)
+    }
+}
+
+#[async_trait]
+impl Backend for Postgres {
+    async fn open(&self, _: IfMissing) -> Result<OpenStore, Problem> {
+        let store = self.connect().await?;
+        Ok(OpenStore {
+            store: Arc::new(store.clone()),
+            admin: Arc::new(store),
+        })
+    }
+
+    async fn inbox(&self) -> Result<Arc<dyn InboxAdmin>, Problem> {
+        Ok(Arc::new(self.connect().await?.inbox()))
+    }
+
+    async fn prepared(&self) -> Result<Arc<dyn PreparedStore>, Problem> {
+        Ok(Arc::new(self.connect().await?))
+    }
+
+    async fn migrate(&self, trust_owner: Option<&str>) -> Result<(u32, Vec<Finding>), Problem> {
+        let store = self.connect().await?;
+        let schema_version = match trust_owner {
+            Some(owner) => store.migrate_trusting(owner).await?,
+            None => store.migrate().await?,
+        };
+        Ok((schema_version, undone(&store).await))
+    }
+
+    fn has_schemas(&self) -> bool {
+        true
+    }
+}
+
+/// What is left for somebody with more rights. The schema is as it should be, so that the doctor failing is no
+/// failure of this command.
+async fn undone(store: &dyn Admin) -> Vec<Finding> {
+    let findings = store.doctor().await.unwrap_or_else(|error| {
+        tracing::warn!(%error, "the roles could not be examined: run `outbox doctor`");
+        Vec::new()
+    });
+    let undone = findings
+        .into_iter()
+        .filter(|f| f.severity != Severity::Ok && RIGHTS.contains(&f.check.as_str()));
+    undone.collect()
+}
