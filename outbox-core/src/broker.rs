@@ -35,6 +35,30 @@ pub trait Broker: Send + Sync {
     /// Dropping the future leaves it unknown which messages were accepted; they are published again
     /// later. The relay drops it when it takes much longer than [`Batch::patience`].
     async fn publish(&self, batch: &Batch) -> Answer;
+
+    /// Like [`Broker::publish`], and also returns where each message was stored, in the batch's
+    /// order. The position is `None` for a message that this call did not store, and for every
+    /// message of a broker that does not report positions.
+    async fn publish_with_positions(&self, batch: &Batch) -> (Answer, Vec<Option<Position>>) {
+        (self.publish(batch).await, vec![None; batch.messages.len()])
+    }
+}
+
+/// Where a broker stored a message within its topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Position {
+    /// The partition.
+    pub partition: i32,
+    /// The offset in that partition.
+    pub offset: i64,
+}
+
+impl Position {
+    /// Returns the position at `offset` of `partition`.
+    pub fn new(partition: i32, offset: i64) -> Self {
+        Self { partition, offset }
+    }
 }
 
 /// What a broker can promise.

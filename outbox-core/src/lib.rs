@@ -46,7 +46,9 @@ mod trace;
 
 pub use admin::*;
 pub use alert::{Alert, AlertKind, AlertSink, AlertState};
-pub use broker::{Answer, Batch, Broker, Capabilities, CheckError, Fence, Outcome, Stopped};
+pub use broker::{
+    Answer, Batch, Broker, Capabilities, CheckError, Fence, Outcome, Position, Stopped,
+};
 pub use clock::{Clock, SystemClock};
 pub use consume::{
     DeadLetter, DeadLetterContent, DeadLetterFilter, Inbox, InboxError, Record, Source,

@@ -74,6 +74,8 @@ fn check_redriven(place: &Place, store: &str) {
     let put = redrive(&[&ids[0], &ids[1]]).ended_with(0).json();
     assert_eq!(put["redriven"][0]["topic"], json!("orders.placed"));
     assert_eq!(put["redriven"][1]["message_id"], json!(SECOND));
+    let offsets = [0, 1].map(|n| put["redriven"][n]["offset"].as_i64());
+    assert_eq!(offsets, [Some(0), Some(1)], "one key, in a new log: {put}");
     assert_eq!(list(), json!([before[2]]), "two are forgotten");
     let forget = |ids: &[&str]| {
         let forget = [&["dead", "forget", "--store", store], ids].concat();
@@ -171,6 +173,7 @@ async fn fill_with_causes(inbox: &SqliteInbox) {
     for n in 0..101 {
         let mut record = record(Uuid::from_u128(n + 1), n as i64, b"{}");
         record.id = record.id.filter(|_| n < 100);
+        record.key = Some(format!("customer-{}", n % 7).into());
         let error = match n % 2 {
             0 => format!("order {n} has no customer"),
             _ => "timed out".to_owned(),
@@ -218,10 +221,16 @@ async fn those_of_one_cause_are_put_back_or_forgotten_together() {
     );
     assert_eq!(counts(), [of(slow, 50), of(orders, 1)]);
     let find = ["log", "find", "--dir", "log", "--id"];
-    for n in [1, 99] {
+    for n in [1, 3, 5, 99] {
         let id = Uuid::from_u128(n).to_string();
         let found = place.run(&[&find[..], &[&id, "--json"]].concat());
-        found.ended_with(0);
+        let stored = &found.ended_with(0).json()["records"][0];
+        let reported = &put["redriven"][n as usize / 2];
+        assert_eq!(reported["message_id"], json!(id));
+        for field in ["partition", "offset"] {
+            assert!(reported[field].is_u64(), "{reported}");
+            assert_eq!(reported[field], stored[field], "{reported} {stored}");
+        }
     }
 
     let forget = ["forget", "--error", "timed"];

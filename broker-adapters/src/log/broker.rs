@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 use outbox_broker::client::{Client, ClientOptions};
 use outbox_core::{
-    Answer, Batch, Broker, Capabilities, CheckError, Failure, KeyRef, Outcome, Pending, Stopped,
+    Answer, Batch, Broker, Capabilities, CheckError, Failure, KeyRef, Outcome, Pending, Position,
+    Stopped,
 };
 use outbox_log_broker::batch::{BatchEncoder, RecordFields, record_bytes};
 use outbox_log_broker::{Append, Log, Publication, Sequence, Slice, TopicOptions, limits};
@@ -122,13 +123,19 @@ impl LogBroker {
         Ok(topics)
     }
 
-    /// Stores what can be stored of `batch`.
-    async fn store(&self, batch: &Batch, outcomes: &mut [Option<Outcome>]) -> Result<(), Stopped> {
+    /// Stores what can be stored of `batch`, and notes where in `positions`.
+    async fn store(
+        &self,
+        batch: &Batch,
+        outcomes: &mut [Option<Outcome>],
+        positions: &mut [Option<Position>],
+    ) -> Result<(), Stopped> {
         let mut topics = self.topics(batch).await?;
         let placed = self.place(batch, &topics, outcomes);
         // One append, unless the batch is larger than one may be.
         for part in split(placed, self.append_bytes()) {
-            self.append(batch, part, &mut topics, outcomes).await?;
+            self.append(batch, part, &mut topics, outcomes, positions)
+                .await?;
         }
         Ok(())
     }
@@ -140,6 +147,7 @@ impl LogBroker {
         mut chosen: Vec<Placed>,
         topics: &mut Topics,
         outcomes: &mut [Option<Outcome>],
+        positions: &mut [Option<Position>],
     ) -> Result<(), Stopped> {
         leave_out_failed_keys(batch, &mut chosen, outcomes);
         while !chosen.is_empty() {
@@ -154,7 +162,17 @@ impl LogBroker {
             };
             append.publication = Some(publication(batch, &chosen));
             match self.home.append(append).await? {
-                Stored::New { buffer } => {
+                Stored::New {
+                    buffer,
+                    first_offsets,
+                } => {
+                    let slices = chosen.chunk_by(|a, b| a.place() == b.place());
+                    for (slice, first) in slices.zip(first_offsets) {
+                        for (placed, offset) in slice.iter().zip(first..) {
+                            let position = Position::new(placed.partition as i32, offset);
+                            positions[placed.message] = Some(position);
+                        }
+                    }
                     for placed in &chosen {
                         outcomes[placed.message] = Some(Outcome::Sent { duplicate: false });
                     }
@@ -352,13 +370,16 @@ impl Broker for LogBroker {
     }
 
     async fn publish(&self, batch: &Batch) -> Answer {
+        self.publish_with_positions(batch).await.0
+    }
+
+    async fn publish_with_positions(&self, batch: &Batch) -> (Answer, Vec<Option<Position>>) {
         let mut outcomes: Vec<Option<Outcome>> = vec![None; batch.messages.len()];
-        let stopped = self.store(batch, &mut outcomes).await.err();
+        let mut positions = vec![None; batch.messages.len()];
+        let stopped = self.store(batch, &mut outcomes, &mut positions).await.err();
         let outcomes = outcomes.into_iter();
-        Answer {
-            outcomes: outcomes.map(|o| o.unwrap_or(Outcome::Untried)).collect(),
-            stopped,
-        }
+        let outcomes = outcomes.map(|o| o.unwrap_or(Outcome::Untried)).collect();
+        (Answer { outcomes, stopped }, positions)
     }
 }
 

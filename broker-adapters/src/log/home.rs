@@ -28,7 +28,11 @@ pub(super) enum Home {
 /// What was stored, or what need not be.
 pub(super) enum Stored {
     /// All of it. The buffer may be used again.
-    New { buffer: Vec<u8> },
+    New {
+        buffer: Vec<u8>,
+        /// The offset of the first record of each slice.
+        first_offsets: Vec<i64>,
+    },
     /// Nothing was: these records are there already. `retried`: perhaps only since the first try of this append, whose
     /// answer was lost.
     Already { indexes: Vec<usize>, retried: bool },
@@ -97,6 +101,7 @@ impl Home {
             Self::Here(log) => match log.append(append).await {
                 Ok(appended) => Ok(Stored::New {
                     buffer: appended.buffer,
+                    first_offsets: appended.first_offsets,
                 }),
                 // The log tells of a duplicate only when the original is durable.
                 Err(AppendError::Duplicates { indexes }) => Ok(Stored::Already {
@@ -202,7 +207,12 @@ impl Remote {
             .publish(batches, &append.slices, &publication)
             .await;
         let refusal = match published {
-            Ok(PublishAnswer::Stored { .. }) => return Ok(Stored::New { buffer: Vec::new() }),
+            Ok(PublishAnswer::Stored { first_offsets }) => {
+                return Ok(Stored::New {
+                    buffer: Vec::new(),
+                    first_offsets,
+                });
+            }
             Ok(PublishAnswer::Duplicates { indexes }) => {
                 let retried = self.client.repeats() > repeats;
                 return Ok(Stored::Already { indexes, retried });

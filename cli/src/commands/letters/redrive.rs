@@ -46,6 +46,9 @@ struct PutBack {
     id: i64,
     message_id: Uuid,
     topic: String,
+    /// Where the record is now; null if the broker does not report it.
+    partition: Option<i32>,
+    offset: Option<i64>,
 }
 
 #[derive(Debug, Serialize)]
@@ -139,9 +142,11 @@ async fn put_back(
         // Seqs are times, and two who do this at once need not come in their order.
         last_seq: None,
     };
-    let publication = broker.publish(&batch).await;
+    let (publication, positions) = broker.publish_with_positions(&batch).await;
+    let mut positions = positions.into_iter();
     let (mut failed, mut outcomes) = (None, publication.outcomes.into_iter());
     for letter in letters {
+        let position = positions.next().flatten();
         let error = match outcomes.next() {
             Some(Outcome::Sent { duplicate: false }) => {
                 inbox.remove_dead_letter(letter.id).await?;
@@ -149,6 +154,8 @@ async fn put_back(
                     id: letter.id,
                     message_id: letter.message.id,
                     topic: letter.message.topic.to_string(),
+                    partition: position.map(|at| at.partition),
+                    offset: position.map(|at| at.offset),
                 });
                 continue;
             }
@@ -224,12 +231,15 @@ fn unopened(error: &ConnectError) -> Problem {
 }
 
 fn human(redriven: &Redriven) -> String {
-    let mut table = table(["ID", "MESSAGE", "TOPIC"]);
+    let mut table = table(["ID", "MESSAGE", "TOPIC", "PARTITION", "OFFSET"]);
+    let or_none = |number: Option<i64>| number.map_or_else(String::new, |n| n.to_string());
     for put in &redriven.redriven {
         table.add_row([
             put.id.to_string(),
             put.message_id.to_string(),
             put.topic.clone(),
+            or_none(put.partition.map(i64::from)),
+            or_none(put.offset),
         ]);
     }
     let mut text = format!("{table}\n");
