@@ -6,13 +6,18 @@ mod audit;
 mod broker;
 mod completions;
 mod config_check;
+#[path = "../../../operations/src/dead/mod.rs"]
 mod dead;
+#[path = "../../../operations/src/destination.rs"]
 mod destination;
+#[path = "../../../operations/src/difference.rs"]
 mod difference;
+#[path = "../../../operations/src/doctor.rs"]
 mod doctor;
 mod drain;
 mod group;
 mod health;
+#[path = "../../../operations/src/letters/mod.rs"]
 mod letters;
 mod log;
 mod migrate;
@@ -20,9 +25,11 @@ mod publisher;
 mod reconcile;
 mod relay;
 mod remote;
+#[path = "../../../operations/src/resend.rs"]
 mod resend;
 mod status;
 mod topic;
+#[path = "../../../operations/src/unrouted.rs"]
 mod unrouted;
 mod watching;
 

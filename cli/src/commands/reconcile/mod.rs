@@ -2,6 +2,7 @@
 
 mod html;
 mod ids;
+#[path = "../../../../operations/src/reconcile/inbox.rs"]
 mod inbox;
 mod scheduled;
 mod told;
