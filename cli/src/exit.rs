@@ -2,6 +2,8 @@
 
 use outbox_broker_adapters::ConnectError;
 use outbox_core::{InboxAdminError, StoreError};
+use outbox_operations::{Error, ErrorKind};
+use outbox_reconcile::ReconcileError;
 use outbox_relay::HttpError;
 use serde::Serialize;
 
@@ -95,37 +97,37 @@ impl Problem {
     }
 }
 
-impl From<StoreError> for Problem {
-    fn from(error: StoreError) -> Self {
-        let exit = match &error {
-            StoreError::Outage(_) => Exit::Unreachable,
-            StoreError::Schema { .. } => Exit::Schema,
-            StoreError::Foreign { .. }
-            | StoreError::SequenceBehind { .. }
-            | StoreError::Refused { .. }
-            | StoreError::LeaseLost { .. } => Exit::Refused,
-            StoreError::Invalid(_) => Exit::Input,
-            StoreError::NotFound { .. } => Exit::NotFound,
-            // `Other`, and whatever the store learns to say later.
+impl From<Error> for Problem {
+    fn from(error: Error) -> Self {
+        let exit = match error.kind() {
+            ErrorKind::InvalidArgument => Exit::Config,
+            ErrorKind::InvalidData => Exit::Input,
+            ErrorKind::Unavailable => Exit::Unreachable,
+            ErrorKind::Schema => Exit::Schema,
+            ErrorKind::Rejected => Exit::Refused,
+            ErrorKind::NotFound => Exit::NotFound,
+            ErrorKind::Interrupted => Exit::Interrupted,
             _ => Exit::Failed,
         };
         Self::new(exit, error.to_string())
     }
 }
 
+impl From<StoreError> for Problem {
+    fn from(error: StoreError) -> Self {
+        Error::from(error).into()
+    }
+}
+
 impl From<InboxAdminError> for Problem {
     fn from(error: InboxAdminError) -> Self {
-        let text = error.to_string();
-        match error {
-            InboxAdminError::Outage(_) => Self::new(Exit::Unreachable, text),
-            InboxAdminError::Missing(_) => {
-                let cure = "no inbox is there. Cure: name the consumer's database with --store (and \
-                            its schema with --schema); its inbox makes the tables by migrate()";
-                Self::new(Exit::Schema, format!("{text}: {cure}"))
-            }
-            InboxAdminError::Denied(_) => Self::new(Exit::Refused, text),
-            _ => Self::new(Exit::Failed, text),
-        }
+        Error::from(error).into()
+    }
+}
+
+impl From<ReconcileError> for Problem {
+    fn from(error: ReconcileError) -> Self {
+        Error::from(error).into()
     }
 }
 

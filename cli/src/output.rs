@@ -2,12 +2,16 @@
 
 use std::fmt;
 use std::io::{self, IsTerminal, Write};
+use std::sync::{Mutex, PoisonError};
 
 use comfy_table::{ContentArrangement, presets};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use outbox_operations::text::visible;
+use outbox_operations::{Progress, Stage};
 use serde::Serialize;
 
 use crate::exit::{Exit, Problem};
+pub use outbox_operations::text::{line, thousands};
 
 /// How a command speaks.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +79,31 @@ impl Output {
         }
         bar.with_message(what)
     }
+
+    /// Returns a callback that draws an operation's progress, one bar for each stage. Dropping it
+    /// clears the bar.
+    pub fn bars(self) -> impl Fn(Progress) + Sync {
+        let shown: Mutex<Option<(Stage, ProgressBar)>> = Mutex::default();
+        move |Progress {
+                  stage, done, total, ..
+              }| {
+            let what = match stage {
+                Stage::Checking => "looked at",
+                Stage::Editing => "edited",
+                Stage::Sending => "sent",
+                Stage::Redriving => "put back",
+                Stage::ReadingOutbox => "outbox",
+                Stage::ReadingLedger => "arrived",
+                _ => "done",
+            };
+            let mut shown = shown.lock().unwrap_or_else(PoisonError::into_inner);
+            shown.take_if(|(before, _)| *before != stage);
+            let (_, bar) =
+                shown.get_or_insert_with(|| (stage, self.progress(total, what, Unit::Count)));
+            bar.set_length(total);
+            bar.set_position(done);
+        }
+    }
 }
 
 /// What a progress bar counts.
@@ -84,28 +113,6 @@ pub enum Unit {
     Bytes,
     /// Things.
     Count,
-}
-
-/// `text` with everything escaped that would steer a terminal or turn the direction of writing: keys, topics and
-/// errors come from outside. Lines stay lines.
-fn visible(text: &str) -> String {
-    let steers = |c: char| {
-        (c.is_control() && c != '\n')
-            || matches!(c, '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
-    };
-    let mut out = String::with_capacity(text.len());
-    for c in text.chars() {
-        match steers(c) {
-            true => out.extend(c.escape_default()),
-            false => out.push(c),
-        }
-    }
-    out
-}
-
-/// The same on one line: a line break in a topic, a key or an error must not pass for a line of ours.
-pub fn line(text: &str) -> String {
-    visible(text).replace('\n', "\\n")
 }
 
 fn unwritable(error: &dyn std::fmt::Display) -> Problem {
@@ -139,31 +146,9 @@ impl fmt::Display for Table {
     }
 }
 
-/// `1234567` as `1,234,567`.
-pub fn thousands(n: u64) -> String {
-    let digits = n.to_string();
-    let mut out = String::with_capacity(digits.len() + digits.len() / 3);
-    for (i, c) in digits.chars().enumerate() {
-        if i > 0 && (digits.len() - i).is_multiple_of(3) {
-            out.push(',');
-        }
-        out.push(c);
-    }
-    out
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn what_comes_from_outside_cannot_steer_the_terminal() {
-        let hostile = "key \u{1b}[2J\u{1b}]0;title\u{7}\r\u{202e}ok\u{9b}1m\n\u{fc}";
-        assert_eq!(
-            visible(hostile),
-            "key \\u{1b}[2J\\u{1b}]0;title\\u{7}\\r\\u{202e}ok\\u{9b}1m\n\u{fc}"
-        );
-    }
 
     #[test]
     fn a_line_break_in_a_cell_forges_no_row() {
@@ -172,17 +157,5 @@ mod tests {
         let text = table.to_string();
         assert_eq!(text.lines().count(), 2, "{text}");
         assert!(text.contains("a\\ndead-1"), "{text}");
-    }
-
-    #[test]
-    fn thousands_are_set_apart() {
-        for (n, text) in [
-            (0, "0"),
-            (999, "999"),
-            (1_000, "1,000"),
-            (1_234_567, "1,234,567"),
-        ] {
-            assert_eq!(thousands(n), text);
-        }
     }
 }

@@ -48,8 +48,7 @@ pub fn end_at_once(output: Output) -> Result<(), Problem> {
 
 /// What whoever reads is told when a command did not come to its end.
 pub fn interrupted() -> Problem {
-    let text = "finish: a signal ended it. What was reported is done";
-    Problem::new(Exit::Interrupted, text)
+    outbox_operations::Error::Interrupted.into()
 }
 
 fn end(output: Output) -> ! {

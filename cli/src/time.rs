@@ -42,6 +42,14 @@ impl FromStr for Moment {
     }
 }
 
+/// Resolves the two values of `--failed-between`, if the flag was passed.
+pub fn between(moments: &[Moment], now: DateTime<Utc>) -> Option<(DateTime<Utc>, DateTime<Utc>)> {
+    let [from, to] = moments else {
+        return None;
+    };
+    Some((from.resolve(now), to.resolve(now)))
+}
+
 /// A length of time for a person: `3s`, `4m`, `2h`, `5d`.
 pub fn short(seconds: f64) -> String {
     match seconds {

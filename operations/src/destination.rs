@@ -1,4 +1,4 @@
-//! `outbox destination`: who serves the store's destinations, and decisions about them.
+//! Who serves the store's destinations, and decisions about them.
 
 use std::time::Duration;
 
@@ -7,12 +7,7 @@ use serde::Serialize;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::ask;
-use crate::args::{Consent, Destination};
-use crate::exit::{Exit, Problem};
-use crate::output::{Output, table, thousands};
-use crate::signals;
-use crate::time::short;
+use crate::Error;
 
 /// How long a relay has to finish what is in flight and to hand a destination back.
 const HAND_BACK_MAX: Duration = Duration::from_secs(15);
@@ -20,105 +15,131 @@ const HAND_BACK_MAX: Duration = Duration::from_secs(15);
 /// Pause between two looks at it.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
+/// The result of [`list`].
 #[derive(Debug, Serialize)]
-struct Listed {
-    destinations: Vec<Served>,
+#[non_exhaustive]
+pub struct Listed {
+    /// Every destination, by name.
+    pub destinations: Vec<Served>,
 }
 
+/// The result of a change to a destination.
 #[derive(Debug, Serialize)]
-struct Done<'a> {
-    destination: &'a str,
-    done: &'static str,
+#[non_exhaustive]
+pub struct Changed {
+    /// The destination's name before the change.
+    pub destination: String,
+    /// What was done.
+    pub done: Change,
+    /// For a removal: the messages that will never be delivered.
     #[serde(skip_serializing_if = "Option::is_none")]
-    removal: Option<Removal>,
+    pub removal: Option<Removal>,
+    /// For a rename: the destination was paused before, and still is.
+    #[serde(skip)]
+    pub still_paused: bool,
 }
 
-/// Runs one of the sub-commands.
-pub async fn run(args: &Destination, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    match args {
-        Destination::List => {
-            let destinations = admin.destinations().await?;
-            output.emit(&Listed { destinations }, human_list)?;
+/// What was done to a destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Change {
+    /// This is a preview.
+    Nothing,
+    /// See [`pause`].
+    Paused,
+    /// See [`resume`].
+    Resumed,
+    /// See [`plan_removal`].
+    Removed,
+    /// See [`rename`].
+    Renamed,
+}
+
+impl Changed {
+    fn new(destination: &str, done: Change) -> Self {
+        Self {
+            destination: destination.to_owned(),
+            done,
+            removal: None,
+            still_paused: false,
         }
-        Destination::Pause { name } => {
-            admin.pause(name, true).await?;
-            let text =
-                "paused: its relay stops within a second, and retention keeps everything for it";
-            done(name, "paused", text, output)?;
-        }
-        Destination::Resume { name } => {
-            admin.pause(name, false).await?;
-            done(name, "resumed", "goes on where it stands", output)?;
-        }
-        Destination::Remove { name, consent } => remove(name, consent, admin, output).await?,
-        Destination::Rename { old, new } => rename(old, new, admin, output).await?,
     }
-    Ok(Exit::Ok)
 }
 
-fn done(name: &str, done: &'static str, text: &str, output: Output) -> Result<(), Problem> {
-    let done = Done {
-        destination: name,
-        done,
-        removal: None,
-    };
-    output.emit(&done, |d| format!("{}: {text}", d.destination))
+/// Lists the destinations and the relays that lead them.
+pub async fn list(admin: &dyn Admin) -> Result<Listed, Error> {
+    let destinations = admin.destinations().await?;
+    Ok(Listed { destinations })
 }
 
-async fn remove(
-    name: &str,
-    consent: &Consent,
+/// Pauses delivery to a destination. Retention keeps its messages.
+pub async fn pause(admin: &dyn Admin, name: &str) -> Result<Changed, Error> {
+    admin.pause(name, true).await?;
+    Ok(Changed::new(name, Change::Paused))
+}
+
+/// Resumes delivery from the destination's cursor.
+pub async fn resume(admin: &dyn Admin, name: &str) -> Result<Changed, Error> {
+    admin.pause(name, false).await?;
+    Ok(Changed::new(name, Change::Resumed))
+}
+
+/// A destination that has not been removed yet.
+#[derive(Debug)]
+pub struct RemovalPlan(Changed);
+
+/// Plans to remove a destination with its cursor and its undelivered messages.
+pub async fn plan_removal(admin: &dyn Admin, name: &str) -> Result<RemovalPlan, Error> {
+    Ok(RemovalPlan(Changed {
+        removal: Some(admin.removal(name).await?),
+        ..Changed::new(name, Change::Nothing)
+    }))
+}
+
+impl RemovalPlan {
+    /// Returns what would never be delivered.
+    pub fn preview(&self) -> &Changed {
+        &self.0
+    }
+
+    /// Removes the destination. The store rejects this while a live relay leads it.
+    pub async fn execute(self, admin: &dyn Admin) -> Result<Changed, Error> {
+        admin.remove(&self.0.destination).await?;
+        Ok(Changed {
+            done: Change::Removed,
+            ..self.0
+        })
+    }
+}
+
+/// Renames a destination. If a relay leads it, it is paused first, for up to 15 s. Otherwise
+/// messages that were sent but not settled would be sent again under the new name.
+///
+/// Cancel through `stop`, which resumes the destination. Dropping the future can leave it paused.
+pub async fn rename(
     admin: &dyn Admin,
-    output: Output,
-) -> Result<(), Problem> {
-    let removal = admin.removal(name).await?;
-    let lost = format!(
-        "{} messages that were not sent yet, {} that wait for another attempt or their time, {} dead ones",
-        thousands(removal.pending),
-        thousands(removal.waiting),
-        thousands(removal.dead)
-    );
-    let mut done = Done {
-        destination: name,
-        done: "nothing",
-        removal: Some(removal),
-    };
-    if consent.dry_run {
-        return output.emit(&done, |_| format!("{name} would give up {lost}"));
-    }
-    if !consent.yes {
-        let question = format!("Remove destination {name:?}, and give up {lost}?");
-        ask::confirm(&format!("remove destination {name:?}"), &question, output)?;
-    }
-    admin.remove(name).await?;
-    done.done = "removed";
-    output.emit(&done, |_| {
-        format!(
-            "{name}: removed. A relay that still has it in its file declares it anew when it starts"
-        )
-    })
-}
-
-/// What was sent and not settled would be sent again under the new name: so its relay hands it back first.
-async fn rename(old: &str, new: &str, admin: &dyn Admin, output: Output) -> Result<(), Problem> {
-    let stop = signals::shutdown(output)?;
+    old: &str,
+    new: &str,
+    stop: &CancellationToken,
+) -> Result<Changed, Error> {
     let before = find(old, admin).await?;
-    let was_paused = before.as_ref().is_some_and(|d| d.paused);
-    let pauses = !was_paused && before.is_some_and(|d| d.led_by.is_some());
-    let renamed = hand_over(old, new, pauses, admin, &stop).await;
-    if pauses {
-        let name = if renamed.is_ok() { new } else { old };
-        resume(name, admin, renamed.as_ref().err()).await?;
+    let still_paused = before.as_ref().is_some_and(|d| d.paused);
+    let pauses = !still_paused && before.is_some_and(|d| d.led_by.is_some());
+    let renamed = hand_over(old, new, pauses, admin, stop).await;
+    let name = if renamed.is_ok() { new } else { old };
+    if pauses && let Err(source) = admin.pause(name, false).await {
+        return Err(Error::NotResumed {
+            destination: name.to_owned(),
+            renaming: renamed.err().map(Box::new),
+            source,
+        });
     }
     renamed?;
-    let paused = match was_paused {
-        true => format!(". It is still paused: `outbox destination resume {new}`"),
-        false => String::new(),
-    };
-    let text = format!(
-        "is called {new} now: call it so in the relay's file, and start the relay again{paused}"
-    );
-    done(old, "renamed", &text, output)
+    Ok(Changed {
+        still_paused,
+        ..Changed::new(old, Change::Renamed)
+    })
 }
 
 /// Renames the destination once no relay leads it any more. Whoever calls this lets it go on, however it ends.
@@ -128,7 +149,7 @@ async fn hand_over(
     pauses: bool,
     admin: &dyn Admin,
     stop: &CancellationToken,
-) -> Result<(), Problem> {
+) -> Result<(), Error> {
     if pauses {
         admin.pause(old, true).await?;
     }
@@ -136,20 +157,7 @@ async fn hand_over(
     Ok(admin.rename(old, new).await?)
 }
 
-/// Lets a destination go on that was paused to be renamed; `renaming` is why it was not.
-async fn resume(name: &str, admin: &dyn Admin, renaming: Option<&Problem>) -> Result<(), Problem> {
-    let Err(error) = admin.pause(name, false).await else {
-        return Ok(());
-    };
-    let before = renaming.map_or_else(String::new, |problem| format!("{}. Then: ", problem.text));
-    let text = format!(
-        "{before}resume destination {name:?}, which was paused to be renamed: {error}. Nothing is sent to it. Cure: \
-         `outbox destination list` says what it is called now, `outbox destination resume` lets it go on"
-    );
-    Err(Problem::new(Problem::from(error).exit, text))
-}
-
-async fn find(name: &str, admin: &dyn Admin) -> Result<Option<Served>, Problem> {
+async fn find(name: &str, admin: &dyn Admin) -> Result<Option<Served>, Error> {
     let all = admin.destinations().await?;
     Ok(all.into_iter().find(|d| d.name == name))
 }
@@ -159,31 +167,13 @@ async fn wait_until_idle(
     name: &str,
     admin: &dyn Admin,
     stop: &CancellationToken,
-) -> Result<(), Problem> {
+) -> Result<(), Error> {
     let end = Instant::now() + HAND_BACK_MAX;
     while Instant::now() < end && find(name, admin).await?.is_some_and(|d| d.led_by.is_some()) {
         tokio::select! {
-            () = stop.cancelled() => return Err(signals::interrupted()),
+            () = stop.cancelled() => return Err(Error::Interrupted),
             () = tokio::time::sleep(LOOK_PERIOD) => {}
         }
     }
     Ok(())
-}
-
-fn human_list(listed: &Listed) -> String {
-    if listed.destinations.is_empty() {
-        return "none: `outbox relay` declares those of its configuration".to_owned();
-    }
-    let mut table = table(["DESTINATION", "SERVED BY", "TOPICS"]);
-    for d in &listed.destinations {
-        let idle = short(d.idle_seconds.unwrap_or_default());
-        let served = match (&d.led_by, d.paused) {
-            (Some(relay), false) => relay.clone(),
-            (Some(relay), true) => format!("{relay}, until it has stopped"),
-            (None, true) => format!("(paused for {idle})"),
-            (None, false) => format!("(nobody for {idle})"),
-        };
-        table.add_row([d.name.clone(), served, d.patterns.join(" ")]);
-    }
-    table.to_string()
 }

@@ -1,14 +1,46 @@
 //! Where this configuration says something else of a destination than the store. Whoever declared last is in force,
 //! so a relay that starts with an older file takes topics away from those that run.
 
-use outbox_core::{Admin, Destination, StoreError};
+use outbox_core::{Admin, Destination};
 use serde::Serialize;
 
-use crate::config::Settings;
+use crate::Error;
+
+/// The destinations that a relay would declare if it started with the caller's configuration.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Configuration {
+    /// The destinations.
+    pub destinations: Vec<Configured>,
+    /// `false` if they are only defaults, which say nothing about a store that others serve.
+    pub from_file: bool,
+}
+
+/// One destination of a [`Configuration`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Configured {
+    /// The destination.
+    pub destination: Destination,
+    /// Whether its `start` is set explicitly.
+    pub says_start: bool,
+}
+
+impl Configured {
+    /// Returns `destination` as configured.
+    pub fn new(destination: Destination, says_start: bool) -> Self {
+        Self {
+            destination,
+            says_start,
+        }
+    }
+}
 
 /// One destination that is not as this configuration has it.
 #[derive(Debug, Serialize)]
+#[non_exhaustive]
 pub struct Difference {
+    /// The destination.
     pub destination: String,
     /// What a relay with this configuration would change.
     pub changes: Vec<String>,
@@ -18,10 +50,13 @@ pub struct Difference {
 ///
 /// # Errors
 /// When the store cannot be read.
-pub async fn find(settings: &Settings, admin: &dyn Admin) -> Result<Vec<Difference>, StoreError> {
+pub async fn find(
+    admin: &dyn Admin,
+    configuration: &Configuration,
+) -> Result<Vec<Difference>, Error> {
     let stored = admin.declared().await?;
-    let of_file = settings.destinations.iter().map(|d| &d.destination);
-    let renamed = renamed(settings, &stored).map(|(old, new)| Difference {
+    let of_file = configuration.destinations.iter().map(|d| &d.destination);
+    let renamed = renamed(configuration, &stored).map(|(old, new)| Difference {
         destination: new.to_owned(),
         changes: vec![format!(
             "it is new, and {old:?}, which has the same topics, is not in the configuration: a relay refuses to start"
@@ -42,10 +77,10 @@ pub async fn find(settings: &Settings, admin: &dyn Admin) -> Result<Vec<Differen
 /// is in the file no more: most likely the same one under another name. Where the file says at which message the new
 /// one begins, somebody has thought of it.
 pub fn renamed<'a>(
-    settings: &'a Settings,
+    configuration: &'a Configuration,
     stored: &'a [Destination],
 ) -> Option<(&'a str, &'a str)> {
-    let ours = &settings.destinations;
+    let ours = &configuration.destinations;
     let is_known = |name: &str| stored.iter().any(|stored| stored.name == name);
     let is_ours = |name: &str| ours.iter().any(|ours| ours.destination.name == name);
     let new = ours

@@ -1,54 +1,49 @@
-//! `outbox doctor`: looks for everything that is known to hurt.
+//! Looks for everything that is known to hurt.
 
-use outbox_core::{Admin, Finding, Severity};
+use outbox_core::{Admin, Destination, Finding, Severity};
 use serde::Serialize;
 
-use super::difference;
-use crate::brokers;
-use crate::config::{DestinationSettings, Settings};
-use crate::exit::{Exit, Problem};
-use crate::output::Output;
-use crate::store::{IfMissing, open};
+use crate::difference::{self, Configuration};
+use crate::{Brokers, Error};
 
+/// The result of [`examine`].
 #[derive(Debug, Serialize)]
-struct Examined {
+#[non_exhaustive]
+pub struct Examined {
     /// The worst of the findings.
-    severity: Severity,
-    findings: Vec<Finding>,
+    pub severity: Severity,
+    /// Every finding, worst first.
+    pub findings: Vec<Finding>,
 }
 
-/// Runs the command: [`Exit::Failed`] when it found an error.
-pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
-    let store = open(&settings.store, IfMissing::Fail).await?;
-    let mut findings = store.admin.doctor().await?;
-    if settings.file.is_some() {
-        findings.extend(configuration(&*store.admin, settings).await);
+/// Checks the store, the configuration against the store, and each configured broker.
+pub async fn examine(
+    admin: &dyn Admin,
+    configured: &Configuration,
+    brokers: &dyn Brokers,
+) -> Result<Examined, Error> {
+    let mut findings = admin.doctor().await?;
+    if configured.from_file {
+        findings.extend(configuration(admin, configured).await);
     }
-    let known = known(&*store.admin, settings).await;
-    for destination in &settings.destinations {
-        if known
-            .as_ref()
-            .is_none_or(|names| names.contains(&destination.destination.name))
-        {
-            findings.push(broker(destination).await);
+    let known = known(admin, configured).await;
+    for one in &configured.destinations {
+        let name = &one.destination.name;
+        if known.as_ref().is_none_or(|names| names.contains(name)) {
+            findings.push(broker(&one.destination, brokers).await);
         }
     }
     findings.sort_by_key(|finding| std::cmp::Reverse(finding.severity));
     let severity = findings
         .first()
         .map_or(Severity::Ok, |worst| worst.severity);
-    output.emit(&Examined { severity, findings }, human)?;
-    Ok(if severity == Severity::Error {
-        Exit::Failed
-    } else {
-        Exit::Ok
-    })
+    Ok(Examined { severity, findings })
 }
 
 /// Whether a relay that is started here would change what is in force. What keeps the store from being read is among
 /// the findings already.
-async fn configuration(admin: &dyn Admin, settings: &Settings) -> Option<Finding> {
-    let differences = difference::find(settings, admin).await.ok()?;
+async fn configuration(admin: &dyn Admin, configured: &Configuration) -> Option<Finding> {
+    let differences = difference::find(admin, configured).await.ok()?;
     let texts: Vec<String> = differences.iter().map(ToString::to_string).collect();
     let (severity, text, cure) = match texts.is_empty() {
         true => (Severity::Ok, "it says the same as the store".to_owned(), ""),
@@ -72,8 +67,8 @@ async fn configuration(admin: &dyn Admin, settings: &Settings) -> Option<Finding
 
 /// The destinations that the store has, when this machine has no configuration of its own for them: the default one
 /// says nothing about a store that others serve.
-async fn known(admin: &dyn Admin, settings: &Settings) -> Option<Vec<String>> {
-    if settings.file.is_some() {
+async fn known(admin: &dyn Admin, configured: &Configuration) -> Option<Vec<String>> {
+    if configured.from_file {
         return None;
     }
     // What keeps the status from being read is among the findings already.
@@ -83,19 +78,16 @@ async fn known(admin: &dyn Admin, settings: &Settings) -> Option<Vec<String>> {
 }
 
 /// Asks the broker as a relay with this configuration would.
-async fn broker(destination: &DestinationSettings) -> Finding {
-    let (name, broker) = (
-        &destination.destination.name,
-        &destination.destination.broker,
-    );
-    let checked = brokers::check(destination).await;
+async fn broker(destination: &Destination, brokers: &dyn Brokers) -> Finding {
+    let (name, broker) = (&destination.name, &destination.broker);
+    let checked = brokers.check(name).await.map_err(|error| error.to_string());
     let (severity, text, cure) = match checked {
         Ok(()) => {
             let text = format!("a relay can publish to {name:?} at {broker}");
             (Severity::Ok, text, String::new())
         }
         Err(problem) => {
-            let (text, cure) = with_cure(&problem.text);
+            let (text, cure) = with_cure(&problem);
             (Severity::Error, format!("failed to {text}"), cure)
         }
     };
@@ -110,7 +102,8 @@ async fn broker(destination: &DestinationSettings) -> Finding {
 /// A broker's problem without its cure, and that. Whether a server has to start, or an address, a login or a right
 /// has to be corrected, only the server's own words tell.
 fn with_cure(problem: &str) -> (&str, String) {
-    match problem.split_once(". Cure: ") {
+    let split = problem.split_once(". Cure: ");
+    match split.or_else(|| problem.split_once(". Hint: ")) {
         Some((text, cure)) => (text, cure.to_owned()),
         None => (
             problem,
@@ -118,24 +111,5 @@ fn with_cure(problem: &str) -> (&str, String) {
              login and rights"
                 .to_owned(),
         ),
-    }
-}
-
-fn human(examined: &Examined) -> String {
-    let lines = examined.findings.iter().map(|finding| {
-        let word = match finding.severity {
-            Severity::Ok => "ok     ",
-            Severity::Warning => "warning",
-            Severity::Error => "ERROR  ",
-        };
-        let cure = match finding.cure.as_str() {
-            "" => String::new(),
-            cure => format!("\n         cure: {cure}"),
-        };
-        format!("{word}  {}: {}{cure}\n", finding.check, finding.text)
-    });
-    match examined.findings.is_empty() {
-        true => "ok: nothing to report".to_owned(),
-        false => lines.collect(),
     }
 }

@@ -1,4 +1,4 @@
-//! `outbox resend`: sends messages again, whatever became of them.
+//! Sends messages again, whatever became of them.
 
 use std::time::{Duration, Instant};
 
@@ -9,11 +9,9 @@ use outbox_core::{
 };
 use serde::Serialize;
 
-use super::dead::wanted::PAGE_ROWS;
-use super::{Requested, ask, unknown};
-use crate::args;
-use crate::exit::{Exit, Problem};
-use crate::output::{Output, Unit, line, thousands};
+use crate::dead::wanted::PAGE_ROWS;
+use crate::request::unknown;
+use crate::{Error, OnProgress, Requested, Stage};
 
 /// How often the store is asked how far the relay is.
 const LOOK: Duration = Duration::from_millis(500);
@@ -21,41 +19,66 @@ const LOOK: Duration = Duration::from_millis(500);
 /// Of a message that waits behind another one of its key for so long, it is looked whether that is dead.
 const PARKED_FOR: Duration = Duration::from_secs(10);
 
-/// Runs the command. A window of time may name far more than one thinks, so its number is shown first.
-pub async fn run(args: &args::Resend, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    if args.cancel {
-        return cancel(&args.destination, admin, output).await;
-    }
-    let now = Utc::now();
-    let selection = match args.since {
-        None => Selection::Ids(args.ids.clone()),
-        Some(since) => Selection::Window {
-            since: since.resolve(now),
-            until: args.until.map_or(now, |until| until.resolve(now)),
-            topic: args.topic.clone(),
-            key: args.key.clone(),
-        },
-    };
-    let destination = &args.destination;
+/// A resend that has not been requested yet.
+#[derive(Debug)]
+pub struct ResendPlan {
+    selection: Selection,
+    preview: Requested,
+}
+
+/// Plans to resend `selection`. A time range can select far more messages than expected, so show
+/// the preview first.
+///
+/// # Errors
+/// [`Error::NoMatch`] if no message is selected.
+pub async fn plan(
+    admin: &dyn Admin,
+    destination: &str,
+    selection: Selection,
+) -> Result<ResendPlan, Error> {
     let count = admin.count(destination, &selection).await?;
-    let mut requested = Requested::new(destination, RequestAction::Resend, count)?;
-    requested.unknown = unknown(admin, destination, &selection).await?;
-    if args.consent.dry_run {
-        requested.dry_run = true;
-        return requested.tell(output);
+    let preview = Requested {
+        dry_run: true,
+        ..Requested::new(destination, RequestAction::Resend, count)?
+    };
+    let unknown = unknown(admin, destination, &selection).await?;
+    let preview = Requested { unknown, ..preview };
+    Ok(ResendPlan { selection, preview })
+}
+
+impl ResendPlan {
+    /// Returns what would be requested.
+    pub fn preview(&self) -> &Requested {
+        &self.preview
     }
-    if args.since.is_some() && !args.consent.yes {
-        let count = thousands(count);
-        let doing = format!("send {count} messages to {destination:?} again");
-        let question = format!("Send {count} messages to {destination:?} again?");
-        ask::confirm(&doing, &question, output)?;
+
+    /// Requests the resend, at most `rate` messages per second, and returns without waiting.
+    pub async fn execute(&self, admin: &dyn Admin, rate: Option<u32>) -> Result<Requested, Error> {
+        let destination = &self.preview.destination;
+        Ok(Requested {
+            messages: admin.resend(destination, &self.selection, rate).await?,
+            dry_run: false,
+            ..self.preview.clone()
+        })
     }
-    requested.messages = admin.resend(destination, &selection, args.rate).await?;
-    if args.wait {
-        wait(&requested, &selection, admin, output).await?;
+
+    /// Like [`ResendPlan::execute`], and waits for the relay. Dropping the future does not cancel
+    /// the resend.
+    ///
+    /// # Errors
+    /// [`Error::NotDelivered`] or [`Error::KeyBlocked`] if a message that was selected by
+    /// [`Selection::Ids`] or [`Selection::Window`] cannot be delivered.
+    pub async fn execute_and_wait(
+        &self,
+        admin: &dyn Admin,
+        rate: Option<u32>,
+        progress: OnProgress<'_>,
+    ) -> Result<Requested, Error> {
+        let mut requested = self.execute(admin, rate).await?;
+        wait(&requested, &self.selection, admin, progress).await?;
         requested.done = true;
+        Ok(requested)
     }
-    requested.tell(output)
 }
 
 /// Until the relay has come to everything that it was asked for, by whomever, and what `selection` names has arrived.
@@ -63,14 +86,13 @@ async fn wait(
     requested: &Requested,
     selection: &Selection,
     admin: &dyn Admin,
-    output: Output,
-) -> Result<(), Problem> {
+    progress: OnProgress<'_>,
+) -> Result<(), Error> {
     let (destination, messages) = (&requested.destination, requested.messages);
-    let bar = output.progress(messages, "sent", Unit::Count);
     let enqueued = enqueued(selection, admin).await?;
     loop {
         let left = admin.resends(destination).await?;
-        bar.set_position(messages.saturating_sub(left));
+        progress(Stage::Sending.at(messages.saturating_sub(left), messages));
         if left == 0 {
             break;
         }
@@ -80,16 +102,14 @@ async fn wait(
     while !has_passed(enqueued, destination, admin).await? {
         tokio::time::sleep(LOOK).await;
     }
-    let arrived = arrived(destination, selection, admin).await;
-    bar.finish_and_clear();
-    arrived
+    arrived(destination, selection, admin).await
 }
 
 /// When the last of these messages was enqueued, or may have been; `None` if there is none.
 async fn enqueued(
     selection: &Selection,
     admin: &dyn Admin,
-) -> Result<Option<DateTime<Utc>>, Problem> {
+) -> Result<Option<DateTime<Utc>>, Error> {
     let ids = match selection {
         Selection::Window { until, .. } => return Ok(Some(*until)),
         Selection::Ids(ids) => ids,
@@ -107,7 +127,7 @@ async fn has_passed(
     enqueued: Option<DateTime<Utc>>,
     destination: &str,
     admin: &dyn Admin,
-) -> Result<bool, Problem> {
+) -> Result<bool, Error> {
     let status = admin.status().await?;
     let served = status.destinations.iter().find(|d| d.name == destination);
     let age = served.and_then(|served| served.oldest_pending_seconds);
@@ -117,7 +137,7 @@ async fn has_passed(
 }
 
 /// Whether a dead message holds up the key of `row`.
-async fn is_blocked(row: &ExceptionRow, admin: &dyn Admin) -> Result<bool, Problem> {
+async fn is_blocked(row: &ExceptionRow, admin: &dyn Admin) -> Result<bool, Error> {
     let mut dead = ExceptionFilter {
         destination: Some(row.destination.clone()),
         state: Some(DeliveryState::Dead),
@@ -139,11 +159,7 @@ async fn is_blocked(row: &ExceptionRow, admin: &dyn Admin) -> Result<bool, Probl
 
 /// Until none of them is on its way any more, or one has failed for good. The relay has made rows of what it was asked for, so
 /// that one look at each will do: those that have arrived do not come back.
-async fn arrived(
-    destination: &str,
-    selection: &Selection,
-    admin: &dyn Admin,
-) -> Result<(), Problem> {
+async fn arrived(destination: &str, selection: &Selection, admin: &dyn Admin) -> Result<(), Error> {
     let mut filter = ExceptionFilter {
         destination: Some(destination.to_owned()),
         limit: PAGE_ROWS,
@@ -161,12 +177,10 @@ async fn arrived(
                 };
                 parked = Some((row.seq, since));
                 if since.elapsed() > PARKED_FOR && is_blocked(row, admin).await? {
-                    let text = format!(
-                        "send message {} to {destination:?} again: it waits behind a dead one of its key, which \
-                         `outbox dead list -d {destination}` shows",
-                        row.id
-                    );
-                    return Err(Problem::new(Exit::Failed, text));
+                    return Err(Error::KeyBlocked {
+                        destination: destination.to_owned(),
+                        id: row.id,
+                    });
                 }
                 filter.after = Some(ExceptionCursor {
                     seq: row.seq - 1,
@@ -182,12 +196,12 @@ async fn arrived(
                 tokio::time::sleep(LOOK).await;
             }
             Some(row) => {
-                let error = line(row.last_error.as_deref().unwrap_or_default());
-                let text = format!(
-                    "send message {} to {destination:?} again: it is {}: {error}. `outbox dead groups` shows what else has failed",
-                    row.id, row.state
-                );
-                return Err(Problem::new(Exit::Failed, text));
+                return Err(Error::NotDelivered {
+                    destination: destination.to_owned(),
+                    id: row.id,
+                    state: row.state,
+                    last_error: row.last_error.clone().unwrap_or_default(),
+                });
             }
             None if page.next.is_none() => return Ok(()),
             None => filter.after = page.next,
@@ -219,24 +233,20 @@ fn names(selection: &Selection, row: &ExceptionRow) -> bool {
     }
 }
 
+/// The result of [`cancel`].
 #[derive(Debug, Serialize)]
-struct Cancelled<'a> {
-    destination: &'a str,
+#[non_exhaustive]
+pub struct Cancelled {
+    /// The destination.
+    pub destination: String,
     /// Messages that are not sent again after all.
-    cancelled: u64,
+    pub cancelled: u64,
 }
 
-async fn cancel(destination: &str, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    let cancelled = Cancelled {
-        destination,
+/// Cancels every resend of `destination` that the relay has not started yet.
+pub async fn cancel(admin: &dyn Admin, destination: &str) -> Result<Cancelled, Error> {
+    Ok(Cancelled {
+        destination: destination.to_owned(),
         cancelled: admin.cancel_resends(destination).await?,
-    };
-    output.emit(&cancelled, |c| {
-        let messages = thousands(c.cancelled);
-        format!(
-            "{}: {messages} messages are not sent again after all",
-            c.destination
-        )
-    })?;
-    Ok(Exit::Ok)
+    })
 }

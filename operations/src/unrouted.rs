@@ -1,71 +1,105 @@
-//! `outbox unrouted`: messages that no destination covered.
+//! Messages that no destination covered.
 
 use outbox_core::{Admin, Served, TopicPattern, UnroutedStatus};
 use serde::Serialize;
 
-use crate::args::Unrouted;
-use crate::exit::{Exit, Problem};
-use crate::output::{Output, table, thousands};
+use crate::Error;
 
+/// The result of [`list`].
 #[derive(Debug, Serialize)]
-struct Listed {
-    unrouted: Vec<Topic>,
+#[non_exhaustive]
+pub struct Listed {
+    /// One entry for each topic.
+    pub unrouted: Vec<Topic>,
 }
 
+/// The unrouted messages of one topic.
 #[derive(Debug, Serialize)]
-struct Topic {
+#[non_exhaustive]
+pub struct Topic {
+    /// Their number and range of seqs.
     #[serde(flatten)]
-    found: UnroutedStatus,
+    pub found: UnroutedStatus,
     /// Destinations that cover the topic by now.
-    covered_by: Vec<String>,
+    pub covered_by: Vec<String>,
 }
 
+/// The result of [`resend`] or [`forget`].
 #[derive(Debug, Serialize)]
-struct Done<'a> {
-    topic: &'a str,
-    done: &'static str,
-    messages: u64,
-    destinations: Vec<String>,
+#[non_exhaustive]
+pub struct Done {
+    /// The topic.
+    pub topic: String,
+    /// `requested` or `forgotten`.
+    pub done: &'static str,
+    /// How many messages were affected.
+    pub messages: u64,
+    /// The destinations that will receive them.
+    pub destinations: Vec<String>,
+    /// Messages that were not resent, because they are past retention or were already sent.
+    #[serde(skip)]
+    pub gone: u64,
 }
 
-/// Runs one of the sub-commands.
-pub async fn run(args: &Unrouted, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    match args {
-        Unrouted::List => {
-            let unrouted = list(admin).await?;
-            output.emit(&Listed { unrouted }, human_list)?;
-        }
-        Unrouted::Resend { topic, destination } => {
-            resend(topic, destination.as_deref(), admin, output).await?;
-        }
-        Unrouted::Forget { topic } => {
-            find(topic, admin).await?;
-            let done = Done {
-                topic,
-                done: "forgotten",
-                messages: admin.forget_unrouted(topic).await?,
-                destinations: Vec::new(),
-            };
-            output.emit(&done, |d| {
-                format!(
-                    "{}: {} messages are forgotten",
-                    d.topic,
-                    thousands(d.messages)
-                )
-            })?;
-        }
-    }
-    Ok(Exit::Ok)
-}
-
-async fn list(admin: &dyn Admin) -> Result<Vec<Topic>, Problem> {
+/// Lists the topics that have unrouted messages.
+pub async fn list(admin: &dyn Admin) -> Result<Listed, Error> {
     let destinations = admin.destinations().await?;
     let unrouted = admin.status().await?.unrouted.into_iter();
     let topics = unrouted.map(|found| Topic {
         covered_by: covering(&destinations, &found.topic),
         found,
     });
-    Ok(topics.collect())
+    Ok(Listed {
+        unrouted: topics.collect(),
+    })
+}
+
+/// Returns the entry of one topic, which previews [`resend`] and [`forget`].
+///
+/// # Errors
+/// [`Error::NoUnrouted`] if the topic has no unrouted messages.
+pub async fn find(admin: &dyn Admin, topic: &str) -> Result<Topic, Error> {
+    let mut all = list(admin).await?.unrouted.into_iter();
+    let found = all.find(|t| t.found.topic == topic);
+    found.ok_or_else(|| Error::NoUnrouted {
+        topic: topic.to_owned(),
+    })
+}
+
+/// Delivers the unrouted messages of `topic` to `destination`, or to every destination that covers
+/// the topic now.
+pub async fn resend(
+    admin: &dyn Admin,
+    topic: &str,
+    destination: Option<&str>,
+) -> Result<Done, Error> {
+    let Topic { found, covered_by } = find(admin, topic).await?;
+    let destinations = match destination {
+        Some(name) => vec![name.to_owned()],
+        None => covered_by,
+    };
+    if destinations.is_empty() {
+        return Err(Error::Uncovered { topic: found.topic });
+    }
+    let messages = admin.resend_unrouted(topic, &destinations).await?;
+    Ok(Done {
+        topic: found.topic,
+        done: "requested",
+        messages,
+        destinations,
+        gone: found.count.saturating_sub(messages),
+    })
+}
+
+/// Removes `topic` from the list without delivering its messages.
+pub async fn forget(admin: &dyn Admin, topic: &str) -> Result<Done, Error> {
+    Ok(Done {
+        topic: find(admin, topic).await?.found.topic,
+        done: "forgotten",
+        messages: admin.forget_unrouted(topic).await?,
+        destinations: Vec::new(),
+        gone: 0,
+    })
 }
 
 /// The destinations that cover `topic` from now on.
@@ -79,86 +113,4 @@ fn covering(destinations: &[Served], topic: &str) -> Vec<String> {
     };
     let covering = destinations.iter().filter(covers);
     covering.map(|d| d.name.clone()).collect()
-}
-
-async fn find(topic: &str, admin: &dyn Admin) -> Result<Topic, Problem> {
-    let found = list(admin)
-        .await?
-        .into_iter()
-        .find(|t| t.found.topic == topic);
-    found.ok_or_else(|| {
-        let text = format!(
-            "find unrouted messages of topic {topic:?}: there are none. `outbox unrouted list` shows what there is"
-        );
-        Problem::new(Exit::NotFound, text)
-    })
-}
-
-async fn resend(
-    topic: &str,
-    destination: Option<&str>,
-    admin: &dyn Admin,
-    output: Output,
-) -> Result<(), Problem> {
-    let found = find(topic, admin).await?;
-    let destinations = match destination {
-        Some(name) => vec![name.to_owned()],
-        None => found.covered_by,
-    };
-    if destinations.is_empty() {
-        let text = format!(
-            "send messages of topic {topic:?}: no destination covers it yet. Cure: add it to the topics of one in \
-             a relay's file, start that relay again, and repeat this; or name one with --destination"
-        );
-        return Err(Problem::new(Exit::Refused, text));
-    }
-    let messages = admin.resend_unrouted(topic, &destinations).await?;
-    let done = Done {
-        topic,
-        done: "requested",
-        messages,
-        destinations,
-    };
-    output.emit(&done, |d| {
-        let gone = match found.found.count.saturating_sub(d.messages) {
-            0 => String::new(),
-            gone => format!(
-                "; {} are past their retention, or were sent already",
-                thousands(gone)
-            ),
-        };
-        format!(
-            "{}: {} messages are sent to {}{gone}",
-            d.topic,
-            thousands(d.messages),
-            d.destinations.join(", ")
-        )
-    })
-}
-
-fn human_list(listed: &Listed) -> String {
-    if listed.unrouted.is_empty() {
-        return "none: every message had a destination".to_owned();
-    }
-    let mut table = table([
-        "TOPIC",
-        "MESSAGES",
-        "FIRST SEQ",
-        "LAST SEQ",
-        "COVERED BY NOW",
-    ]);
-    for topic in &listed.unrouted {
-        let covered_by = match topic.covered_by.is_empty() {
-            true => "(nobody)".to_owned(),
-            false => topic.covered_by.join(" "),
-        };
-        table.add_row([
-            topic.found.topic.clone(),
-            thousands(topic.found.count),
-            topic.found.first.to_string(),
-            topic.found.last.to_string(),
-            covered_by,
-        ]);
-    }
-    table.to_string()
 }

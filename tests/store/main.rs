@@ -1,3 +1,4 @@
 //! The store contract, on SQLite and on PostgreSQL.
 
+mod operations;
 mod sqlite;

@@ -249,22 +249,6 @@ pub struct DeadEdit {
     pub patch: Option<String>,
 }
 
-impl DeadFilter {
-    /// Whether it says nothing.
-    pub fn is_empty(&self) -> bool {
-        let Self {
-            group,
-            topic,
-            key,
-            error,
-            failed_between,
-        } = self;
-        topic.is_none()
-            && failed_between.is_empty()
-            && [group, key, error].iter().all(|text| text.is_none())
-    }
-}
-
 /// Which dead messages.
 #[derive(Debug, Args)]
 pub struct DeadSelection {

@@ -14,8 +14,8 @@ mod operate;
 mod remote;
 
 pub use dead::{
-    Dead, DeadEdit, DeadFilter, DeadGroups, DeadList, DeadMessages, DeadResend, DeadSelection,
-    LetterFilter, LetterSelection, Letters, LettersList, Redrive,
+    Dead, DeadEdit, DeadFilter, DeadMessages, DeadResend, DeadSelection, LetterFilter,
+    LetterSelection, Letters, LettersList, Redrive,
 };
 pub use operate::{Audit, Consent, Destination, Reconcile, Resend, Unrouted};
 pub use remote::{

@@ -1,34 +1,28 @@
 //! `outbox adopt`: this store, a copy or one that was set back, is the one from now on.
 
 use outbox_core::{Admin, Adoption};
-use serde::Serialize;
+use outbox_operations::adopt;
 
 use super::ask;
 use crate::args::Consent;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, table};
 
-#[derive(Debug, Serialize)]
-struct Adopted {
-    adopted: Vec<String>,
-    #[serde(flatten)]
-    before: Adoption,
-}
-
 /// Runs the command: says what it will do, and does it when it is told to.
 pub async fn run(args: &Consent, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    let before = admin.adoption().await?;
+    let plan = adopt::plan(admin).await?;
+    let before = plan.preview();
     if args.dry_run {
-        output.emit(&before, describe)?;
+        output.emit(before, describe)?;
         return Ok(Exit::Ok);
     }
     if !args.yes {
-        confirm(&before, output)?;
+        confirm(before, output)?;
     } else if !output.json {
-        output.emit(&before, describe)?;
+        output.emit(before, describe)?;
     }
-    let adopted = admin.adopt().await?;
-    output.emit(&Adopted { adopted, before }, |a| match &a.adopted[..] {
+    let adopted = plan.execute(admin).await?;
+    output.emit(&adopted, |a| match &a.adopted[..] {
         [] => "adopted: it has no destinations yet".to_owned(),
         names => format!(
             "adopted: {}. Relays that stopped go on within 15 s",

@@ -1,19 +1,12 @@
 //! `outbox audit`: who decided what.
 
 use chrono::{SecondsFormat, Utc};
-use outbox_core::{Admin, AuditFilter, Decision};
-use serde::Serialize;
+use outbox_core::{Admin, AuditFilter};
+use outbox_operations::audit::{self, Decided};
 
 use crate::args::Audit;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, table, thousands};
-
-#[derive(Debug, Serialize)]
-struct Decided {
-    decisions: Vec<Decision>,
-    /// Give it to --before for older ones; null at the end.
-    next: Option<i64>,
-}
 
 /// Runs the command.
 pub async fn run(args: &Audit, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
@@ -22,10 +15,7 @@ pub async fn run(args: &Audit, admin: &dyn Admin, output: Output) -> Result<Exit
         before: args.before,
         limit: args.limit,
     };
-    let decisions = admin.audit(&filter).await?;
-    let is_full = decisions.len() == args.limit as usize;
-    let next = decisions.last().filter(|_| is_full).map(|last| last.id);
-    output.emit(&Decided { decisions, next }, human)?;
+    output.emit(&audit::list(admin, &filter).await?, human)?;
     Ok(Exit::Ok)
 }
 

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use outbox_operations::difference::{self, Difference};
 use serde::Serialize;
 use serde_json::Value;
 
-use super::difference::{self, Difference};
+use super::configured::configuration;
 use super::{broker, relay};
 use crate::args::ConfigCheck;
 use crate::brokers;
@@ -170,7 +171,9 @@ async fn connect(settings: &Settings) -> (Exit, Vec<Connection>, Option<Vec<Diff
     let mut differences = None;
     let store = match open(&settings.store, IfMissing::Fail).await {
         Ok(store) => {
-            differences = difference::find(settings, &*store.admin).await.ok();
+            differences = difference::find(&*store.admin, &configuration(settings))
+                .await
+                .ok();
             store.store.check().await.map_err(Problem::from)
         }
         // A relay makes an embedded store that is not there yet.

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 
 use outbox_core::{Admin, AlertSink, Destination, PageLimit};
+use outbox_operations::difference::{self, Difference};
 use outbox_relay::{
     AlertOptions, CommandSink, HttpError, HttpOptions, LogSink, MaintenanceOptions,
     PreparedOptions, Relay, RelayError, RelayOptions, WebhookFormat, WebhookSink,
 };
 use serde::Serialize;
 
-use super::difference::{self, Difference};
+use super::configured::configuration;
 use super::{reconcile, watching};
 use crate::brokers;
 use crate::config::{Alerts, Settings};
@@ -37,7 +38,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
         .iter()
         .map(|d| d.destination.clone())
         .collect();
-    let differences = difference::find(settings, &*store.admin).await?;
+    let differences = difference::find(&*store.admin, &configuration(settings)).await?;
     let before = store.admin.declared().await?;
     refuse_new_name(settings, &before)?;
     store.admin.declare(&destinations).await?;
@@ -72,7 +73,8 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
 
 /// It would send everything that is retained once more.
 fn refuse_new_name(settings: &Settings, stored: &[Destination]) -> Result<(), Problem> {
-    let Some((old, new)) = difference::renamed(settings, stored) else {
+    let configuration = configuration(settings);
+    let Some((old, new)) = difference::renamed(&configuration, stored) else {
         return Ok(());
     };
     let text = format!(
@@ -95,6 +97,7 @@ async fn warn_of_others(differences: Vec<Difference>, admin: &dyn Admin) -> Resu
     for Difference {
         destination,
         changes,
+        ..
     } in differences
     {
         let changes = changes.join("; ");

@@ -1,13 +1,8 @@
 //! `outbox status`: the store at a glance.
 
-use std::collections::BTreeMap;
-
-use chrono::{SecondsFormat, TimeDelta, Utc};
-use outbox_core::{
-    Admin, ConsumerStatus, DestinationStatus, LeadState, Status, StoreError, UnroutedStatus,
-    empty_in,
-};
-use serde::Serialize;
+use chrono::SecondsFormat;
+use outbox_core::{Admin, ConsumerStatus, DestinationStatus, LeadState, UnroutedStatus};
+use outbox_operations::status::{Overview, overview};
 
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, Table, line, table, thousands};
@@ -16,63 +11,13 @@ use crate::time::short;
 /// Topics without a destination that are named one by one.
 const UNROUTED_SHOWN: usize = 5;
 
-/// How long messages are counted to tell how many come, in seconds; the newest of them may not be committed yet.
-const MEASURED: i64 = 60;
-const NEWEST: i64 = 10;
-
-/// A backlog whose oldest message is younger, in seconds, is on its way.
-const BACKLOG_AGE_MIN: f64 = 10.0;
-
-/// The store at a glance, and where that leads.
-#[derive(Debug, Default, Serialize)]
-struct Told {
-    #[serde(flatten)]
-    status: Status,
-    /// New messages each second, whatever their topic.
-    arrived_per_second: f64,
-    /// When the backlog of a destination will be gone, by its name; one that does not become smaller is left out.
-    empty_in_seconds: BTreeMap<String, f64>,
-}
-
 /// Runs the command.
 pub async fn run(admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    let told = Told::new(admin.status().await?, arrived(admin).await?);
-    output.emit(&told, human)?;
+    output.emit(&overview(admin).await?, human)?;
     Ok(Exit::Ok)
 }
 
-/// Messages that were enqueued each second, over a minute.
-async fn arrived(admin: &dyn Admin) -> Result<f64, StoreError> {
-    let now = Utc::now();
-    let first = async |ago| admin.extent(now - TimeDelta::seconds(ago), now).await;
-    let (from, to) = (first(MEASURED + NEWEST).await?, first(NEWEST).await?);
-    let arrived = (to.from - from.from).max(0) as f64 / MEASURED as f64;
-    Ok((arrived * 10.0).round() / 10.0)
-}
-
-impl Told {
-    fn new(status: Status, arrived_per_second: f64) -> Self {
-        let left = |d: &DestinationStatus| {
-            d.oldest_pending_seconds
-                .filter(|age| *age >= BACKLOG_AGE_MIN)?;
-            let sent = d.lead.as_ref()?.sent_per_second;
-            // Of what comes it has the same part as of what waits.
-            let part = d.pending as f64 / (status.last_seq - d.cursor).max(1) as f64;
-            empty_in(d.pending, sent - arrived_per_second * part.min(1.0))
-        };
-        let destinations = status.destinations.iter();
-        let empty_in_seconds = destinations
-            .filter_map(|d| Some((d.name.clone(), left(d)?.ceil())))
-            .collect();
-        Self {
-            status,
-            arrived_per_second,
-            empty_in_seconds,
-        }
-    }
-}
-
-fn human(told: &Told) -> String {
+fn human(told: &Overview) -> String {
     let status = &told.status;
     // Not how many messages there were: seqs are left out where a transaction rolled back or retention moved on.
     let mut last = thousands(u64::try_from(status.last_seq).unwrap_or(0));
@@ -242,8 +187,10 @@ fn problem(d: &DestinationStatus) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+
     use super::*;
-    use outbox_core::LeadReport;
+    use outbox_core::{LeadReport, Status};
 
     #[test]
     fn an_outage_a_pause_and_a_missing_relay_are_seen_at_a_glance() {
@@ -272,7 +219,7 @@ mod tests {
             ],
             ..Status::default()
         };
-        let text = human(&Told::new(status, 0.0));
+        let text = human(&Overview::new(status, 0.0));
         for words in [
             "OUTAGE ",
             "paused ",
@@ -312,7 +259,7 @@ mod tests {
             ..Status::default()
         };
         // Half of what comes is theirs, for half of what waits in the log is.
-        let told = Told::new(status, 100.0);
+        let told = Overview::new(status, 100.0);
         let expected = BTreeMap::from([("gains".to_owned(), 50.0)]);
         assert_eq!(told.empty_in_seconds, expected);
         let text = human(&told);

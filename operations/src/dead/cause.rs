@@ -9,7 +9,7 @@ const TELLING: [&str; 7] = [
 const CAUSE_MAX: usize = 200;
 
 /// `error` with everything that has a digit in it left out: ids, times, addresses, amounts.
-pub(in crate::commands) fn cause(error: &str) -> String {
+pub(crate) fn cause(error: &str) -> String {
     let (mut cause, mut word) = (String::new(), String::new());
     let mut is_telling = false;
     let mut rest = error.chars().peekable();
@@ -42,7 +42,7 @@ fn end(word: &mut String, cause: &mut String, is_telling: &mut bool) {
 }
 
 /// A short name for failures of one cause at a destination or consumer, the same whenever it is asked for.
-pub(in crate::commands) fn group(place: &str, topic: &str, cause: &str) -> String {
+pub(crate) fn group(place: &str, topic: &str, cause: &str) -> String {
     // FNV-1a: nobody gains by two causes of one name.
     let bytes = [place, "\0", topic, "\0", cause];
     let bytes = bytes.iter().flat_map(|text| text.bytes());

@@ -1,20 +1,16 @@
-//! `outbox dead edit`: mends what is wrong in dead messages, and sends them again. The messages themselves stay as they are.
+//! Mends what is wrong in dead messages, and sends them again. The messages themselves stay as they are.
 
-use std::path::Path;
-use std::process::Command;
+use std::str::FromStr;
 
-use indicatif::ProgressBar;
 use outbox_core::{Admin, Edit, Headers, MessageDetail};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
 
 use super::patch::{Step, patch};
-use super::wanted::picked;
-use super::{ask, payload};
-use crate::args::DeadEdit;
-use crate::exit::{Exit, Problem};
-use crate::output::{Output, Unit, thousands};
+use super::wanted::{Messages, picked};
+use crate::text::payload;
+use crate::{Error, OnProgress, Stage};
 
 /// Messages that are edited in one transaction …
 const BATCH_MESSAGES: usize = 200;
@@ -24,203 +20,222 @@ const BATCH_BYTES: usize = 8 * 1024 * 1024;
 /// A message as one sees and changes it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Document {
+#[non_exhaustive]
+pub struct Document {
     /// As `outbox dead show` shows it.
-    payload: Value,
-    headers: Headers,
+    pub payload: Value,
+    /// All headers.
+    pub headers: Headers,
 }
 
+/// The result of an edit, or its preview.
 #[derive(Debug, Serialize)]
-struct Said {
-    destination: String,
-    action: &'static str,
+#[non_exhaustive]
+pub struct EditReport {
+    /// The destination.
+    pub destination: String,
+    /// Always `edit`.
+    pub action: &'static str,
     /// How many were edited, and are sent again.
-    messages: u64,
+    pub messages: u64,
     /// How many were so before, and still wait for the relay: they are left as they are.
-    waiting: u64,
+    pub waiting: u64,
     /// What the first of them became.
     #[serde(skip_serializing_if = "Option::is_none")]
-    example: Option<Document>,
+    pub example: Option<Document>,
     /// Nothing was edited.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    dry_run: bool,
+    pub dry_run: bool,
 }
 
-/// Runs the command.
-pub(super) async fn run(
-    args: &DeadEdit,
-    admin: &dyn Admin,
-    output: Output,
-) -> Result<Exit, Problem> {
-    let selection = &args.selection;
-    let steps = args.patch.as_deref().map(steps).transpose()?;
-    let all = match selection.ids.is_empty() {
-        true => picked(selection, admin, |row| row.id).await?,
-        false => selection.ids.clone(),
-    };
-    let destination = &selection.destination;
-    if steps.is_none() && (all.len() > 1 || output.json || selection.consent.dry_run) {
-        let text = format!(
-            "edit {} messages at {destination:?}: say what to change with --patch",
-            thousands(all.len() as u64)
-        );
-        return Err(Problem::new(Exit::Config, text));
+/// A JSON Patch (RFC 6902) of a [`Document`]. Parse it from its JSON text.
+#[derive(Clone, Debug)]
+pub struct Patch(Vec<Step>);
+
+impl FromStr for Patch {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        serde_json::from_str(text)
+            .map(Self)
+            .map_err(Error::InvalidPatch)
     }
-    let mut said = Said {
-        destination: destination.clone(),
-        action: "edit",
-        messages: 0,
-        waiting: 0,
-        example: None,
-        dry_run: selection.consent.dry_run,
-    };
-    let all = match &steps {
-        Some(steps) => patchable(all, steps, admin, output, &mut said).await?,
-        None => all,
-    };
-    said.messages = all.len() as u64;
-    if !said.dry_run && !all.is_empty() {
-        if selection.ids.is_empty() && !selection.consent.yes {
-            let count = thousands(said.messages);
-            let doing = format!("edit {count} messages at {destination:?}");
-            let question =
-                format!("Edit {count} messages at {destination:?}, and send them again?");
-            ask::confirm(&doing, &question, output)?;
-        }
-        let bar = output.progress(said.messages, "edited", Unit::Count);
-        said.messages = edit(&all, destination, steps.as_deref(), admin, &bar).await?;
-        bar.finish_and_clear();
-    }
-    if said.messages + said.waiting == 0 {
-        let text = format!("edit messages at {destination:?}: no dead message matches");
-        return Err(Problem::new(Exit::NotFound, text));
-    }
-    tell(&said, output)
 }
 
-/// Those of `all` that are to be patched. What cannot be is found before anything is changed; and who repeats a command that was
-/// broken off does not patch twice what it had come to.
-async fn patchable(
-    all: Vec<Uuid>,
-    steps: &[Step],
+/// A patch that applies to every selected message and has not been stored yet.
+#[derive(Debug)]
+pub struct EditPlan {
+    ids: Vec<Uuid>,
+    patch: Patch,
+    preview: EditReport,
+}
+
+/// Returns the ids that `messages` selects at `destination`.
+pub async fn select(
     admin: &dyn Admin,
-    output: Output,
-    said: &mut Said,
-) -> Result<Vec<Uuid>, Problem> {
-    let bar = output.progress(all.len() as u64, "looked at", Unit::Count);
-    let mut patchable = Vec::new();
-    for id in all {
+    destination: &str,
+    messages: &Messages,
+) -> Result<Vec<Uuid>, Error> {
+    match messages {
+        Messages::Ids(ids) => Ok(ids.clone()),
+        Messages::Matching(filter) => picked(admin, destination, filter, |row| row.id).await,
+    }
+}
+
+/// Plans to patch `messages`. Messages with an edit that the relay has not sent yet are skipped,
+/// so repeating an interrupted edit does not patch them twice.
+///
+/// # Errors
+/// [`Error::Uneditable`] if the patch does not apply to one of them, and
+/// [`Error::NothingToEdit`] if none is selected.
+pub async fn plan(
+    admin: &dyn Admin,
+    destination: &str,
+    messages: &Messages,
+    patch: Patch,
+    progress: OnProgress<'_>,
+) -> Result<EditPlan, Error> {
+    let all = select(admin, destination, messages).await?;
+    let (mut ids, mut preview) = (Vec::new(), EditReport::new(destination, 0));
+    for (done, &id) in (1..).zip(&all) {
         let message = message(admin, id).await?;
         let mut edits = message.edits.iter();
-        if edits.any(|edited| edited.destination == said.destination && edited.waits) {
-            said.waiting += 1;
+        if edits.any(|edited| edited.destination == destination && edited.waits) {
+            preview.waiting += 1;
         } else {
-            let edited = change(&message, &said.destination, Some(steps))?;
-            said.example.get_or_insert(edited);
-            patchable.push(id);
+            let edited = patched(&message, destination, &patch)?;
+            preview.example.get_or_insert(edited);
+            ids.push(id);
         }
-        bar.inc(1);
+        progress(Stage::Checking.at(done, all.len() as u64));
     }
-    bar.finish_and_clear();
-    Ok(patchable)
-}
-
-/// Edits those that are still dead, part by part; answers how many they were.
-async fn edit(
-    all: &[Uuid],
-    destination: &str,
-    steps: Option<&[Step]>,
-    admin: &dyn Admin,
-    bar: &ProgressBar,
-) -> Result<u64, Problem> {
-    let (mut edited, mut batch, mut bytes) = (0, Vec::new(), 0);
-    for id in all {
-        let message = message(admin, *id).await?;
-        let document = change(&message, destination, steps)?;
-        let edit = Edit {
-            seq: message.seq,
-            payload: bytes_of(&document.payload, &message).into(),
-            headers: document.headers,
-        };
-        bytes += edit.payload.len();
-        batch.push(edit);
-        if batch.len() == BATCH_MESSAGES || bytes > BATCH_BYTES {
-            edited += admin.edit(destination, &std::mem::take(&mut batch)).await?;
-            bytes = 0;
-        }
-        bar.inc(1);
-    }
-    Ok(edited + admin.edit(destination, &batch).await?)
-}
-
-/// What becomes of a message: by a patch, or in an editor.
-fn change(
-    message: &MessageDetail,
-    destination: &str,
-    steps: Option<&[Step]>,
-) -> Result<Document, Problem> {
-    let before = Document::of(message, destination)?;
-    match steps {
-        Some(steps) => patched(message.id, &before, steps),
-        None => written(message.id, before),
-    }
-}
-
-fn tell(said: &Said, output: Output) -> Result<Exit, Problem> {
-    output.emit(said, |said| {
-        let messages = thousands(said.messages);
-        let example = said
-            .example
-            .as_ref()
-            .and_then(|e| serde_json::to_string_pretty(e).ok());
-        let waiting = match said.waiting {
-            0 => String::new(),
-            waiting => format!(
-                "; {} were edited before, and wait for the relay",
-                thousands(waiting)
-            ),
-        };
-        match (said.dry_run, example) {
-            (true, Some(example)) => {
-                format!(
-                    "{messages} messages would be edited{waiting}; the first becomes\n{example}"
-                )
-            }
-            _ => format!(
-                "{messages} messages are edited, and sent to {} again{waiting}",
-                said.destination
-            ),
-        }
-    })?;
-    Ok(Exit::Ok)
-}
-
-/// A patch as it is, or from `@FILE`.
-fn steps(text: &str) -> Result<Vec<Step>, Problem> {
-    let wrong = |problem: String| Problem::new(Exit::Config, format!("read the patch: {problem}"));
-    let text = match text.strip_prefix('@') {
-        Some(path) => std::fs::read_to_string(path).map_err(|e| wrong(format!("{path}: {e}")))?,
-        None => text.to_owned(),
-    };
-    serde_json::from_str(&text).map_err(|error| {
-        wrong(format!(
-            "{error}. It is a list of steps, as [{{\"op\":\"replace\",\"path\":\"/payload/amount\",\"value\":5}}]"
-        ))
+    preview.messages = ids.len() as u64;
+    preview.dry_run = true;
+    let preview = preview.unless_empty()?;
+    Ok(EditPlan {
+        ids,
+        patch,
+        preview,
     })
 }
 
-async fn message(admin: &dyn Admin, id: Uuid) -> Result<MessageDetail, Problem> {
+impl EditPlan {
+    /// Returns what would be edited.
+    pub fn preview(&self) -> &EditReport {
+        &self.preview
+    }
+
+    /// Edits and resends the messages that are still dead, in batches of one transaction each.
+    pub async fn execute(
+        self,
+        admin: &dyn Admin,
+        progress: OnProgress<'_>,
+    ) -> Result<EditReport, Error> {
+        let destination = &self.preview.destination;
+        let (mut messages, mut batch, mut bytes) = (0, Vec::new(), 0);
+        let total = self.ids.len() as u64;
+        for (done, &id) in (1..).zip(&self.ids) {
+            let message = message(admin, id).await?;
+            let edit = patched(&message, destination, &self.patch)?.into_edit(&message);
+            bytes += edit.payload.len();
+            batch.push(edit);
+            if batch.len() == BATCH_MESSAGES || bytes > BATCH_BYTES || done == total {
+                messages += admin.edit(destination, &std::mem::take(&mut batch)).await?;
+                bytes = 0;
+            }
+            progress(Stage::Editing.at(done, total));
+        }
+        let report = EditReport {
+            messages,
+            dry_run: false,
+            ..self.preview
+        };
+        report.unless_empty()
+    }
+}
+
+/// One message, opened for editing by hand.
+#[derive(Debug)]
+pub struct Draft {
+    destination: String,
+    message: MessageDetail,
+    document: Document,
+}
+
+impl Draft {
+    /// Opens the message `id` as `destination` would receive it now.
+    pub async fn open(admin: &dyn Admin, destination: &str, id: Uuid) -> Result<Self, Error> {
+        let message = message(admin, id).await?;
+        Ok(Self {
+            destination: destination.to_owned(),
+            document: Document::of(&message, destination)?,
+            message,
+        })
+    }
+
+    /// Returns the payload and headers before the edit.
+    pub fn document(&self) -> &Document {
+        &self.document
+    }
+
+    /// Stores `edited` and resends the message.
+    ///
+    /// # Errors
+    /// [`Error::Uneditable`] if nothing changed, and [`Error::NothingToEdit`] if the message is
+    /// not dead.
+    pub async fn save(self, admin: &dyn Admin, edited: Document) -> Result<EditReport, Error> {
+        if edited == self.document {
+            return Err(cannot(self.message.id, "nothing was changed"));
+        }
+        let edits = [edited.into_edit(&self.message)];
+        let messages = admin.edit(&self.destination, &edits).await?;
+        EditReport::new(&self.destination, messages).unless_empty()
+    }
+}
+
+impl EditReport {
+    fn new(destination: &str, messages: u64) -> Self {
+        Self {
+            destination: destination.to_owned(),
+            action: "edit",
+            messages,
+            waiting: 0,
+            example: None,
+            dry_run: false,
+        }
+    }
+
+    fn unless_empty(self) -> Result<Self, Error> {
+        match self.messages + self.waiting {
+            0 => Err(Error::NothingToEdit {
+                destination: self.destination,
+            }),
+            _ => Ok(self),
+        }
+    }
+}
+
+async fn message(admin: &dyn Admin, id: Uuid) -> Result<MessageDetail, Error> {
     let message = admin.message(id).await?;
     message.ok_or_else(|| cannot(id, "it does not exist, or is past its retention"))
 }
 
-fn cannot(id: Uuid, problem: &str) -> Problem {
-    Problem::new(Exit::Input, format!("edit message {id}: {problem}"))
+fn cannot(id: Uuid, problem: &str) -> Error {
+    let problem = problem.to_owned();
+    Error::Uneditable { id, problem }
 }
 
 impl Document {
+    fn into_edit(self, message: &MessageDetail) -> Edit {
+        Edit {
+            seq: message.seq,
+            payload: bytes_of(&self.payload, message).into(),
+            headers: self.headers,
+        }
+    }
+
     /// As the destination would be sent it now.
-    fn of(message: &MessageDetail, destination: &str) -> Result<Self, Problem> {
+    fn of(message: &MessageDetail, destination: &str) -> Result<Self, Error> {
         let mut edits = message.edits.iter();
         let edited = edits.find(|edited| edited.destination == destination);
         let (bytes, headers) = match edited {
@@ -241,44 +256,16 @@ impl Document {
     }
 }
 
-fn patched(id: Uuid, before: &Document, steps: &[Step]) -> Result<Document, Problem> {
+fn patched(
+    message: &MessageDetail,
+    destination: &str,
+    Patch(steps): &Patch,
+) -> Result<Document, Error> {
+    let (id, before) = (message.id, Document::of(message, destination)?);
     let read = |error: serde_json::Error| cannot(id, &error.to_string());
     let mut document = serde_json::to_value(before).map_err(read)?;
     patch(&mut document, steps).map_err(|problem| cannot(id, &problem))?;
     serde_json::from_value(document).map_err(read)
-}
-
-/// What a person makes of it.
-fn written(id: Uuid, before: Document) -> Result<Document, Problem> {
-    let failed = |error: std::io::Error| cannot(id, &error.to_string());
-    let text = serde_json::to_string_pretty(&before).unwrap_or_default();
-    let folder = tempfile::tempdir().map_err(failed)?;
-    let file = folder.path().join("message.json");
-    std::fs::write(&file, text).map_err(failed)?;
-    open_editor(&file).map_err(|problem| cannot(id, &problem))?;
-    let text = std::fs::read_to_string(&file).map_err(failed)?;
-    let after = serde_json::from_str(&text).map_err(|e| cannot(id, &e.to_string()))?;
-    match before == after {
-        true => Err(cannot(id, "nothing was changed")),
-        false => Ok(after),
-    }
-}
-
-/// The editor may have arguments of its own, as `code --wait`.
-fn open_editor(file: &Path) -> Result<(), String> {
-    let named = ["VISUAL", "EDITOR"]
-        .iter()
-        .find_map(|name| std::env::var(name).ok());
-    let editor = named.unwrap_or_else(|| "vi".to_owned());
-    let mut shell = Command::new("sh");
-    shell
-        .args(["-c", &format!("{editor} \"$1\""), "sh"])
-        .arg(file);
-    match shell.status() {
-        Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(format!("{editor} ended with {status}")),
-        Err(error) => Err(format!("{editor}: {error}")),
-    }
 }
 
 /// As the message had it: text that was no JSON stays text, and bytes are bytes again.

@@ -2,16 +2,14 @@
 
 use std::collections::HashMap;
 
-use chrono::{DateTime, SecondsFormat, Utc};
-use outbox_core::{Admin, DeliveryState, ExceptionRow};
+use chrono::{DateTime, Utc};
+use outbox_core::{Admin, ExceptionRow};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::cause::{cause, group};
-use super::wanted::{Wanted, each};
-use crate::args::DeadGroups;
-use crate::exit::{Exit, Problem};
-use crate::output::{Output, table, thousands};
+use super::wanted::{Filter, Wanted};
+use crate::Error;
 
 /// Causes that are told apart. What has more of them is no longer sorted out by a person; the rest is counted.
 const GROUPS_MAX: usize = 10_000;
@@ -19,13 +17,16 @@ const GROUPS_MAX: usize = 10_000;
 /// Where something failed.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
-pub(in crate::commands) enum Place {
+#[non_exhaustive]
+pub enum Place {
+    /// The relay could not deliver to this destination.
     Destination(String),
+    /// This consumer could not apply the record.
     Consumer(String),
 }
 
 /// A message or record that failed for good.
-pub(in crate::commands) struct Failure {
+pub(crate) struct Failure {
     pub place: Place,
     pub topic: String,
     pub error: String,
@@ -37,41 +38,51 @@ pub(in crate::commands) struct Failure {
 
 /// Failures that were counted, the most frequent cause first.
 #[derive(Debug, Serialize)]
-pub(in crate::commands) struct Grouped {
-    groups: Vec<Group>,
+#[non_exhaustive]
+pub struct Grouped {
+    /// One group for each cause, at most 10,000.
+    pub groups: Vec<Group>,
     /// Failures of further causes, beyond those that are told apart.
-    others: u64,
+    pub others: u64,
 }
 
+/// Failures with the same cause, topic and destination or consumer.
 #[derive(Debug, Serialize)]
-struct Group {
+#[non_exhaustive]
+pub struct Group {
     /// What `--group` takes.
-    group: String,
+    pub group: String,
+    /// Where they failed.
     #[serde(flatten)]
-    place: Place,
-    topic: String,
+    pub place: Place,
+    /// Their topic.
+    pub topic: String,
     /// What the errors have in common.
-    cause: String,
-    messages: u64,
-    first: Option<DateTime<Utc>>,
-    last: Option<DateTime<Utc>>,
-    example: Value,
+    pub cause: String,
+    /// How many failed.
+    pub messages: u64,
+    /// When the first one failed, if known.
+    pub first: Option<DateTime<Utc>>,
+    /// When the last one failed, if known.
+    pub last: Option<DateTime<Utc>>,
+    /// The `id` and the full `error` of one of them.
+    pub example: Value,
 }
 
 /// Counts failures of each cause.
 #[derive(Debug, Default)]
-pub(in crate::commands) struct Counter {
+pub(crate) struct Counter {
     groups: HashMap<String, Group>,
     others: u64,
 }
 
-/// Runs the command.
-pub(super) async fn run(
-    args: &DeadGroups,
+/// Groups the dead messages that match `filter` by cause, at one destination or at all of them.
+pub async fn groups(
     admin: &dyn Admin,
-    output: Output,
-) -> Result<Exit, Problem> {
-    let wanted = Wanted::new(&args.filter, Utc::now())?;
+    destination: Option<&str>,
+    filter: &Filter,
+) -> Result<Grouped, Error> {
+    let wanted = Wanted::new(filter)?;
     let mut counter = Counter::default();
     let mut take = |row: ExceptionRow| {
         counter.count(Failure {
@@ -83,23 +94,21 @@ pub(super) async fn run(
         });
     };
     // One after the other: stores find rows by their destination.
-    let destinations = match &args.destination {
-        Some(name) => vec![name.clone()],
+    let destinations = match destination {
+        Some(name) => vec![name.to_owned()],
         None => {
             let all = admin.destinations().await?.into_iter();
             all.map(|served| served.name).collect()
         }
     };
     for destination in destinations {
-        let dead = Some(DeliveryState::Dead);
-        each(admin, &destination, dead, &wanted, &mut take).await?;
+        wanted.each(admin, &destination, &mut take).await?;
     }
-    let act = "`outbox dead resend -d DESTINATION --group GROUP` sends those of one again";
-    output.emit(&counter.grouped(), |grouped| human(grouped, act))?;
-    Ok(Exit::Ok)
+    Ok(counter.grouped())
 }
 
 impl Place {
+    /// Returns the name of the destination or consumer.
     pub fn name(&self) -> &str {
         match self {
             Self::Destination(name) | Self::Consumer(name) => name,
@@ -138,43 +147,4 @@ impl Counter {
             others: self.others,
         }
     }
-}
-
-/// A table; `act` says what can be done about a group.
-pub(in crate::commands) fn human(grouped: &Grouped, act: &str) -> String {
-    if grouped.groups.is_empty() {
-        return "none".to_owned();
-    }
-    let place = match grouped.groups[0].place {
-        Place::Destination(_) => "DESTINATION",
-        Place::Consumer(_) => "CONSUMER",
-    };
-    let mut table = table([
-        "GROUP", "MESSAGES", place, "TOPIC", "FIRST", "LAST", "CAUSE", "EXAMPLE",
-    ]);
-    let time = |at: Option<DateTime<Utc>>| {
-        at.map_or_else(
-            || "-".to_owned(),
-            |at| at.to_rfc3339_opts(SecondsFormat::Secs, true),
-        )
-    };
-    for group in &grouped.groups {
-        table.add_row([
-            group.group.clone(),
-            thousands(group.messages),
-            group.place.name().to_owned(),
-            group.topic.clone(),
-            time(group.first),
-            time(group.last),
-            group.cause.clone(),
-            group.example["id"]
-                .as_str()
-                .map_or_else(|| group.example["id"].to_string(), ToOwned::to_owned),
-        ]);
-    }
-    let others = match grouped.others {
-        0 => String::new(),
-        others => format!("\n{} more, of further causes\n", thousands(others)),
-    };
-    format!("{table}\n{others}\n{act}\n")
 }

@@ -1,11 +1,12 @@
-//! `outbox dead`: messages that did not go through.
+//! Messages that did not go through: list, group, resend, discard, unblock and edit them.
 
-pub(super) mod cause;
-mod edit;
-pub(super) mod groups;
+pub mod edit;
+pub mod trial;
+
+pub(crate) mod cause;
+pub(crate) mod groups;
 mod patch;
-mod trial;
-pub(super) mod wanted;
+pub(crate) mod wanted;
 
 use chrono::{DateTime, Utc};
 use outbox_core::{
@@ -16,90 +17,99 @@ use serde::Serialize;
 use serde_json::Value;
 use uuid::Uuid;
 
-use super::{Requested, ask, unknown};
-use crate::args::{DeadList, DeadMessages, DeadSelection};
-use crate::config::Settings;
-use crate::exit::{Exit, Problem};
-use crate::output::{Output, line, table, thousands};
+use crate::request::unknown;
+use crate::text::payload;
+use crate::{Error, Requested};
+pub use groups::{Group, Grouped, Place, groups};
+pub use wanted::{Filter, Messages};
 
-/// Runs one of the sub-commands.
-pub async fn run(
-    dead: &DeadMessages,
-    admin: &dyn Admin,
-    settings: &Settings,
-    output: Output,
-) -> Result<Exit, Problem> {
-    let (args, action) = match dead {
-        DeadMessages::List(args) => return list(args, admin, output).await,
-        DeadMessages::Show { id } => return show(*id, admin, output).await,
-        DeadMessages::Groups(args) => return groups::run(args, admin, output).await,
-        DeadMessages::Edit(args) => return edit::run(args, admin, output).await,
-        DeadMessages::Resend(args) if args.trial => {
-            return trial::run(args, admin, settings, output).await;
-        }
-        DeadMessages::Resend(args) => (&args.selection, RequestAction::Resend),
-        DeadMessages::Discard(args) => (args, RequestAction::Discard),
-        DeadMessages::Unblock(args) => (args, RequestAction::Unblock),
-    };
-    let destination = &args.destination;
-    let selection = selection(args, action, admin).await?;
-    let unknown = unknown(admin, destination, &selection).await?;
-    let asks = args.ids.is_empty() && action == RequestAction::Discard && !args.consent.yes;
-    if asks || args.consent.dry_run {
-        let count = admin.count(destination, &selection).await?;
-        let mut requested = Requested::new(destination, action, count)?;
-        if args.consent.dry_run {
-            requested.dry_run = true;
-            requested.unknown = unknown;
-            return requested.tell(output);
-        }
-        let count = thousands(count);
-        let doing = format!("discard {count} messages at {destination:?}");
-        let question = format!("Give up {count} messages at {destination:?} for good?");
-        ask::confirm(&doing, &question, output)?;
-    }
-    let messages = admin.request(destination, action, &selection).await?;
-    let mut requested = Requested::new(destination, action, messages)?;
-    requested.unknown = unknown;
-    requested.tell(output)
+/// A resend, discard or unblock that has not been requested yet.
+#[derive(Debug)]
+pub struct RequestPlan {
+    destination: String,
+    action: RequestAction,
+    selection: Selection,
+    unknown: Vec<Uuid>,
 }
 
-async fn selection(
-    args: &DeadSelection,
-    action: RequestAction,
+/// Plans `action` for `messages`. The plan of a discard never includes a message that is
+/// dead-lettered after this call.
+pub async fn plan(
     admin: &dyn Admin,
-) -> Result<Selection, Problem> {
-    let now = Utc::now();
-    // Nobody gives up what dies while he is asked about the others.
-    let is_fixed = !args.filter.is_empty() || action == RequestAction::Discard;
-    Ok(match (args.ids.is_empty(), is_fixed) {
-        (false, _) if action == RequestAction::Resend => Selection::Ids(args.ids.clone()),
+    destination: &str,
+    action: RequestAction,
+    messages: &Messages,
+) -> Result<RequestPlan, Error> {
+    let selection = match messages {
+        Messages::Ids(ids) if action == RequestAction::Resend => Selection::Ids(ids.clone()),
         // To be sent again is all that can happen to what was sent.
-        (false, _) => Selection::Open(args.ids.clone()),
-        (true, true) => Selection::Still(wanted::picked(args, admin, |row| row.seq).await?),
-        (true, false) => Selection::Dead {
-            since: args.since.map(|t| t.resolve(now)),
-            until: args.until.map(|t| t.resolve(now)),
-            expired: args.expired,
+        Messages::Ids(ids) => Selection::Open(ids.clone()),
+        // Nobody gives up what dies while he is asked about the others.
+        Messages::Matching(filter) if filter.needs_scan() || action == RequestAction::Discard => {
+            Selection::Still(wanted::picked(admin, destination, filter, |row| row.seq).await?)
+        }
+        Messages::Matching(filter) => Selection::Dead {
+            since: filter.since,
+            until: filter.until,
+            expired: filter.expired,
         },
+    };
+    Ok(RequestPlan {
+        destination: destination.to_owned(),
+        action,
+        unknown: unknown(admin, destination, &selection).await?,
+        selection,
     })
 }
 
-#[derive(Debug, Serialize)]
-struct Listed {
-    exceptions: Vec<ExceptionRow>,
-    /// Give it to --after for the next page; null at the end.
-    next: Option<ExceptionCursor>,
+impl RequestPlan {
+    /// Counts the messages that would be requested.
+    ///
+    /// # Errors
+    /// [`Error::NoMatch`] if there are none.
+    pub async fn preview(&self, admin: &dyn Admin) -> Result<Requested, Error> {
+        let count = admin.count(&self.destination, &self.selection).await?;
+        Ok(Requested {
+            dry_run: true,
+            unknown: self.unknown.clone(),
+            ..Requested::new(&self.destination, self.action, count)?
+        })
+    }
+
+    /// Stores the request. The relay that leads the destination carries it out.
+    ///
+    /// # Errors
+    /// [`Error::NoMatch`] if it selects no message.
+    pub async fn execute(self, admin: &dyn Admin) -> Result<Requested, Error> {
+        let messages = admin
+            .request(&self.destination, self.action, &self.selection)
+            .await?;
+        Ok(Requested {
+            unknown: self.unknown,
+            ..Requested::new(&self.destination, self.action, messages)?
+        })
+    }
 }
 
-async fn list(args: &DeadList, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    let limit = args.limit as usize;
-    let (mut exceptions, mut next) = (Vec::new(), args.after.clone());
+/// One page of [`list`].
+#[derive(Debug, Serialize)]
+#[non_exhaustive]
+pub struct Listed {
+    /// The delivery records, by seq and destination.
+    pub exceptions: Vec<ExceptionRow>,
+    /// Give it to --after for the next page; null at the end.
+    pub next: Option<ExceptionCursor>,
+}
+
+/// Returns up to `filter.limit` delivery records, even if the store's own pages are smaller.
+pub async fn list(admin: &dyn Admin, filter: &ExceptionFilter) -> Result<Listed, Error> {
+    let limit = filter.limit;
+    let (mut exceptions, mut next) = (Vec::new(), filter.after.clone());
     // A store answers a page of its own size.
     while exceptions.len() < limit {
         let filter = ExceptionFilter {
-            destination: args.destination.clone(),
-            state: args.state.delivery(),
+            destination: filter.destination.clone(),
+            state: filter.state,
             after: next,
             limit: limit - exceptions.len(),
         };
@@ -110,63 +120,38 @@ async fn list(args: &DeadList, admin: &dyn Admin, output: Output) -> Result<Exit
             break;
         }
     }
-    output.emit(&Listed { exceptions, next }, human_list)?;
-    Ok(Exit::Ok)
+    Ok(Listed { exceptions, next })
 }
 
-fn human_list(listed: &Listed) -> String {
-    if listed.exceptions.is_empty() {
-        return "none".to_owned();
-    }
-    let mut table = table([
-        "DESTINATION",
-        "SEQ",
-        "ID",
-        "STATE",
-        "ATTEMPTS",
-        "TOPIC",
-        "KEY",
-        "LAST ERROR",
-    ]);
-    for row in &listed.exceptions {
-        table.add_row([
-            row.destination.clone(),
-            row.seq.to_string(),
-            row.id.to_string(),
-            row.state.to_string(),
-            row.attempts.to_string(),
-            row.topic.clone(),
-            row.key.clone().unwrap_or_default(),
-            row.last_error.clone().unwrap_or_default(),
-        ]);
-    }
-    let next = listed
-        .next
-        .as_ref()
-        .map_or_else(String::new, |row| format!("\nmore: --after {row}\n"));
-    format!("{table}\n{next}")
-}
-
+/// The result of [`show`].
 #[derive(Debug, Serialize)]
-struct Shown {
+#[non_exhaustive]
+pub struct Shown {
+    /// The message as it was committed.
     #[serde(flatten)]
-    message: MessageDetail,
+    pub message: MessageDetail,
     /// JSON as it is, other text as a string, bytes as `{"hex": "…"}`.
-    payload: Value,
+    pub payload: Value,
     /// Where it has not gone through, how often it was tried, and why.
-    failures: Vec<ExceptionRow>,
+    pub failures: Vec<ExceptionRow>,
     /// What destinations are sent in its place.
-    edits: Vec<ShownEdit>,
+    pub edits: Vec<ShownEdit>,
 }
 
+/// What one destination receives instead of the committed payload and headers.
 #[derive(Debug, Serialize)]
-struct ShownEdit {
-    destination: String,
-    at: DateTime<Utc>,
-    by: Option<String>,
+#[non_exhaustive]
+pub struct ShownEdit {
+    /// The destination.
+    pub destination: String,
+    /// When the message was last edited.
+    pub at: DateTime<Utc>,
+    /// The login that edited it, if the store has logins.
+    pub by: Option<String>,
     /// As that of the message.
-    payload: Value,
-    headers: Headers,
+    pub payload: Value,
+    /// All headers.
+    pub headers: Headers,
 }
 
 impl From<Edited> for ShownEdit {
@@ -181,29 +166,22 @@ impl From<Edited> for ShownEdit {
     }
 }
 
-async fn show(id: Uuid, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    let mut message = admin.message(id).await?.ok_or_else(|| {
-        let text = format!("find message {id}: it does not exist, or is past its retention");
-        Problem::new(Exit::NotFound, text)
-    })?;
+/// Returns one message with its state, failures and edits at every destination.
+pub async fn show(admin: &dyn Admin, id: Uuid) -> Result<Shown, Error> {
+    let mut message = admin.message(id).await?.ok_or(Error::UnknownMessage(id))?;
     let payload = payload(&message.payload);
     let edits = std::mem::take(&mut message.edits);
     let edits = edits.into_iter().map(ShownEdit::from).collect();
-    let shown = Shown {
+    Ok(Shown {
         failures: failures(&message, admin).await?,
         message,
         payload,
         edits,
-    };
-    output.emit(&shown, human_message)?;
-    Ok(Exit::Ok)
+    })
 }
 
 /// What destinations hold against a message.
-async fn failures(
-    message: &MessageDetail,
-    admin: &dyn Admin,
-) -> Result<Vec<ExceptionRow>, Problem> {
+async fn failures(message: &MessageDetail, admin: &dyn Admin) -> Result<Vec<ExceptionRow>, Error> {
     let mut failures = Vec::new();
     for (destination, _) in &message.statuses {
         let before = ExceptionCursor {
@@ -220,72 +198,4 @@ async fn failures(
         failures.extend(rows.filter(|row| row.seq == message.seq));
     }
     Ok(failures)
-}
-
-pub(super) fn payload(bytes: &[u8]) -> Value {
-    if let Ok(json) = serde_json::from_slice(bytes) {
-        return json;
-    }
-    match std::str::from_utf8(bytes) {
-        Ok(text) => Value::String(text.to_owned()),
-        Err(_) => {
-            let hex: String = bytes.iter().map(|byte| format!("{byte:02x}")).collect();
-            serde_json::json!({ "hex": hex })
-        }
-    }
-}
-
-fn human_message(shown: &Shown) -> String {
-    let m = &shown.message;
-    let mut text = format!(
-        "id            {}\nseq           {}\ntopic         {}\nkey           {}\n\
-         content type  {}\nenqueued      {}\n",
-        m.id,
-        m.seq,
-        line(&m.topic),
-        m.key.as_deref().map_or("(none)".to_owned(), line),
-        line(&m.content_type),
-        m.created_at.to_rfc3339(),
-    );
-    for (name, value) in &m.headers {
-        text.push_str(&format!("header        {}: {}\n", line(name), line(value)));
-    }
-    for (destination, status) in &m.statuses {
-        let failure = shown
-            .failures
-            .iter()
-            .find(|f| f.destination == *destination);
-        let why = failure.map_or_else(String::new, |f| {
-            let error = line(f.last_error.as_deref().unwrap_or_default());
-            format!(" after {} attempts: {error}", f.attempts)
-        });
-        text.push_str(&format!("at {destination:<11}{status}{why}\n"));
-    }
-    text.push_str(&format!("payload       {}\n", shown.payload));
-    for edit in &shown.edits {
-        let by = edit
-            .by
-            .as_deref()
-            .map_or_else(String::new, |by| format!(" by {}", line(by)));
-        let headers = serde_json::to_string(&edit.headers).unwrap_or_default();
-        text.push_str(&format!(
-            "\nedited for {} at {}{by}\nheaders       {headers}\npayload       {}\n",
-            edit.destination,
-            edit.at.to_rfc3339(),
-            edit.payload
-        ));
-    }
-    text
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_payload_is_shown_as_what_it_is() {
-        assert_eq!(payload(b"{\"a\":1}"), serde_json::json!({"a": 1}));
-        assert_eq!(payload(b"plain"), Value::String("plain".to_owned()));
-        assert_eq!(payload(b"\xff\x00"), serde_json::json!({"hex": "ff00"}));
-    }
 }

@@ -1,28 +1,55 @@
-//! `outbox dead resend --trial`: one message first. The others follow once it has arrived, slowly, and only for as long as the
+//! A trial resend: one message first. The others follow once it has arrived, slowly, and only for as long as the
 //! error does not return.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use outbox_core::{Admin, DeliveryState, ExceptionRow, Selection, Seq};
+use outbox_core::{Admin, DeliveryState, ExceptionRow, InboxAdmin, Selection, Seq};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
-use super::wanted::{Wanted, each, picked};
-use crate::args::{DeadFilter, DeadResend};
-use crate::config::Settings;
-use crate::exit::{Exit, Problem};
-use crate::output::{Output, Unit, line, thousands};
-use crate::store::InboxAddress;
+use super::wanted::{Filter, each, picked};
+use crate::{Error, OnProgress, Stage};
 
 /// How often the store is looked at.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Messages a second, when nobody says how many.
-const RATE: u32 = 100;
+/// How a trial runs.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct TrialOptions {
+    /// Messages per second after the first one. Default: 100.
+    pub rate: u32,
+    /// The trial stops if no message is delivered for this long. Default: 5 minutes.
+    pub timeout: Duration,
+    /// An inbox and the name of a consumer that must apply the first message before the others
+    /// are sent. Default: none, so delivery to the broker is enough.
+    pub applied_by: Option<(Arc<dyn InboxAdmin>, String)>,
+}
+
+impl Default for TrialOptions {
+    fn default() -> Self {
+        Self {
+            rate: 100,
+            timeout: Duration::from_secs(300),
+            applied_by: None,
+        }
+    }
+}
+
+/// A trial that has not started yet.
+#[derive(Debug)]
+pub struct TrialPlan {
+    destination: String,
+    first: Failed,
+    /// By seq.
+    rest: Vec<Failed>,
+}
 
 /// A message that is dead, as it was before it was sent again.
+#[derive(Debug)]
 struct Failed {
     seq: Seq,
     id: Uuid,
@@ -44,95 +71,129 @@ impl Failed {
     }
 }
 
+/// The result of a trial.
 #[derive(Debug, Serialize)]
-struct Tried<'a> {
-    destination: &'a str,
+#[non_exhaustive]
+pub struct Tried {
+    /// The destination.
+    pub destination: String,
     /// The message that was sent first.
-    trial: Uuid,
+    pub trial: Uuid,
     /// All that were sent again, that one included.
-    messages: u64,
+    pub messages: u64,
 }
 
-/// Runs the command.
-pub(super) async fn run(
-    args: &DeadResend,
+/// Plans a trial of the dead messages that match `filter`, oldest first.
+///
+/// # Errors
+/// [`Error::NothingToTry`] if none matches.
+pub async fn plan(
     admin: &dyn Admin,
-    settings: &Settings,
-    output: Output,
-) -> Result<Exit, Problem> {
-    let destination = &args.selection.destination;
-    let mut rest = picked(&args.selection, admin, Failed::of).await?;
+    destination: &str,
+    filter: &Filter,
+) -> Result<TrialPlan, Error> {
+    let mut rest = picked(admin, destination, filter, Failed::of).await?;
     rest.sort_by_key(|failed| failed.seq);
+    let destination = destination.to_owned();
     if rest.is_empty() {
-        let text = format!("try a message at {destination:?}: no dead message matches");
-        return Err(Problem::new(Exit::NotFound, text));
-    }
-    // When the error returns ours are taken back, and nobody else must have asked for the same ones.
-    let others = admin.resends(destination).await?;
-    if others > 0 {
-        let text = format!(
-            "try a message at {destination:?}: {} others wait to be sent again. Cure: let the relay come to them, or \
-             `outbox resend --cancel`",
-            thousands(others)
-        );
-        return Err(Problem::new(Exit::Refused, text));
+        return Err(Error::NothingToTry { destination });
     }
     let first = rest.remove(0);
-    let only = Selection::Still(vec![first.seq]);
-    admin.resend(destination, &only, None).await?;
-    let deadline = Instant::now() + args.patience.0;
-    let trial = std::slice::from_ref(&first);
-    if arrived(trial, destination, admin, |_| deadline).await? > 0 {
-        let text = format!(
-            "try message {} at {destination:?}: somebody has discarded it meanwhile. Nothing else was sent again. Cure: \
-             repeat this",
-            first.id
-        );
-        return Err(Problem::new(Exit::Failed, text));
-    }
-    if let Some(url) = &args.inbox {
-        applied(url, args, settings, first.id, deadline).await?;
-    }
-    let seqs: Vec<Seq> = rest.iter().map(|failed| failed.seq).collect();
-    let (others, rate) = (Selection::Still(seqs.clone()), args.rate.unwrap_or(RATE));
-    let asked = admin.resend(destination, &others, Some(rate)).await?;
-    let bar = output.progress(rest.len() as u64, "sent", Unit::Count);
-    let (mut before, mut deadline) = (usize::MAX, deadline);
-    // As long as some arrive, the others have their time.
-    let moves = |left: usize| {
-        bar.set_position((rest.len() - left) as u64);
-        if left < before {
-            (before, deadline) = (left, Instant::now() + args.patience.0);
+    Ok(TrialPlan {
+        destination,
+        first,
+        rest,
+    })
+}
+
+impl TrialPlan {
+    /// Returns the result that a successful trial would have.
+    pub fn preview(&self) -> Tried {
+        Tried {
+            destination: self.destination.clone(),
+            trial: self.first.id,
+            messages: 1 + self.rest.len() as u64,
         }
-        deadline
-    };
-    let sent = arrived(&rest, destination, admin, moves).await;
-    bar.finish_and_clear();
-    let given_up = match sent {
-        Ok(given_up) => given_up,
-        Err(problem) => {
-            let left = admin.take_back(destination, &seqs).await?;
-            let text = format!(
-                "{}. {} messages are left as they were",
-                problem.text,
-                thousands(left)
-            );
-            return Err(Problem::new(problem.exit, text));
+    }
+
+    /// Resends the first message, then the others, and waits until all are delivered.
+    ///
+    /// # Errors
+    /// [`Error::TrialStopped`] if one of the others fails or stalls. Their queued resends are then
+    /// cancelled. Dropping the future leaves them queued.
+    pub async fn execute(
+        self,
+        admin: &dyn Admin,
+        options: &TrialOptions,
+        progress: OnProgress<'_>,
+    ) -> Result<Tried, Error> {
+        let deadline = self.send_first(admin, options).await?;
+        let others = self.send_rest(admin, options, deadline, progress).await?;
+        Ok(Tried {
+            messages: 1 + others,
+            ..self.preview()
+        })
+    }
+
+    /// Returns the deadline that the first message had.
+    async fn send_first(
+        &self,
+        admin: &dyn Admin,
+        options: &TrialOptions,
+    ) -> Result<Instant, Error> {
+        let (destination, id) = (self.destination.clone(), self.first.id);
+        // When the error returns ours are taken back, and nobody else must have asked for the same ones.
+        let others = admin.resends(&destination).await?;
+        if others > 0 {
+            return Err(Error::ResendsQueued {
+                destination,
+                others,
+            });
         }
-    };
-    let (trial, messages) = (first.id, 1 + asked.saturating_sub(given_up));
-    output.emit(
-        &Tried {
-            destination,
-            trial,
-            messages,
-        },
-        |tried| {
-            let messages = thousands(tried.messages);
-            format!("{messages} messages are sent to {destination} again, {trial} first")
-        },
-    )?;
-    Ok(Exit::Ok)
+        let only = Selection::Still(vec![self.first.seq]);
+        admin.resend(&destination, &only, None).await?;
+        let deadline = Instant::now() + options.timeout;
+        let trial = std::slice::from_ref(&self.first);
+        if arrived(trial, &destination, admin, |_| deadline).await? > 0 {
+            return Err(Error::TrialDiscarded { destination, id });
+        }
+        if let Some((inbox, consumer)) = &options.applied_by {
+            applied(&**inbox, consumer, id, deadline).await?;
+        }
+        Ok(deadline)
+    }
+
+    /// Returns how many were delivered.
+    async fn send_rest(
+        &self,
+        admin: &dyn Admin,
+        options: &TrialOptions,
+        mut deadline: Instant,
+        progress: OnProgress<'_>,
+    ) -> Result<u64, Error> {
+        let (destination, rest) = (&self.destination, &self.rest);
+        let seqs: Vec<Seq> = rest.iter().map(|failed| failed.seq).collect();
+        let others = Selection::Still(seqs.clone());
+        let asked = admin
+            .resend(destination, &others, Some(options.rate))
+            .await?;
+        let mut before = usize::MAX;
+        // As long as some arrive, the others have their time.
+        let moves = |left: usize| {
+            progress(Stage::Sending.at((rest.len() - left) as u64, rest.len() as u64));
+            if left < before {
+                (before, deadline) = (left, Instant::now() + options.timeout);
+            }
+            deadline
+        };
+        match arrived(rest, destination, admin, moves).await {
+            Ok(given_up) => Ok(asked.saturating_sub(given_up)),
+            Err(cause) => Err(Error::TrialStopped {
+                cause: Box::new(cause),
+                left: admin.take_back(destination, &seqs).await?,
+            }),
+        }
+    }
 }
 
 /// Waits until none of `all`, which stand by seq, has a row any more, but for those that somebody has given up meanwhile;
@@ -142,9 +203,8 @@ async fn arrived(
     destination: &str,
     admin: &dyn Admin,
     mut deadline: impl FnMut(usize) -> Instant,
-) -> Result<u64, Problem> {
-    let (none, mut is_first) = (DeadFilter::default(), true);
-    let wanted = Wanted::new(&none, Utc::now())?;
+) -> Result<u64, Error> {
+    let mut is_first = true;
     loop {
         let (mut left, mut given_up, mut again) = (0, 0, None);
         let take = |row: ExceptionRow| {
@@ -160,21 +220,22 @@ async fn arrived(
                 again.get_or_insert(row);
             }
         };
-        each(admin, destination, None, &wanted, take).await?;
+        each(admin, destination, None, take).await?;
         if let Some(row) = again {
-            let error = line(row.last_error.as_deref().unwrap_or_default());
-            let text = format!("send message {} to {destination:?} again: {error}", row.id);
-            return Err(Problem::new(Exit::Failed, text));
+            return Err(Error::FailedAgain {
+                destination: destination.to_owned(),
+                id: row.id,
+                last_error: row.last_error.unwrap_or_default(),
+            });
         }
         if left == 0 {
             return Ok(given_up);
         }
         if !std::mem::take(&mut is_first) && deadline(left) <= Instant::now() {
-            let text = format!(
-                "send {} messages to {destination:?} again: nothing arrives. `outbox status` says why",
-                thousands(left as u64)
-            );
-            return Err(Problem::new(Exit::Unreachable, text));
+            return Err(Error::Stalled {
+                destination: destination.to_owned(),
+                left: left as u64,
+            });
         }
         sleep(LOOK).await;
     }
@@ -182,23 +243,15 @@ async fn arrived(
 
 /// Waits until a consumer has applied the message.
 async fn applied(
-    url: &str,
-    args: &DeadResend,
-    settings: &Settings,
+    inbox: &dyn InboxAdmin,
+    consumer: &str,
     id: Uuid,
     deadline: Instant,
-) -> Result<(), Problem> {
-    let inbox = InboxAddress::new(url, args.inbox_schema.as_ref(), settings)
-        .open()
-        .await?;
-    let consumer = args.consumer.as_deref().unwrap_or_default();
+) -> Result<(), Error> {
     while !inbox.has_applied(consumer, id).await? {
         if Instant::now() >= deadline {
-            let text = format!(
-                "see message {id} applied by {consumer:?}: it was sent, and is not in the inbox. `outbox dead letters` says \
-                 whether it was given up. Nothing else was sent again"
-            );
-            return Err(Problem::new(Exit::Failed, text));
+            let consumer = consumer.to_owned();
+            return Err(Error::NotApplied { consumer, id });
         }
         sleep(LOOK).await;
     }

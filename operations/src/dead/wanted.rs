@@ -3,54 +3,110 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use outbox_core::{Admin, DeliveryState, ExceptionFilter, ExceptionRow};
+use outbox_core::{Admin, DeliveryState, ExceptionFilter, ExceptionRow, TopicPattern};
+use uuid::Uuid;
 
 use super::cause::{cause, group};
-use crate::args::{DeadFilter, DeadSelection};
-use crate::exit::{Exit, Problem};
-use crate::time::Moment;
+use crate::Error;
 
 /// Rows that are asked for at a time.
-pub(in crate::commands) const PAGE_ROWS: usize = 2_000;
+pub(crate) const PAGE_ROWS: usize = 2_000;
 
-/// A filter whose times are known.
+/// The messages that an operation applies to.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Messages {
+    /// These messages. An empty list selects none.
+    Ids(Vec<Uuid>),
+    /// The dead messages that match. The default filter matches all of them.
+    Matching(Filter),
+}
+
+/// Selects dead messages. A message must match every field that is set.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Filter {
+    /// The name of a [`Group`](super::Group).
+    pub group: Option<String>,
+    /// A pattern that the topic matches.
+    pub topic: Option<TopicPattern>,
+    /// The exact key.
+    pub key: Option<String>,
+    /// Text that the last error contains.
+    pub error: Option<String>,
+    /// When the message was dead-lettered, both ends included. An end without a fraction includes
+    /// that entire second.
+    pub failed_between: Option<(DateTime<Utc>, DateTime<Utc>)>,
+    /// The message was enqueued at or after this time.
+    pub since: Option<DateTime<Utc>>,
+    /// The message was enqueued before this time.
+    pub until: Option<DateTime<Utc>>,
+    /// Selects expired messages too.
+    pub expired: bool,
+}
+
+impl Filter {
+    /// Returns whether a field is set that [`outbox_core::Selection::Dead`] cannot express.
+    pub(super) fn needs_scan(&self) -> bool {
+        let texts = [&self.group, &self.key, &self.error];
+        self.topic.is_some()
+            || self.failed_between.is_some()
+            || texts.iter().any(|text| text.is_some())
+    }
+}
+
+/// A validated filter.
 pub(super) struct Wanted<'a> {
-    filter: &'a DeadFilter,
+    filter: &'a Filter,
     failed: Option<Window>,
 }
 
 /// From when to when.
-pub(in crate::commands) type Window = (DateTime<Utc>, DateTime<Utc>);
+pub(crate) type Window = (DateTime<Utc>, DateTime<Utc>);
 
-/// The times of `--failed-between`, if it was said.
-pub(in crate::commands) fn window(
-    failed_between: &[Moment],
-    now: DateTime<Utc>,
-) -> Result<Option<Window>, Problem> {
-    let [from, to] = failed_between else {
+/// Converts a filter's `failed_between` to a range that excludes its end.
+pub(crate) fn window(failed_between: Option<Window>) -> Result<Option<Window>, Error> {
+    let Some((from, to)) = failed_between else {
         return Ok(None);
     };
-    let (from, to) = (from.resolve(now), to.resolve(now));
     // All of the second that it names, or of the microsecond, as `outbox dead groups` shows the last failure.
     let to = match to.timestamp_subsec_nanos() {
         0 => to + Duration::from_secs(1),
         _ => to + Duration::from_micros(1),
     };
     if from >= to {
-        let text =
-            format!("look for what failed between {from} and {to}: it ends before it begins");
-        return Err(Problem::new(Exit::Config, text));
+        return Err(Error::EmptyWindow { from, to });
     }
     Ok(Some((from, to)))
 }
 
 impl<'a> Wanted<'a> {
-    pub fn new(filter: &'a DeadFilter, now: DateTime<Utc>) -> Result<Self, Problem> {
-        let failed = window(&filter.failed_between, now)?;
+    pub fn new(filter: &'a Filter) -> Result<Self, Error> {
+        let failed = window(filter.failed_between)?;
         Ok(Self { filter, failed })
     }
 
-    pub fn matches(&self, row: &ExceptionRow) -> bool {
+    /// Passes every matching row at `destination` to `take`.
+    pub async fn each(
+        &self,
+        admin: &dyn Admin,
+        destination: &str,
+        mut take: impl FnMut(ExceptionRow),
+    ) -> Result<(), Error> {
+        let mut states = vec![DeliveryState::Dead];
+        states.extend(self.filter.expired.then_some(DeliveryState::Expired));
+        for state in states {
+            let matching = |row| {
+                if self.matches(&row) {
+                    take(row);
+                }
+            };
+            each(admin, destination, Some(state), matching).await?;
+        }
+        Ok(())
+    }
+
+    fn matches(&self, row: &ExceptionRow) -> bool {
         let filter = self.filter;
         let error = row.last_error.as_deref().unwrap_or_default();
         let failed_then = |(from, to)| row.updated_at.is_some_and(|at| (from..to).contains(&at));
@@ -66,6 +122,8 @@ impl<'a> Wanted<'a> {
                 .error
                 .as_ref()
                 .is_none_or(|text| error.contains(text))
+            && filter.since.is_none_or(|since| row.created_at >= since)
+            && filter.until.is_none_or(|until| row.created_at < until)
             && self.failed.is_none_or(failed_then)
             && filter
                 .group
@@ -74,14 +132,13 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// Tells `take` of every row at a destination that is wanted, by seq: of one state, or of all.
+/// Tells `take` of every row at a destination, by seq: of one state, or of all.
 pub(super) async fn each(
     admin: &dyn Admin,
     destination: &str,
     state: Option<DeliveryState>,
-    wanted: &Wanted<'_>,
     mut take: impl FnMut(ExceptionRow),
-) -> Result<(), Problem> {
+) -> Result<(), Error> {
     let mut filter = ExceptionFilter {
         destination: Some(destination.to_owned()),
         state,
@@ -90,8 +147,7 @@ pub(super) async fn each(
     };
     loop {
         let page = admin.exceptions(&filter).await?;
-        let rows = page.rows.into_iter();
-        rows.filter(|row| wanted.matches(row)).for_each(&mut take);
+        page.rows.into_iter().for_each(&mut take);
         if page.next.is_none() {
             return Ok(());
         }
@@ -99,29 +155,15 @@ pub(super) async fn each(
     }
 }
 
-/// Every message that `args` names by a filter, or all of them where it has none.
+/// Returns `of` for every message at `destination` that matches `filter`.
 pub(super) async fn picked<T>(
-    args: &DeadSelection,
     admin: &dyn Admin,
+    destination: &str,
+    filter: &Filter,
     of: impl Fn(&ExceptionRow) -> T,
-) -> Result<Vec<T>, Problem> {
-    let now = Utc::now();
-    let wanted = Wanted::new(&args.filter, now)?;
-    let since = args.since.map(|since| since.resolve(now));
-    let until = args.until.map(|until| until.resolve(now));
-    let mut states = vec![DeliveryState::Dead];
-    states.extend(args.expired.then_some(DeliveryState::Expired));
+) -> Result<Vec<T>, Error> {
     let mut picked = Vec::new();
-    for state in states {
-        let take = |row: ExceptionRow| {
-            let created = row.created_at;
-            if since.is_none_or(|since| created >= since)
-                && until.is_none_or(|until| created < until)
-            {
-                picked.push(of(&row));
-            }
-        };
-        each(admin, &args.destination, Some(state), &wanted, take).await?;
-    }
+    let take = |row| picked.push(of(&row));
+    Wanted::new(filter)?.each(admin, destination, take).await?;
     Ok(picked)
 }

@@ -1,4 +1,4 @@
-//! `outbox dead redrive`: records that a consumer gave up, once more.
+//! Records that a consumer gave up, once more.
 //!
 //! A record goes to the end of its topic, and its dead letter is forgotten when it is durable there. A
 //! kill between the two leaves both, and the next try puts the record in twice: the inbox applies it
@@ -8,19 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use outbox_broker_adapters::ConnectError;
 use outbox_core::{
     Batch, Broker, DeadLetterContent, Fence, Headers, InboxAdmin, Outcome, Pending, Seq, Stopped,
 };
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::wanted::selected;
-use super::{Planned, content, open};
-use crate::args;
-use crate::config::Settings;
-use crate::exit::{Exit, Problem};
-use crate::output::{Output, Unit, table, thousands};
+use super::wanted::{Letters, selected};
+use super::{Planned, content};
+use crate::{Error, OnProgress, Stage};
 
 /// Publishers of the log have names of two parts; this is the first, where relays have their store.
 const PUBLISHER: &str = "redrive";
@@ -34,27 +30,40 @@ const UNKNOWN_TYPE: &str = "application/octet-stream";
 /// Records that are put back together, each of at most a few MiB.
 const BATCH: usize = 32;
 
+/// The result of a redrive.
 #[derive(Debug, Default, Serialize)]
-struct Redriven {
-    redriven: Vec<PutBack>,
+#[non_exhaustive]
+pub struct Redriven {
+    /// The records that were published.
+    pub redriven: Vec<PutBack>,
     /// Those of a group or of all that cannot be put back, and why.
-    left: Vec<Left>,
+    pub left: Vec<Left>,
 }
 
+/// A record that was published, and whose dead letter was deleted.
 #[derive(Debug, Serialize)]
-struct PutBack {
-    id: i64,
-    message_id: Uuid,
-    topic: String,
+#[non_exhaustive]
+pub struct PutBack {
+    /// The id of the dead letter.
+    pub id: i64,
+    /// The id of the record's message.
+    pub message_id: Uuid,
+    /// The topic.
+    pub topic: String,
     /// Where the record is now; null if the broker does not report it.
-    partition: Option<i32>,
-    offset: Option<i64>,
+    pub partition: Option<i32>,
+    /// The offset in that partition.
+    pub offset: Option<i64>,
 }
 
+/// A dead letter that was kept.
 #[derive(Debug, Serialize)]
-struct Left {
-    id: i64,
-    reason: String,
+#[non_exhaustive]
+pub struct Left {
+    /// The id of the dead letter.
+    pub id: i64,
+    /// Why its record cannot be published.
+    pub reason: String,
 }
 
 /// A record on its way back.
@@ -64,57 +73,74 @@ struct Letter {
     message: Pending,
 }
 
-/// Runs the command.
-pub async fn run(
-    args: &args::Redrive,
-    settings: &Settings,
-    output: Output,
-) -> Result<Exit, Problem> {
-    let (inbox, selection) = (open(&settings.store).await?, &args.selection);
-    // What was applied since would only be dropped by the inbox.
-    let ids = selected(selection, false, &*inbox).await?;
+/// Dead letters that are selected for a redrive.
+#[derive(Debug)]
+pub struct RedrivePlan {
+    ids: Vec<i64>,
+}
+
+/// Plans to redrive `letters`.
+///
+/// # Errors
+/// [`Error::UnknownLetter`] or [`Error::Unredrivable`] for a letter that is named by id. A letter
+/// that a filter selects is reported in [`Redriven::left`] instead.
+pub async fn plan(inbox: &dyn InboxAdmin, letters: &Letters) -> Result<RedrivePlan, Error> {
+    let ids = selected(inbox, letters).await?;
     // Everything that was named is looked at before anything is done.
-    for id in &selection.ids {
-        pending(0, content(&*inbox, *id).await?)?;
+    if let Letters::Ids(named) = letters {
+        for id in named {
+            pending(0, content(inbox, *id).await?)?;
+        }
     }
-    if selection.consent.dry_run {
-        return Planned::tell(ids.len(), "put back", output);
+    Ok(RedrivePlan { ids })
+}
+
+impl RedrivePlan {
+    /// Returns how many letters would be redriven.
+    pub fn preview(&self) -> Planned {
+        Planned::of(&self.ids)
     }
-    let broker = outbox_broker_adapters::connect(&args.broker)
-        .await
-        .map_err(|error| unopened(&error))?;
-    let mut done = Redriven::default();
-    let mut seq = Utc::now().timestamp_micros();
-    let bar = output.progress(ids.len() as u64, "put back", Unit::Count);
-    for ids in ids.chunks(BATCH) {
-        let mut letters = Vec::new();
-        for &id in ids {
-            let content = content(&*inbox, id).await?;
-            let consumer = content.letter.consumer.clone();
-            seq += 1;
-            match pending(seq, content) {
-                Ok(message) => letters.push(Letter {
-                    id,
-                    consumer,
-                    message,
-                }),
-                Err(problem) => done.left.push(Left {
-                    id,
-                    reason: problem.text,
-                }),
+
+    /// Publishes the records to `broker`, and deletes each letter once its record is durable.
+    pub async fn execute(
+        self,
+        inbox: &dyn InboxAdmin,
+        broker: &dyn Broker,
+        progress: OnProgress<'_>,
+    ) -> Result<Redriven, Error> {
+        let mut done = Redriven::default();
+        let mut seq = Utc::now().timestamp_micros();
+        for ids in self.ids.chunks(BATCH) {
+            let mut letters = Vec::new();
+            for &id in ids {
+                let content = content(inbox, id).await?;
+                let consumer = content.letter.consumer.clone();
+                seq += 1;
+                match pending(seq, content) {
+                    Ok(message) => letters.push(Letter {
+                        id,
+                        consumer,
+                        message,
+                    }),
+                    Err(error) => done.left.push(Left {
+                        id,
+                        reason: error.to_string(),
+                    }),
+                }
             }
+            for letters in letters.chunk_by(same_consumer) {
+                put_back(broker, inbox, letters, &mut done.redriven).await?;
+            }
+            let count = done.redriven.len() + done.left.len();
+            progress(Stage::Redriving.at(count as u64, self.ids.len() as u64));
         }
-        for letters in letters.chunk_by(|a, b| a.consumer == b.consumer) {
-            put_back(&*broker, &*inbox, letters, &mut done.redriven).await?;
-        }
-        bar.inc(ids.len() as u64);
+        Ok(done)
     }
-    bar.finish_and_clear();
-    output.emit(&done, human)?;
-    Ok(match done.left.is_empty() {
-        true => Exit::Ok,
-        false => Exit::Failed,
-    })
+}
+
+/// Not a closure: rustc cannot prove that a future which holds that closure is `Send`.
+fn same_consumer(one: &Letter, other: &Letter) -> bool {
+    one.consumer == other.consumer
 }
 
 /// Puts back records that one consumer gave up, and forgets the letters of those that are durable.
@@ -123,7 +149,7 @@ async fn put_back(
     inbox: &dyn InboxAdmin,
     letters: &[Letter],
     redriven: &mut Vec<PutBack>,
-) -> Result<(), Problem> {
+) -> Result<(), Error> {
     let Some(first) = letters.first() else {
         return Ok(());
     };
@@ -147,46 +173,46 @@ async fn put_back(
     let (mut failed, mut outcomes) = (None, publication.outcomes.into_iter());
     for letter in letters {
         let position = positions.next().flatten();
-        let error = match outcomes.next() {
-            Some(Outcome::Sent { duplicate: false }) => {
-                inbox.remove_dead_letter(letter.id).await?;
-                redriven.push(PutBack {
-                    id: letter.id,
-                    message_id: letter.message.id,
-                    topic: letter.message.topic.to_string(),
-                    partition: position.map(|at| at.partition),
-                    offset: position.map(|at| at.offset),
-                });
-                continue;
-            }
-            Some(Outcome::Failed(failure)) => (Exit::Refused, failure.to_string()),
-            // Seqs are times: nobody else has put back this very record at this one.
-            _ => match &publication.stopped {
-                Some(stopped @ Stopped::Outage(_)) => (Exit::Unreachable, stopped.to_string()),
-                Some(stopped @ Stopped::Fenced { .. }) => (Exit::Refused, stopped.to_string()),
-                // Two at the same microsecond: the other one's was stored, not this one's.
-                Some(Stopped::Forked { .. }) | None => (Exit::Failed, "run it again".to_owned()),
-            },
-        };
-        failed.get_or_insert((letter.id, error));
+        let outcome = outcomes.next();
+        if outcome != Some(Outcome::Sent { duplicate: false }) {
+            failed.get_or_insert((letter.id, outcome));
+            continue;
+        }
+        inbox.remove_dead_letter(letter.id).await?;
+        redriven.push(PutBack {
+            id: letter.id,
+            message_id: letter.message.id,
+            topic: letter.message.topic.to_string(),
+            partition: position.map(|at| at.partition),
+            offset: position.map(|at| at.offset),
+        });
     }
-    let Some((id, (exit, error))) = failed else {
+    let Some((id, outcome)) = failed else {
         return Ok(());
     };
-    let before = match redriven.len() {
-        0 => String::new(),
-        count => format!(" ({} others are back)", thousands(count as u64)),
-    };
-    let text = format!("put back dead letter {id}: {error}{before}");
-    Err(Problem::new(exit, text))
+    let redriven = redriven.len() as u64;
+    Err(match (outcome, publication.stopped) {
+        (Some(Outcome::Failed(failure)), _) => Error::RedriveRejected {
+            id,
+            failure,
+            redriven,
+        },
+        // Two at the same microsecond: the other one's was stored, not this one's.
+        (_, Some(Stopped::Forked { .. }) | None) => Error::RedriveCollided { id, redriven },
+        (_, Some(stopped)) => Error::RedriveStopped {
+            id,
+            stopped,
+            redriven,
+        },
+    })
 }
 
 /// The record as a message of an outbox, which it was.
-fn pending(seq: Seq, content: DeadLetterContent) -> Result<Pending, Problem> {
+fn pending(seq: Seq, content: DeadLetterContent) -> Result<Pending, Error> {
     let letter = content.letter;
-    let refused = |reason: &str| {
-        let text = format!("put back dead letter {}: {reason}", letter.id);
-        Problem::new(Exit::Refused, text)
+    let refused = |reason: &str| Error::Unredrivable {
+        id: letter.id,
+        reason: reason.to_owned(),
     };
     let id = letter.message_id.ok_or_else(|| {
         refused(
@@ -224,27 +250,4 @@ fn pending(seq: Seq, content: DeadLetterContent) -> Result<Pending, Problem> {
 fn enqueued_at(id: Uuid) -> Option<DateTime<Utc>> {
     let (seconds, nanos) = id.get_timestamp()?.to_unix();
     DateTime::from_timestamp(seconds.try_into().ok()?, nanos)
-}
-
-fn unopened(error: &ConnectError) -> Problem {
-    Problem::new(error.into(), format!("open the log of --broker: {error}"))
-}
-
-fn human(redriven: &Redriven) -> String {
-    let mut table = table(["ID", "MESSAGE", "TOPIC", "PARTITION", "OFFSET"]);
-    let or_none = |number: Option<i64>| number.map_or_else(String::new, |n| n.to_string());
-    for put in &redriven.redriven {
-        table.add_row([
-            put.id.to_string(),
-            put.message_id.to_string(),
-            put.topic.clone(),
-            or_none(put.partition.map(i64::from)),
-            or_none(put.offset),
-        ]);
-    }
-    let mut text = format!("{table}\n");
-    for left in &redriven.left {
-        text.push_str(&format!("{}\n", left.reason));
-    }
-    text
 }

@@ -2,34 +2,56 @@
 
 use std::ops::ControlFlow;
 
-use chrono::Utc;
-use outbox_core::{DeadLetter, DeadLetterFilter, InboxAdmin};
+use chrono::{DateTime, Utc};
+use outbox_core::{DeadLetter, DeadLetterFilter, InboxAdmin, TopicPattern};
 
 use super::content;
-use crate::args::{LetterFilter, LetterSelection};
-use crate::commands::dead::cause::{cause, group};
-use crate::commands::dead::wanted::{Window, window};
-use crate::exit::Problem;
+use crate::Error;
+use crate::dead::cause::{cause, group};
+use crate::dead::wanted::{Window, window};
 
 /// Letters that are asked for at a time.
 const PAGE_ROWS: u32 = 2_000;
 
-/// A filter whose times are known.
-pub(super) struct Wanted<'a> {
-    filter: &'a LetterFilter,
-    failed: Option<Window>,
+/// The dead letters that an operation applies to.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub enum Letters {
+    /// These letters. An empty list selects none.
+    Ids(Vec<i64>),
+    /// The letters that match. The default filter matches all whose message is still unapplied.
+    Matching(Filter),
+}
+
+/// Selects dead letters. A letter must match every field that is set.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Filter {
+    /// The consumer that dead-lettered the record.
+    pub consumer: Option<String>,
+    /// The name of a [`Group`](crate::dead::Group).
+    pub group: Option<String>,
+    /// A pattern that the topic matches.
+    pub topic: Option<TopicPattern>,
+    /// Text that the error contains.
+    pub error: Option<String>,
+    /// When the record was dead-lettered, both ends included. An end without a fraction includes
+    /// that entire second.
+    pub failed_between: Option<(DateTime<Utc>, DateTime<Utc>)>,
     /// Also those whose message was applied since.
     pub applied_since: bool,
 }
 
+/// A validated filter.
+pub(super) struct Wanted<'a> {
+    filter: &'a Filter,
+    failed: Option<Window>,
+}
+
 impl<'a> Wanted<'a> {
-    pub fn new(filter: &'a LetterFilter, applied_since: bool) -> Result<Self, Problem> {
-        let failed = window(&filter.failed_between, Utc::now())?;
-        Ok(Self {
-            filter,
-            failed,
-            applied_since,
-        })
+    pub fn new(filter: &'a Filter) -> Result<Self, Error> {
+        let failed = window(filter.failed_between)?;
+        Ok(Self { filter, failed })
     }
 
     /// Tells `take` of every letter behind the id `after`, oldest first, until it has enough.
@@ -38,10 +60,10 @@ impl<'a> Wanted<'a> {
         inbox: &dyn InboxAdmin,
         after: i64,
         mut take: impl FnMut(DeadLetter) -> ControlFlow<()>,
-    ) -> Result<(), Problem> {
+    ) -> Result<(), Error> {
         let mut page = DeadLetterFilter {
             consumer: self.filter.consumer.clone(),
-            applied_since: self.applied_since,
+            applied_since: self.filter.applied_since,
             after,
             limit: PAGE_ROWS,
         };
@@ -63,7 +85,7 @@ impl<'a> Wanted<'a> {
         let of_group = |wanted: &String| {
             *wanted == group(&letter.consumer, &letter.topic, &cause(&letter.error))
         };
-        let of_topic = |topic: &outbox_core::TopicPattern| topic.matches(&letter.topic);
+        let of_topic = |topic: &TopicPattern| topic.matches(&letter.topic);
         let then = |(from, to)| (from..to).contains(&letter.dead_at);
         filter.topic.as_ref().is_none_or(of_topic)
             && filter
@@ -75,23 +97,22 @@ impl<'a> Wanted<'a> {
     }
 }
 
-/// The ids that `args` names. One that is not there is told before anything is done.
-pub(super) async fn selected(
-    args: &LetterSelection,
-    applied_since: bool,
-    inbox: &dyn InboxAdmin,
-) -> Result<Vec<i64>, Problem> {
-    for id in &args.ids {
-        content(inbox, *id).await?;
+/// The ids that `letters` names. One that is not there is told before anything is done.
+pub(super) async fn selected(inbox: &dyn InboxAdmin, letters: &Letters) -> Result<Vec<i64>, Error> {
+    let mut selected = Vec::new();
+    match letters {
+        Letters::Ids(ids) => {
+            for &id in ids {
+                selected.push(content(inbox, id).await?.letter.id);
+            }
+        }
+        Letters::Matching(filter) => {
+            let take = |letter: DeadLetter| {
+                selected.push(letter.id);
+                ControlFlow::Continue(())
+            };
+            Wanted::new(filter)?.each(inbox, 0, take).await?;
+        }
     }
-    let mut ids = args.ids.clone();
-    if ids.is_empty() {
-        let take = |letter: DeadLetter| {
-            ids.push(letter.id);
-            ControlFlow::Continue(())
-        };
-        let wanted = Wanted::new(&args.filter, applied_since)?;
-        wanted.each(inbox, 0, take).await?;
-    }
-    Ok(ids)
+    Ok(selected)
 }

@@ -8,13 +8,10 @@ use outbox_core::{DeadLetterFilter, InboxAdmin, Ledger, LedgerError, Sighting};
 use outbox_reconcile::limits::{MARGIN, PAGE_ROWS};
 use uuid::Uuid;
 
-use crate::args;
-use crate::config::Settings;
-use crate::exit::{Exit, Problem};
-use crate::store::InboxAddress;
+use crate::{Error, ErrorKind};
 
-/// One consumer of an inbox.
-pub(super) struct Applied {
+/// One consumer of an inbox, as a [`Ledger`].
+pub struct Applied {
     inbox: Arc<dyn InboxAdmin>,
     consumer: String,
     since: DateTime<Utc>,
@@ -28,32 +25,27 @@ pub(super) struct Applied {
     held_since: Option<DateTime<Utc>>,
 }
 
-/// The consumers of the inbox at `url` that are wanted.
-pub(super) async fn open(
-    url: &str,
-    args: &args::Reconcile,
-    settings: &Settings,
-) -> Result<Vec<Applied>, Problem> {
-    let address = InboxAddress::new(url, args.inbox_schema.as_ref(), settings);
-    let named = |problem| address.named(problem);
-    let inbox = address.open().await?;
-    let there = inbox.consumers().await.map_err(|e| named(e.into()))?;
-    let wanted = match (args.consumer.as_slice(), there.is_empty()) {
+/// Returns a ledger for each consumer in `wanted`, or for every consumer if `wanted` is empty.
+///
+/// # Errors
+/// [`Error::NoConsumer`] or [`Error::UnknownConsumer`].
+pub async fn consumers(
+    inbox: Arc<dyn InboxAdmin>,
+    wanted: &[String],
+) -> Result<Vec<Applied>, Error> {
+    let there = inbox.consumers().await?;
+    let wanted = match (wanted, there.is_empty()) {
         ([], false) => there,
-        ([], true) => {
-            let text = "no consumer has applied anything here. Cure: if one should have, name it with --consumer";
-            return Err(named(Problem::new(Exit::NotFound, text)));
-        }
+        ([], true) => return Err(Error::NoConsumer),
         // One that was restored from before its first message has nothing, and misses everything.
         (wanted, true) => wanted.to_vec(),
         (wanted, false) => {
             // A mistyped name would read as if all was lost.
             if let Some(unknown) = wanted.iter().find(|name| !there.contains(name)) {
-                let text = format!(
-                    "it has no consumer {unknown:?}; there are {}",
-                    there.join(", ")
-                );
-                return Err(named(Problem::new(Exit::NotFound, text)));
+                return Err(Error::UnknownConsumer {
+                    name: unknown.clone(),
+                    known: there,
+                });
             }
             wanted.to_vec()
         }
@@ -81,7 +73,7 @@ impl Applied {
         self.since = since - MARGIN;
     }
 
-    async fn applied(&mut self, after: Uuid) -> Result<Vec<Sighting>, Problem> {
+    async fn applied(&mut self, after: Uuid) -> Result<Vec<Sighting>, Error> {
         let page = self
             .inbox
             .applied(&self.consumer, self.since, after, PAGE_ROWS)
@@ -97,7 +89,7 @@ impl Applied {
 
     /// From when on nothing was pruned. Looked for behind the last page, or what was pruned since the first one would count as
     /// missing.
-    async fn look_back(&self) -> Result<Option<DateTime<Utc>>, Problem> {
+    async fn look_back(&self) -> Result<Option<DateTime<Utc>>, Error> {
         let reaches_back = self.inbox.reaches_back(&self.consumer, self.since).await?;
         let first = (!reaches_back).then(|| self.oldest.unwrap_or_else(Utc::now));
         let pruned = self.inbox.pruned_up_to(&self.consumer).await?;
@@ -106,7 +98,7 @@ impl Applied {
         Ok(first.max(pruned.map(|up_to| up_to + MARGIN)))
     }
 
-    async fn dead(&mut self) -> Result<Vec<Sighting>, Problem> {
+    async fn dead(&mut self) -> Result<Vec<Sighting>, Error> {
         loop {
             let filter = DeadLetterFilter {
                 consumer: Some(self.consumer.clone()),
@@ -148,49 +140,11 @@ impl Ledger for Applied {
     }
 }
 
-fn failed(problem: Problem) -> LedgerError {
-    match problem.exit {
-        Exit::Unreachable => LedgerError::Outage(problem.text),
-        Exit::Refused | Exit::Schema => LedgerError::Refused(problem.text),
-        _ => LedgerError::Unreadable(problem.text),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use outbox_sqlite::SqliteInbox;
-
-    use super::*;
-
-    /// A prune comes to ids in any order of their age: one from before the window is still there.
-    #[tokio::test]
-    async fn what_is_pruned_between_two_pages_may_have_been_applied() {
-        let folder = tempfile::tempdir().expect("a folder");
-        let pool = outbox_sqlite::pool(folder.path().join("billing.db")).await;
-        let pool = pool.expect("opened");
-        let inbox = SqliteInbox::new(pool.clone());
-        inbox.migrate().await.expect("migrated");
-        let run = async |sql| sqlx::raw_sql(sql).execute(&pool).await.expect("run");
-        run(
-            "insert into outbox_inbox values ('billing', randomblob(16), 0),
-                 ('billing', randomblob(16), unixepoch() * 1000)",
-        )
-        .await;
-        let mut ledger = Applied {
-            inbox: Arc::new(inbox),
-            consumer: "billing".to_owned(),
-            since: Utc::now() - MARGIN,
-            after: Some(Uuid::nil()),
-            letter: 0,
-            oldest: None,
-            held_since: None,
-        };
-        let first = ledger.page().await.expect("read");
-        let [Sighting { arrived_at, .. }] = first[..] else {
-            panic!("one of the window: {first:?}")
-        };
-        run("delete from outbox_inbox where accepted_at > 0").await;
-        assert_eq!(ledger.page().await, Ok(Vec::new()));
-        assert!(ledger.held_since("orders") > arrived_at);
+fn failed(error: Error) -> LedgerError {
+    let text = error.to_string();
+    match error.kind() {
+        ErrorKind::Unavailable => LedgerError::Outage(text),
+        ErrorKind::Rejected | ErrorKind::Schema => LedgerError::Refused(text),
+        _ => LedgerError::Unreadable(text),
     }
 }

@@ -2,31 +2,23 @@
 
 mod html;
 mod ids;
-#[path = "../../../../operations/src/reconcile/inbox.rs"]
-mod inbox;
 mod scheduled;
 mod told;
 
 use chrono::Utc;
-use indicatif::ProgressBar;
-use outbox_broker_adapters::{ConnectError, endpoint};
-use outbox_core::{Admin, LedgerError, Selection};
-use outbox_reconcile::{
-    BrokerLog, Missing, Outcome, Plan, ReconcileError, Reconciliation, Report, Verdict,
-};
+use outbox_core::Admin;
+use outbox_operations::reconcile::{self, Ledgers};
+use outbox_reconcile::{Missing, Outcome, Plan, Report, Verdict};
 use serde::Serialize;
 
-use super::{admin, ask};
+use super::{admin, ask, resend};
 use crate::args;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
-use crate::output::{Output, Unit, thousands};
+use crate::output::Output;
+use crate::store::InboxAddress;
 use ids::Ids;
 pub use scheduled::scheduled;
-
-/// Messages that are asked for in one transaction of the store: what was asked for before a kill is under way, and
-/// not missing, when the command is repeated.
-const RESENT_AT_ONCE: usize = 100_000;
 
 /// Runs the command.
 pub async fn run(
@@ -57,15 +49,21 @@ async fn compare(
     admin: &dyn Admin,
     output: Output,
 ) -> Result<Outcome, Problem> {
-    let destination = destination(args, admin).await?;
+    let destination = reconcile::destination(admin, args.destination.as_deref()).await?;
     // Whatever cannot be opened is told before anything is read.
-    let mut inboxes = Vec::new();
+    let mut ledgers = Ledgers::default();
     for url in &args.inbox {
-        inboxes.extend(inbox::open(url, args, settings).await?);
+        let address = InboxAddress::new(url, args.inbox_schema.as_ref(), settings);
+        let consumers = reconcile::consumers(address.open().await?, &args.consumer).await;
+        let consumers = consumers.map_err(|error| address.named(error.into()))?;
+        ledgers.consumers.extend(consumers);
     }
-    let mut files = Vec::new();
     for path in &args.ids {
-        files.push((format!("file {}", path.display()), Ids::open(path)?));
+        let name = format!("file {}", path.display());
+        ledgers.others.push((name, Box::new(Ids::open(path)?)));
+    }
+    if args.broker || (args.inbox.is_empty() && args.ids.is_empty()) {
+        ledgers.broker = Some(settings);
     }
     let now = Utc::now();
     let plan = Plan {
@@ -76,82 +74,7 @@ async fn compare(
         late: args.late.0,
         never_pruned: args.never_pruned,
     };
-    let bar = output.progress(0, "outbox", Unit::Count);
-    let mut comparison = Reconciliation::begin(plan, admin, |read, all| {
-        bar.set_length(all);
-        bar.set_position(read);
-    })
-    .await?;
-    bar.finish_and_clear();
-    if args.broker || (inboxes.is_empty() && files.is_empty()) {
-        let mut log = broker(&comparison, settings).await?;
-        let bar = bar_of(&comparison, output);
-        let told = |read| bar.set_position(read);
-        comparison.read("broker", true, &mut log, told).await?;
-        bar.finish_and_clear();
-    }
-    for mut inbox in inboxes {
-        inbox.since(comparison.window().0);
-        let bar = bar_of(&comparison, output);
-        let (name, told) = (inbox.name(), |read| bar.set_position(read));
-        comparison.read(&name, false, &mut inbox, told).await?;
-        bar.finish_and_clear();
-    }
-    for (name, mut ids) in files {
-        comparison.read(&name, false, &mut ids, |_| {}).await?;
-    }
-    Ok(comparison.compare(admin).await?)
-}
-
-/// Each ledger has about as many messages as the outbox.
-fn bar_of(comparison: &Reconciliation, output: Output) -> ProgressBar {
-    output.progress(comparison.committed(), "arrived", Unit::Count)
-}
-
-/// The one that is named, or the only one.
-async fn destination(args: &args::Reconcile, admin: &dyn Admin) -> Result<String, Problem> {
-    let known = admin.destinations().await?;
-    let names: Vec<_> = known.into_iter().map(|served| served.name).collect();
-    match (&args.destination, names.as_slice()) {
-        (Some(name), _) if names.contains(name) => Ok(name.clone()),
-        (None, [only]) => Ok(only.clone()),
-        (None, []) => {
-            let text =
-                "compare anything: the store has no destination yet. Cure: start `outbox relay`";
-            Err(Problem::new(Exit::NotFound, text))
-        }
-        (Some(name), _) => {
-            let text = format!("find destination {name:?}: there are {}", names.join(", "));
-            Err(Problem::new(Exit::NotFound, text))
-        }
-        (None, _) => {
-            let text = format!(
-                "choose a destination: name one with -d, of {}",
-                names.join(", ")
-            );
-            Err(Problem::new(Exit::Config, text))
-        }
-    }
-}
-
-/// What the destination's broker holds of the topics that were committed.
-async fn broker(comparison: &Reconciliation, settings: &Settings) -> Result<BrokerLog, Problem> {
-    let name = comparison.destination();
-    let mut configured = settings.destinations.iter();
-    let Some(configured) = configured.find(|d| d.destination.name == name) else {
-        let text = format!(
-            "look into the broker of destination {name:?}: this configuration does not have it. Cure: name the file \
-             of its relay with --config, or compare with --inbox alone"
-        );
-        return Err(Problem::new(Exit::Config, text));
-    };
-    let held = async { endpoint(&configured.address()?)?.held().await };
-    let source = held.await.map_err(|error: ConnectError| {
-        let text = format!("look into the broker of destination {name:?}: {error}");
-        Problem::new((&error).into(), text)
-    })?;
-    let topics = comparison.topics();
-    Ok(BrokerLog::new(source, topics, comparison.window()))
+    Ok(reconcile::compare(admin, plan, ledgers, &output.bars()).await?)
 }
 
 /// The report, and what was done about it.
@@ -183,58 +106,20 @@ async fn finish(
     }
     let sends = args.resend && !args.consent.dry_run && missing.count() > 0;
     if sends {
-        said.resent = Some(resend(args, admin, &report.destination, missing, output).await?);
+        let destination = &report.destination;
+        if !args.consent.yes {
+            resend::confirm(missing.count(), destination, output)?;
+        }
+        said.resent = Some(reconcile::resend(admin, destination, missing, args.rate).await?);
     }
     if output.json || said.resent.is_some() {
         output.emit(&said, told::resent)?;
     }
-    // What is under way again is mended.
-    let mended = sends && report.ledgers.iter().all(|l| l.unexpected + l.dead == 0);
     match report.verdict() {
         // Mistyped it would be well for ever.
         Verdict::Well if args.topic.is_some() && report.outbox.committed == 0 => Ok(Exit::NotFound),
         Verdict::Well => Ok(Exit::Ok),
-        Verdict::Ill if mended && report.outbox.dead == 0 => Ok(Exit::Ok),
+        Verdict::Ill if sends && reconcile::resend_repairs(&report) => Ok(Exit::Ok),
         Verdict::Ill | Verdict::Unknown => Ok(Exit::Failed),
-    }
-}
-
-async fn resend(
-    args: &args::Reconcile,
-    admin: &dyn Admin,
-    destination: &str,
-    mut missing: Missing,
-    output: Output,
-) -> Result<u64, Problem> {
-    if !args.consent.yes {
-        let count = thousands(missing.count());
-        let doing = format!("send {count} messages to {destination:?} again");
-        let question = format!("Send {count} messages to {destination:?} again?");
-        ask::confirm(&doing, &question, output)?;
-    }
-    let mut resent = 0;
-    loop {
-        let seqs = missing.next(RESENT_AT_ONCE).map_err(ReconcileError::Disk)?;
-        if seqs.is_empty() {
-            return Ok(resent);
-        }
-        let part = Selection::Seqs(seqs);
-        resent += admin.resend(destination, &part, args.rate).await?;
-    }
-}
-
-impl From<ReconcileError> for Problem {
-    fn from(error: ReconcileError) -> Self {
-        let exit = match error {
-            ReconcileError::Store(error) => return error.into(),
-            ReconcileError::Window { .. } => Exit::Config,
-            ReconcileError::Disk(_) => Exit::Failed,
-            ReconcileError::Ledger { ref error, .. } => match error {
-                LedgerError::Outage(_) => Exit::Unreachable,
-                LedgerError::Unreadable(_) => Exit::Input,
-                LedgerError::Refused(_) => Exit::Refused,
-            },
-        };
-        Self::new(exit, error.to_string())
     }
 }

@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use chrono::Utc;
 use outbox_core::{Admin, Reconciled};
+use outbox_operations::reconcile;
 use outbox_reconcile::Verdict;
 use outbox_relay::{Reconciler, Reconciling};
 
+use super::compare;
 use super::told::verdict;
-use super::{Outcome, compare};
 use crate::args;
 use crate::config::{ReconcileSettings, Settings};
 use crate::exit::{Exit, Problem};
@@ -18,7 +18,6 @@ use crate::output::Output;
 use crate::time::Moment;
 
 struct Scheduled {
-    destination: String,
     args: args::Reconcile,
     settings: Settings,
     admin: Arc<dyn Admin>,
@@ -79,7 +78,6 @@ pub fn scheduled(settings: &Settings, admin: &Arc<dyn Admin>) -> Vec<Reconciling
             destination: name.clone(),
             schedule: of.schedule(),
             reconciler: Arc::new(Scheduled {
-                destination: name.clone(),
                 args: arguments(of, name),
                 settings: settings.clone(),
                 admin: admin.clone(),
@@ -116,20 +114,11 @@ impl Reconciler for Scheduled {
         // Nobody watches a progress bar here.
         let output = Output { json: true };
         let outcome = compare(&self.args, &self.settings, &*self.admin, output).await;
-        let Outcome { report, missing } = outcome.map_err(|problem| problem.text)?;
-        if report.verdict() == Verdict::Unknown {
-            return Err(format!("compare anything: {}", verdict(&report)));
+        let outcome = outcome.map_err(|problem| problem.text)?;
+        if outcome.report.verdict() == Verdict::Unknown {
+            return Err(format!("compare anything: {}", verdict(&outcome.report)));
         }
-        let ledgers = &report.ledgers;
-        let found = Reconciled {
-            at: Utc::now(),
-            committed: report.outbox.committed,
-            missing: missing.count(),
-            unexpected: ledgers.iter().map(|ledger| ledger.unexpected).sum(),
-            dead: report.outbox.dead + ledgers.iter().map(|ledger| ledger.dead).sum::<u64>(),
-        };
-        let noted = self.admin.note_reconciled(&self.destination, &found).await;
-        noted.map_err(|error| error.to_string())?;
-        Ok(found)
+        let found = reconcile::record(&*self.admin, &outcome).await;
+        found.map_err(|error| error.to_string())
     }
 }

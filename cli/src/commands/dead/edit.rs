@@ -1,0 +1,135 @@
+//! `outbox dead edit`: edits dead messages with a patch or in an editor, and resends them.
+
+use std::path::Path;
+use std::process::Command;
+
+use outbox_core::Admin;
+use outbox_operations::Error;
+use outbox_operations::dead::edit::{self, Document, Draft, EditReport, Patch};
+use uuid::Uuid;
+
+use super::{ask, messages};
+use crate::args::{DeadEdit, DeadSelection};
+use crate::exit::{Exit, Problem};
+use crate::output::{Output, thousands};
+
+/// Runs the command.
+pub(super) async fn run(args: &DeadEdit, admin: &dyn Admin, output: Output) -> Result<(), Problem> {
+    let selection = &args.selection;
+    let Some(patch) = args.patch.as_deref().map(patch).transpose()? else {
+        return tell(&by_hand(selection, admin, output).await?, output);
+    };
+    let (destination, messages) = (&selection.destination, messages(selection));
+    let plan = edit::plan(admin, destination, &messages, patch, &output.bars()).await?;
+    if selection.consent.dry_run {
+        return tell(plan.preview(), output);
+    }
+    confirm(plan.preview().messages, selection, output)?;
+    let report = plan.execute(admin, &output.bars()).await?;
+    tell(&report, output)
+}
+
+async fn by_hand(
+    selection: &DeadSelection,
+    admin: &dyn Admin,
+    output: Output,
+) -> Result<EditReport, Problem> {
+    let destination = selection.destination.clone();
+    let all = edit::select(admin, &destination, &messages(selection)).await?;
+    if all.len() > 1 || output.json || selection.consent.dry_run {
+        let text = format!(
+            "edit {} messages at {destination:?}: say what to change with --patch",
+            thousands(all.len() as u64)
+        );
+        return Err(Problem::new(Exit::Config, text));
+    }
+    let [id] = all[..] else {
+        return Err(Error::NothingToEdit { destination }.into());
+    };
+    confirm(1, selection, output)?;
+    let draft = Draft::open(admin, &destination, id).await?;
+    let edited = written(id, draft.document())?;
+    Ok(draft.save(admin, edited).await?)
+}
+
+/// Asks the user, unless the messages were named by id.
+fn confirm(count: u64, selection: &DeadSelection, output: Output) -> Result<(), Problem> {
+    if count == 0 || !selection.ids.is_empty() || selection.consent.yes {
+        return Ok(());
+    }
+    let (count, destination) = (thousands(count), &selection.destination);
+    let doing = format!("edit {count} messages at {destination:?}");
+    let question = format!("Edit {count} messages at {destination:?}, and send them again?");
+    ask::confirm(&doing, &question, output)
+}
+
+/// A patch as it is, or from `@FILE`.
+fn patch(text: &str) -> Result<Patch, Problem> {
+    let Some(path) = text.strip_prefix('@') else {
+        return Ok(text.parse()?);
+    };
+    let unreadable = |e| Problem::new(Exit::Config, format!("read the patch: {path}: {e}"));
+    Ok(std::fs::read_to_string(path).map_err(unreadable)?.parse()?)
+}
+
+/// What a person makes of it.
+fn written(id: Uuid, before: &Document) -> Result<Document, Problem> {
+    let failed = |error: std::io::Error| cannot(id, &error.to_string());
+    let text = serde_json::to_string_pretty(before).unwrap_or_default();
+    let folder = tempfile::tempdir().map_err(failed)?;
+    let file = folder.path().join("message.json");
+    std::fs::write(&file, text).map_err(failed)?;
+    open_editor(&file).map_err(|problem| cannot(id, &problem))?;
+    let text = std::fs::read_to_string(&file).map_err(failed)?;
+    serde_json::from_str(&text).map_err(|e| cannot(id, &e.to_string()))
+}
+
+/// The editor may have arguments of its own, as `code --wait`.
+fn open_editor(file: &Path) -> Result<(), String> {
+    let named = ["VISUAL", "EDITOR"]
+        .iter()
+        .find_map(|name| std::env::var(name).ok());
+    let editor = named.unwrap_or_else(|| "vi".to_owned());
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", &format!("{editor} \"$1\""), "sh"])
+        .arg(file);
+    match shell.status() {
+        Ok(status) if status.success() => Ok(()),
+        Ok(status) => Err(format!("{editor} ended with {status}")),
+        Err(error) => Err(format!("{editor}: {error}")),
+    }
+}
+
+fn cannot(id: Uuid, problem: &str) -> Problem {
+    let problem = problem.to_owned();
+    Error::Uneditable { id, problem }.into()
+}
+
+fn tell(said: &EditReport, output: Output) -> Result<(), Problem> {
+    output.emit(said, |said| {
+        let messages = thousands(said.messages);
+        let example = said
+            .example
+            .as_ref()
+            .and_then(|e| serde_json::to_string_pretty(e).ok());
+        let waiting = match said.waiting {
+            0 => String::new(),
+            waiting => format!(
+                "; {} were edited before, and wait for the relay",
+                thousands(waiting)
+            ),
+        };
+        match (said.dry_run, example) {
+            (true, Some(example)) => {
+                format!(
+                    "{messages} messages would be edited{waiting}; the first becomes\n{example}"
+                )
+            }
+            _ => format!(
+                "{messages} messages are edited, and sent to {} again{waiting}",
+                said.destination
+            ),
+        }
+    })
+}

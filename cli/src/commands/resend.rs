@@ -1,0 +1,84 @@
+//! `outbox resend`: sends messages again, whatever became of them.
+
+use chrono::Utc;
+use outbox_core::{Admin, Selection};
+use outbox_operations::{Requested, resend};
+
+use super::ask;
+use crate::args;
+use crate::exit::{Exit, Problem};
+use crate::output::{Output, thousands};
+
+/// Runs the command. A window of time may name far more than one thinks, so its number is shown first.
+pub async fn run(args: &args::Resend, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
+    let destination = &args.destination;
+    if args.cancel {
+        return cancel(destination, admin, output).await;
+    }
+    let now = Utc::now();
+    let selection = match args.since {
+        None => Selection::Ids(args.ids.clone()),
+        Some(since) => Selection::Window {
+            since: since.resolve(now),
+            until: args.until.map_or(now, |until| until.resolve(now)),
+            topic: args.topic.clone(),
+            key: args.key.clone(),
+        },
+    };
+    let plan = resend::plan(admin, destination, selection).await?;
+    if args.consent.dry_run {
+        return tell(plan.preview(), output);
+    }
+    if args.since.is_some() && !args.consent.yes {
+        confirm(plan.preview().messages, destination, output)?;
+    }
+    let requested = match args.wait {
+        true => {
+            plan.execute_and_wait(admin, args.rate, &output.bars())
+                .await?
+        }
+        false => plan.execute(admin, args.rate).await?,
+    };
+    tell(&requested, output)
+}
+
+/// Asks the user to confirm a resend of `count` messages.
+pub(super) fn confirm(count: u64, destination: &str, output: Output) -> Result<(), Problem> {
+    let count = thousands(count);
+    let doing = format!("send {count} messages to {destination:?} again");
+    let question = format!("Send {count} messages to {destination:?} again?");
+    ask::confirm(&doing, &question, output)
+}
+
+/// Prints a request. Exits with [`Exit::NotFound`] if it named an unknown message.
+pub(super) fn tell(requested: &Requested, output: Output) -> Result<Exit, Problem> {
+    output.emit(requested, |r| {
+        let (action, messages) = (r.action.as_str(), thousands(r.messages));
+        let said = match (r.dry_run, r.done) {
+            (true, _) => format!("{action} would name {messages} messages at {}", r.destination),
+            (_, true) => format!("{action} of {messages} messages at {} is done", r.destination),
+            _ => format!(
+                "{action} of {messages} messages at {} is requested; the relay that leads it does it at once, unless it is paused",
+                r.destination
+            ),
+        };
+        let unknown = r.unknown.iter().map(|id| format!("\nnot there: {id}"));
+        unknown.fold(said, |said, line| said + &line)
+    })?;
+    Ok(match requested.unknown.is_empty() {
+        true => Exit::Ok,
+        false => Exit::NotFound,
+    })
+}
+
+async fn cancel(destination: &str, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
+    let cancelled = resend::cancel(admin, destination).await?;
+    output.emit(&cancelled, |c| {
+        let messages = thousands(c.cancelled);
+        format!(
+            "{}: {messages} messages are not sent again after all",
+            c.destination
+        )
+    })?;
+    Ok(Exit::Ok)
+}

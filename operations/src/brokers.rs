@@ -1,0 +1,29 @@
+//! The port through which operations reach the brokers of destinations.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use outbox_core::Source;
+
+/// The brokers of the configured destinations. The caller implements this, because the store does
+/// not hold the brokers' credentials.
+#[async_trait]
+pub trait Brokers: Send + Sync {
+    /// Checks that a relay could publish to `destination` now. Writes nothing.
+    async fn check(&self, destination: &str) -> Result<(), BrokerError>;
+
+    /// Opens the records that the broker of `destination` holds now, for reading.
+    async fn held(&self, destination: &str) -> Result<Arc<dyn Source>, BrokerError>;
+}
+
+/// Why a broker cannot be used. The text completes "failed to …" and contains no secrets.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum BrokerError {
+    /// The broker is unavailable. The same call may succeed later.
+    #[error("{0}")]
+    Unavailable(String),
+    /// The destination is not configured, or its configuration is wrong.
+    #[error("{0}")]
+    Misconfigured(String),
+}

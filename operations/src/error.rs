@@ -1,0 +1,314 @@
+//! Every way in which an operation fails, and one classification of them.
+
+use chrono::{DateTime, Utc};
+use outbox_core::{
+    DeliveryState, Failure, InboxAdminError, LedgerError, RequestAction, Stopped, StoreError,
+};
+use outbox_reconcile::ReconcileError;
+use serde::Serialize;
+use uuid::Uuid;
+
+use crate::BrokerError;
+use crate::text::{line, thousands};
+
+/// Why an operation failed. The text completes "failed to …".
+///
+/// The text of a wrapped driver error can contain a URL with a password. Mask it before showing it.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[allow(missing_docs, reason = "each variant's message explains its fields")]
+pub enum Error {
+    /// The store failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// A consumer's inbox failed.
+    #[error("{0}{hint}", hint = inbox_hint(.0))]
+    Inbox(#[from] InboxAdminError),
+    /// The broker of a destination cannot be used.
+    #[error(transparent)]
+    Broker(#[from] BrokerError),
+    /// A reconciliation failed.
+    #[error(transparent)]
+    Reconcile(#[from] ReconcileError),
+
+    /// A request selects no message.
+    #[error("{} at {destination:?}: no message matches. `outbox dead list` shows what there is", .action.as_str())]
+    NoMatch {
+        action: RequestAction,
+        destination: String,
+    },
+    /// The message is not in the store.
+    #[error("find message {0}: it does not exist, or is past its retention")]
+    UnknownMessage(Uuid),
+    /// A filter's time range is empty.
+    #[error("look for what failed between {from} and {to}: it ends before it begins")]
+    EmptyWindow {
+        from: DateTime<Utc>,
+        to: DateTime<Utc>,
+    },
+
+    /// The text is not a JSON Patch.
+    #[error(
+        "read the patch: {0}. It is a list of steps, as [{{\"op\":\"replace\",\"path\":\"/payload/amount\",\"value\":5}}]"
+    )]
+    InvalidPatch(#[source] serde_json::Error),
+    /// An edit cannot be applied to a message.
+    #[error("edit message {id}: {problem}")]
+    Uneditable { id: Uuid, problem: String },
+    /// An edit selects no dead message.
+    #[error("edit messages at {destination:?}: no dead message matches")]
+    NothingToEdit { destination: String },
+
+    /// A trial selects no dead message.
+    #[error("try a message at {destination:?}: no dead message matches")]
+    NothingToTry { destination: String },
+    /// A trial cannot start while other resends are queued.
+    #[error(
+        "try a message at {destination:?}: {} others wait to be sent again. Cure: let the relay \
+         come to them, or `outbox resend --cancel`",
+        thousands(*.others)
+    )]
+    ResendsQueued { destination: String, others: u64 },
+    /// The first message of a trial was discarded during the trial.
+    #[error(
+        "try message {id} at {destination:?}: somebody has discarded it meanwhile. Nothing else \
+         was sent again. Cure: repeat this"
+    )]
+    TrialDiscarded { destination: String, id: Uuid },
+    /// The first message of a trial was delivered, but the consumer did not apply it in time.
+    #[error(
+        "see message {id} applied by {consumer:?}: it was sent, and is not in the inbox. `outbox \
+         dead letters` says whether it was given up. Nothing else was sent again"
+    )]
+    NotApplied { consumer: String, id: Uuid },
+    /// A message of a trial failed again.
+    #[error("send message {id} to {destination:?} again: {}", line(.last_error))]
+    FailedAgain {
+        destination: String,
+        id: Uuid,
+        last_error: String,
+    },
+    /// No message of a trial was delivered within the timeout.
+    #[error(
+        "send {} messages to {destination:?} again: nothing arrives. `outbox status` says why",
+        thousands(*.left)
+    )]
+    Stalled { destination: String, left: u64 },
+    /// A trial stopped after its first message, and cancelled the remaining resends.
+    #[error("{cause}. {} messages are left as they were", thousands(*.left))]
+    TrialStopped { cause: Box<Error>, left: u64 },
+
+    /// A resent message is parked after a dead message with the same key.
+    #[error(
+        "send message {id} to {destination:?} again: it waits behind a dead one of its key, which \
+         `outbox dead list -d {destination}` shows"
+    )]
+    KeyBlocked { destination: String, id: Uuid },
+    /// A resent message is dead or expired.
+    #[error(
+        "send message {id} to {destination:?} again: it is {state}: {}. `outbox dead groups` \
+         shows what else has failed",
+        line(.last_error)
+    )]
+    NotDelivered {
+        destination: String,
+        id: Uuid,
+        state: DeliveryState,
+        last_error: String,
+    },
+
+    /// The dead letter is not in the inbox.
+    #[error("find dead letter {0}: `outbox dead letters --all` shows what there is")]
+    UnknownLetter(i64),
+    /// A dead letter's record cannot be published as an outbox message.
+    #[error("put back dead letter {id}: {reason}")]
+    Unredrivable { id: i64, reason: String },
+    /// The broker rejected a dead letter's record, after `redriven` others were published.
+    #[error("put back dead letter {id}: {failure}{}", others_back(*.redriven))]
+    RedriveRejected {
+        id: i64,
+        failure: Failure,
+        redriven: u64,
+    },
+    /// The broker stopped during a redrive, after `redriven` records were published.
+    #[error("put back dead letter {id}: {stopped}{}", others_back(*.redriven))]
+    RedriveStopped {
+        id: i64,
+        stopped: Stopped,
+        redriven: u64,
+    },
+    /// A concurrent redrive used the same seq, so this record was not stored.
+    #[error("put back dead letter {id}: run it again{}", others_back(*.redriven))]
+    RedriveCollided { id: i64, redriven: u64 },
+
+    /// A destination was paused for a rename and is still paused. `renaming` is set if the rename
+    /// failed too.
+    #[error(
+        "{}resume destination {destination:?}, which was paused to be renamed: {source}. Nothing \
+         is sent to it. Cure: `outbox destination list` says what it is called now, `outbox \
+         destination resume` lets it go on",
+        .renaming.as_ref().map_or_else(String::new, |error| format!("{error}. Then: "))
+    )]
+    NotResumed {
+        destination: String,
+        renaming: Option<Box<Error>>,
+        source: StoreError,
+    },
+    /// The caller cancelled the operation.
+    #[error("finish: a signal ended it. What was reported is done")]
+    Interrupted,
+
+    /// The topic has no unrouted messages.
+    #[error(
+        "find unrouted messages of topic {topic:?}: there are none. `outbox unrouted list` shows \
+         what there is"
+    )]
+    NoUnrouted { topic: String },
+    /// No destination covers the topic.
+    #[error(
+        "send messages of topic {topic:?}: no destination covers it yet. Cure: add it to the \
+         topics of one in a relay's file, start that relay again, and repeat this; or name one \
+         with --destination"
+    )]
+    Uncovered { topic: String },
+
+    /// The store has no destination to reconcile.
+    #[error("compare anything: the store has no destination yet. Cure: start `outbox relay`")]
+    NoDestination,
+    /// The destination to reconcile does not exist.
+    #[error("find destination {name:?}: there are {}", .known.join(", "))]
+    UnknownDestination { name: String, known: Vec<String> },
+    /// The store has several destinations and none was named.
+    #[error("choose a destination: name one with -d, of {}", .known.join(", "))]
+    AmbiguousDestination { known: Vec<String> },
+    /// The inbox has no consumer. The text follows the name of the inbox.
+    #[error(
+        "no consumer has applied anything here. Cure: if one should have, name it with --consumer"
+    )]
+    NoConsumer,
+    /// The inbox does not know the consumer. The text follows the name of the inbox.
+    #[error("it has no consumer {name:?}; there are {}", .known.join(", "))]
+    UnknownConsumer { name: String, known: Vec<String> },
+}
+
+/// The class of an [`Error`], for mapping to an exit code or an HTTP status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// An argument or a setting is invalid.
+    InvalidArgument,
+    /// A message or a ledger is invalid.
+    InvalidData,
+    /// A database or a broker is unavailable. The same call may succeed later.
+    Unavailable,
+    /// A schema is missing, or has another version than this program needs.
+    Schema,
+    /// The operation is not allowed in the current state, or for this login.
+    Rejected,
+    /// What the operation names does not exist.
+    NotFound,
+    /// The caller cancelled the operation.
+    Interrupted,
+    /// Any other failure.
+    Failed,
+}
+
+impl Error {
+    /// Returns the class of this error.
+    pub fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Store(error) | Self::NotResumed { source: error, .. } => of_store(error),
+            Self::Inbox(error) => of_inbox(error),
+            Self::Reconcile(error) => of_reconcile(error),
+            Self::TrialStopped { cause, .. } => cause.kind(),
+            Self::Broker(BrokerError::Misconfigured(_))
+            | Self::EmptyWindow { .. }
+            | Self::InvalidPatch(_)
+            | Self::AmbiguousDestination { .. } => ErrorKind::InvalidArgument,
+            Self::Uneditable { .. } => ErrorKind::InvalidData,
+            Self::Broker(BrokerError::Unavailable(_))
+            | Self::Stalled { .. }
+            | Self::RedriveStopped {
+                stopped: Stopped::Outage(_),
+                ..
+            } => ErrorKind::Unavailable,
+            Self::ResendsQueued { .. }
+            | Self::Unredrivable { .. }
+            | Self::RedriveRejected { .. }
+            | Self::RedriveStopped { .. }
+            | Self::Uncovered { .. } => ErrorKind::Rejected,
+            Self::NoMatch { .. }
+            | Self::UnknownMessage(_)
+            | Self::NothingToEdit { .. }
+            | Self::NothingToTry { .. }
+            | Self::UnknownLetter(_)
+            | Self::NoUnrouted { .. }
+            | Self::NoDestination
+            | Self::UnknownDestination { .. }
+            | Self::NoConsumer
+            | Self::UnknownConsumer { .. } => ErrorKind::NotFound,
+            Self::Interrupted => ErrorKind::Interrupted,
+            Self::TrialDiscarded { .. }
+            | Self::NotApplied { .. }
+            | Self::FailedAgain { .. }
+            | Self::KeyBlocked { .. }
+            | Self::NotDelivered { .. }
+            | Self::RedriveCollided { .. } => ErrorKind::Failed,
+        }
+    }
+}
+
+fn of_store(error: &StoreError) -> ErrorKind {
+    match error {
+        StoreError::Outage(_) => ErrorKind::Unavailable,
+        StoreError::Schema { .. } => ErrorKind::Schema,
+        StoreError::Foreign { .. }
+        | StoreError::SequenceBehind { .. }
+        | StoreError::Refused { .. }
+        | StoreError::LeaseLost { .. } => ErrorKind::Rejected,
+        StoreError::Invalid(_) => ErrorKind::InvalidData,
+        StoreError::NotFound { .. } => ErrorKind::NotFound,
+        // `Other`, and whatever the store learns to say later.
+        _ => ErrorKind::Failed,
+    }
+}
+
+fn of_inbox(error: &InboxAdminError) -> ErrorKind {
+    match error {
+        InboxAdminError::Outage(_) => ErrorKind::Unavailable,
+        InboxAdminError::Missing(_) => ErrorKind::Schema,
+        InboxAdminError::Denied(_) => ErrorKind::Rejected,
+        _ => ErrorKind::Failed,
+    }
+}
+
+fn of_reconcile(error: &ReconcileError) -> ErrorKind {
+    match error {
+        ReconcileError::Store(error) => of_store(error),
+        ReconcileError::Window { .. } => ErrorKind::InvalidArgument,
+        ReconcileError::Disk(_) => ErrorKind::Failed,
+        ReconcileError::Ledger { error, .. } => match error {
+            LedgerError::Outage(_) => ErrorKind::Unavailable,
+            LedgerError::Unreadable(_) => ErrorKind::InvalidData,
+            LedgerError::Refused(_) => ErrorKind::Rejected,
+        },
+    }
+}
+
+fn inbox_hint(error: &InboxAdminError) -> &'static str {
+    match error {
+        InboxAdminError::Missing(_) => {
+            ": no inbox is there. Cure: name the consumer's database with --store (and its schema \
+             with --schema); its inbox makes the tables by migrate()"
+        }
+        _ => "",
+    }
+}
+
+fn others_back(redriven: u64) -> String {
+    match redriven {
+        0 => String::new(),
+        count => format!(" ({} others are back)", thousands(count)),
+    }
+}

@@ -1,0 +1,60 @@
+//! The logic of the operator commands, as a library that returns data.
+//!
+//! Operations use only ports: [`Admin`](outbox_core::Admin),
+//! [`InboxAdmin`](outbox_core::InboxAdmin), [`Broker`](outbox_core::Broker) and [`Brokers`]. They
+//! do not print, prompt or read the environment. A result serializes to the JSON that the CLI
+//! prints with `--json`, so its field names are a public interface.
+//!
+//! - [`status`], [`doctor`], [`difference`], [`audit`]: inspect a store.
+//! - [`dead`]: messages that the relay could not deliver.
+//! - [`letters`]: records that a consumer could not apply.
+//! - [`resend`], [`unrouted`]: deliver messages again, or for the first time.
+//! - [`destination`], [`adopt`]: change destinations and the store's identity.
+//! - [`reconcile`]: compare what was committed with what has arrived.
+//!
+//! # Plan, confirm, execute
+//! A bulk or irreversible change starts with a `plan` function, which changes nothing. The plan's
+//! `preview` describes the change, and its `execute` makes it. The caller confirms in between.
+//!
+//! ```no_run
+//! use outbox_core::{Admin, RequestAction};
+//! use outbox_operations::dead::{self, Filter, Messages};
+//!
+//! # async fn discard(admin: &dyn Admin) -> Result<(), outbox_operations::Error> {
+//! let mut filter = Filter::default();
+//! filter.error = Some("HTTP 410".to_owned());
+//! let gone = Messages::Matching(filter);
+//! let plan = dead::plan(admin, "orders", RequestAction::Discard, &gone).await?;
+//! if plan.preview(admin).await?.messages < 100 {
+//!     plan.execute(admin).await?;
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Long operations report [`Progress`] through a callback. Every failure is an [`Error`], which
+//! [`Error::kind`] classifies. Dropping a future keeps what was already done; only
+//! [`destination::rename`] and [`dead::trial`] have cleanup that this skips.
+
+pub mod adopt;
+pub mod audit;
+pub mod dead;
+pub mod destination;
+pub mod difference;
+pub mod doctor;
+pub mod letters;
+pub mod reconcile;
+pub mod resend;
+pub mod status;
+pub mod text;
+pub mod unrouted;
+
+mod brokers;
+mod error;
+mod progress;
+mod request;
+
+pub use brokers::{BrokerError, Brokers};
+pub use error::{Error, ErrorKind};
+pub use progress::{OnProgress, Progress, Stage};
+pub use request::Requested;
