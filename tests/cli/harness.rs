@@ -1,7 +1,7 @@
 //! Runs the binary and reads what it says.
 
 use std::io::{Read, Write};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
@@ -57,11 +57,16 @@ impl From<Output> for Ran {
 }
 
 /// A folder to run in, with no configuration of whoever runs the tests.
-pub struct Place(TempDir);
+pub struct Place(TempDir, PathBuf);
 
 impl Place {
     pub fn new() -> Self {
-        Self(tempfile::tempdir().expect("a temporary folder"))
+        Self::with_binary(env!("CARGO_BIN_EXE_outbox").into())
+    }
+
+    /// Returns a place that runs another build of `outbox`.
+    pub fn with_binary(binary: PathBuf) -> Self {
+        Self(tempfile::tempdir().expect("a temporary folder"), binary)
     }
 
     pub fn path(&self) -> &Path {
@@ -76,7 +81,7 @@ impl Place {
 
     /// The command, not started yet.
     pub fn command(&self, arguments: &[&str]) -> Command {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_outbox"));
+        let mut command = Command::new(&self.1);
         outbox_tests::servers::isolation::isolate(&mut command);
         for (name, _) in std::env::vars_os() {
             if name.to_string_lossy().starts_with("OUTBOX_") {

@@ -23,6 +23,7 @@ mod operator;
 mod prepared;
 mod reconcile;
 mod relay;
+mod releases;
 mod repair;
 mod rolling_upgrade;
 mod send;
