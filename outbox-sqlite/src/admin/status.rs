@@ -12,7 +12,7 @@ use crate::error::failed;
 use crate::limits::BACKLOG_ROWS_ASKED;
 use crate::opening::config;
 use crate::report::relays;
-use crate::row::{get, now};
+use crate::row::get;
 use crate::store::last_seq;
 
 const CONTEXT: &str = "read the status";
