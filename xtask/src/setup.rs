@@ -20,11 +20,16 @@ struct Need {
     packages: &'static [&'static str],
 }
 
-const NEEDS: [Need; 11] = [
+const NEEDS: [Need; 12] = [
     Need {
         used_by: "the build of SQLite, of the TLS library and of the allocator",
         probe: &["sh", "-c", "cc --version && make --version"],
         packages: &["gcc", "libc6-dev", "make"],
+    },
+    Need {
+        used_by: "the data of earlier releases",
+        probe: &["sh", "-c", "tar --version && xz --version"],
+        packages: &["tar", "xz-utils"],
     },
     Need {
         used_by: "the tests behind PgBouncer",
