@@ -18,7 +18,8 @@
 //!
 //! Release 3d6b46d had no history: it published as `pg-<system>-<timeline>-<database>`. An upgraded
 //! store keeps that name until it is promoted or adopted, so that the bundled log still recognizes
-//! the batches that were unsettled at the upgrade.
+//! the batches that were unsettled at the upgrade. A name with another system or database marks
+//! a copy.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_core::StoreError;
@@ -70,6 +71,8 @@ pub(crate) struct Identity {
     /// `None` before the first relay has opened it.
     pub(crate) known: Option<Known>,
     pub(crate) here: Home,
+    /// The names that release 3d6b46d left in the progress rows; read only while `known` is `None`.
+    former_names: Vec<String>,
 }
 
 impl Identity {
@@ -78,9 +81,15 @@ impl Identity {
         connection: &mut PgConnection,
         statements: &Statements,
     ) -> Result<Self, StoreError> {
-        let row = statements.query(IDENTITY).fetch_one(connection).await;
-        let row = row.or_store(CONTEXT)?;
-        Self::from_row(&row).or_store(CONTEXT)
+        let row = statements.query(IDENTITY).fetch_one(&mut *connection).await;
+        let mut identity = row.and_then(|row| Self::from_row(&row)).or_store(CONTEXT)?;
+        if identity.known.is_none() {
+            let rows = statements.query(IDENTITY_UPGRADED).fetch_all(connection);
+            let rows = rows.await.or_store(CONTEXT)?;
+            let names: sqlx::Result<_> = rows.iter().map(|row| row.try_get(0)).collect();
+            identity.former_names = names.or_store(CONTEXT)?;
+        }
+        Ok(identity)
     }
 
     fn from_row(row: &PgRow) -> sqlx::Result<Self> {
@@ -104,6 +113,7 @@ impl Identity {
         Ok(Self {
             known: known.transpose()?,
             here: home(0)?,
+            former_names: Vec::new(),
         })
     }
 
@@ -112,8 +122,27 @@ impl Identity {
     pub(crate) fn find(&self, place: &str) -> Result<Known, String> {
         match &self.known {
             Some(known) => known.find(&self.here, place),
-            None => Ok(Known::new(&self.here, place)),
+            None => self.first(place),
         }
+    }
+
+    /// The first identity of a store that is new, or that was upgraded from release 3d6b46d.
+    fn first(&self, place: &str) -> Result<Known, String> {
+        let (history, name) = self.here.upgraded_history();
+        let system = format!("pg-{}-", self.here.system);
+        let database = format!("-{}", self.here.database);
+        let is_here = |former: &&String| former.starts_with(&system) && former.ends_with(&database);
+        if let Some(former) = self.former_names.iter().find(|former| !is_here(former)) {
+            return Err(format!(
+                "the store last published as {former}, and this database is {name}: it was \
+                 restored from a dump, or copied"
+            ));
+        }
+        let mut known = Known::new(&self.here, place);
+        if self.former_names.contains(&name) {
+            known.history = history;
+        }
+        Ok(known)
     }
 
     /// Opens the store for `destination` by way of `place`, and answers the name of its history.
@@ -128,20 +157,12 @@ impl Identity {
     ) -> Result<String, StoreError> {
         for _ in 0..ATTEMPTS_MAX {
             let found = Self::read(&mut *connection, statements).await?;
-            let mut now = found.find(place).map_err(|problem| StoreError::Foreign {
+            let now = found.find(place).map_err(|problem| StoreError::Foreign {
                 destination: destination.to_owned(),
                 problem,
             })?;
             if found.known.as_ref() == Some(&now) {
                 return Ok(now.name());
-            }
-            if found.known.is_none() {
-                let (history, name) = found.here.upgraded_history();
-                let upgraded = statements.query(IDENTITY_UPGRADED).bind(name);
-                let row = upgraded.fetch_one(&mut *connection).await;
-                if row.and_then(|row| row.try_get(0)).or_store(CONTEXT)? {
-                    now.history = history;
-                }
             }
             found.note(&mut *connection, statements, &now).await?;
         }
@@ -302,6 +323,7 @@ mod tests {
         let identity = Identity {
             known: Some(known.clone()),
             here: here.clone(),
+            former_names: Vec::new(),
         };
         identity.find(place)
     }
@@ -311,6 +333,7 @@ mod tests {
         let new = Identity {
             known: None,
             here: home(1),
+            former_names: Vec::new(),
         };
         let (one, other) = (new.find("a"), new.find("a"));
         assert_ne!(one.expect("new").history, other.expect("new").history);

@@ -69,6 +69,19 @@ async fn upgraded_store_keeps_its_publisher_name_until_it_is_adopted() {
 }
 
 #[tokio::test]
+async fn upgraded_copy_of_a_store_publishes_nothing_until_it_is_adopted() {
+    let database = TestDb::new().await;
+    let store = migrated(database.url()).await;
+    let elsewhere = sqlx::query("update outbox.progress_0 set incarnation = 'pg-7-1-16384'");
+    elsewhere.execute(database.pool()).await.expect("update");
+    let adoption = outbox_core::Admin::adoption(&store).await;
+    let problem = adoption.expect("adoption").problem.expect("a copy");
+    assert!(problem.contains("pg-7-1-16384"), "{problem}");
+    outbox_core::Admin::adopt(&store).await.expect("adopt");
+    lead(&store, "d", "relay").await;
+}
+
+#[tokio::test]
 async fn what_a_crash_takes_back_was_never_handed_out_and_its_seqs_come_again() {
     let server = asynchronous_server().await;
     let database = TestDb::on(&server).await.expect("database");

@@ -42,7 +42,7 @@ pub(super) async fn adopt(desk: &Desk<'_>) -> Result<Vec<String>, StoreError> {
         .execute(&mut *tx)
         .await
         .or_store(CONTEXT)?;
-    let Identity { known, here } = Identity::read(&mut tx, desk.statements).await?;
+    let Identity { known, here, .. } = Identity::read(&mut tx, desk.statements).await?;
     // Whether the transactions that progress speaks of are those of this server.
     let same_cluster = known.is_some_and(|known| known.home.system == here.system);
     let new = Known::new(&here, desk.place);

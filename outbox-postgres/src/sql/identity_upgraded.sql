@@ -1,3 +1,3 @@
--- Caller: Identity::enter, while the store has no identity row. Locks: none. Index: the primary keys.
--- $1 the name under which release 3d6b46d published from this database.
-select exists (select from {schema}.progress p where p.incarnation = $1)
+-- Caller: Identity::read, while the store has no identity row. Locks: none. Index: the primary keys.
+-- The names under which release 3d6b46d last published: pg-<system>-<timeline>-<database>.
+select distinct p.incarnation from {schema}.progress p where p.incarnation like 'pg-%-%-%'
