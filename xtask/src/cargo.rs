@@ -8,6 +8,14 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
+/// Argument of cargo for a build that is repeated after each edit.
+pub const INCREMENTAL: &str = "--config=build.incremental=true";
+
+/// Makes GNU make compile librdkafka and jemalloc without optimization or debug information; their
+/// makefiles ignore cargo's profile. `CFLAGS` would work too, but cargo would then rebuild every C
+/// library whenever a plain `cargo build` follows.
+const FAST_MAKE: &str = "--eval=%.o:CFLAGS+=-O0 --eval=%.o:CFLAGS+=-g0";
+
 /// The folder of the workspace.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -28,6 +36,9 @@ pub fn cargo<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(arguments: I) -> Comman
         }
     }
     with_installed_openssl(&mut command);
+    // Incremental state slows a cold build and takes gigabytes. Commands that are repeated after
+    // each edit turn it back on with `INCREMENTAL`.
+    command.env("CARGO_BUILD_INCREMENTAL", "false");
     command
 }
 
@@ -121,6 +132,9 @@ pub fn build(what: &str, arguments: &[&str]) -> Result<Option<Built>> {
     eprintln!("xtask: {what}");
     let started = Instant::now();
     let mut command = cargo(arguments);
+    if arguments.first() == Some(&"test") {
+        command.env("GNUMAKEFLAGS", FAST_MAKE);
+    }
     let mut child = command
         .args(["--message-format", "json-render-diagnostics"])
         .stdout(Stdio::piped())

@@ -6,10 +6,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, bail};
 
-use crate::cargo::{Built, Program, build, cargo, patiently, step};
+use crate::cargo::{Built, INCREMENTAL, Program, build, cargo, patiently, step};
 use crate::lanes::{self, Job};
 use crate::runner::{Ran, Show, run_tests};
-use crate::tiers::{self, LONG, NOT_QUICK, QUICK_BUILD};
+use crate::tiers::{self, LONG, NOT_QUICK, ON_NEWEST, QUICK_BUILD};
 use crate::totals::Totals;
 use crate::{api, chaos, fuzz, setup, siege};
 
@@ -50,7 +50,10 @@ impl Outcome {
 /// When a step could not be started; `false` when one failed.
 pub fn quick() -> Result<bool> {
     let started = Instant::now();
-    let arguments: Vec<&str> = QUICK_BUILD.split_whitespace().collect();
+    let arguments: Vec<&str> = QUICK_BUILD
+        .split_whitespace()
+        .chain([INCREMENTAL])
+        .collect();
     let Some(built) = build("build the quick tests", &arguments)? else {
         return report(Totals::default(), false);
     };
@@ -72,17 +75,22 @@ pub fn everything(all: bool) -> Result<bool> {
     setup::provide()?;
     let mut outcome = Outcome::default();
     outcome.step(check_format()?);
-    let Some(built) = build_tests()? else {
+    let Some(built) = build_tests(&[])? else {
         return report(Totals::default(), false);
     };
-    let long = tiers::count(LONG, &tests(&built).collect::<Vec<_>>())?;
+    let programs: Vec<_> = tests(&built).collect();
+    let long = tiers::count(LONG, &programs)?;
+    let on_newest = tiers::count(ON_NEWEST, &programs)?;
     default_suites(&built, &mut outcome)?;
     took("the default run", started);
     if all {
         long_suites(&built, &mut outcome)?;
         took("the run with --all", started);
     } else {
-        eprintln!("xtask: {long} long tests, the siege and fuzzing are left to --all");
+        eprintln!(
+            "xtask: left to --all: {long} long tests, the siege, fuzzing, and all but {on_newest} \
+             tests on the newest PostgreSQL"
+        );
     }
     outcome.report()
 }
@@ -99,12 +107,13 @@ fn check_format() -> Result<bool> {
     Ok(step("format of the fuzz targets", &mut fuzz)? && workspace)
 }
 
-/// Every test that is not long, the store's again on the newest PostgreSQL, the static checks, and
-/// a short chaos run.
+/// Every test that is not long, some again on the newest PostgreSQL, the static checks, and a short
+/// chaos run.
 fn default_suites(built: &Built, outcome: &mut Outcome) -> Result<()> {
     let job = |one| Some(Job::new(one, tiers::except(LONG, one)?));
-    let again = of_store(built).filter_map(job).map(|job| job.on(NEWEST));
-    let jobs = again.chain(tests(built).filter_map(job)).collect();
+    let again = |one| Some(Job::new(one, tiers::only(ON_NEWEST, one)?).on(NEWEST));
+    let jobs = tests(built).flat_map(|one| [job(one), again(one)]);
+    let jobs = jobs.flatten().collect();
     let (ran, (checks_passed, examples)) = beside_tests(built, jobs, static_checks)?;
     outcome.step(checks_passed);
     outcome.tests(ran.into_iter().chain([examples]));
@@ -112,9 +121,13 @@ fn default_suites(built: &Built, outcome: &mut Outcome) -> Result<()> {
     Ok(())
 }
 
-/// The long tests, a short siege of the bundled broker, and each fuzz target.
+/// The long tests, the rest of the store's on the newest PostgreSQL, a short siege of the bundled
+/// broker, and each fuzz target.
 fn long_suites(built: &Built, outcome: &mut Outcome) -> Result<()> {
-    let jobs = tests(built).filter_map(|one| Some(Job::new(one, tiers::only(LONG, one)?)));
+    let long = |one| Some(Job::new(one, tiers::only(LONG, one)?));
+    let again = |one| Some(Job::new(one, tiers::except(ON_NEWEST, one)?).on(NEWEST));
+    let jobs = tests(built).filter_map(long);
+    let jobs = jobs.chain(of_store(built).filter_map(again));
     let build_fuzzers = || {
         step(
             "build the fuzz targets",
@@ -174,7 +187,7 @@ pub fn suite(name: &str, major: Option<&str>) -> Result<bool> {
         );
     }
     setup::provide()?;
-    let Some(built) = build_tests()? else {
+    let Some(built) = build_tests(&[INCREMENTAL])? else {
         return report(Totals::default(), false);
     };
     let selected =
@@ -188,7 +201,7 @@ pub fn suite(name: &str, major: Option<&str>) -> Result<bool> {
 /// When something could not be started; `false` when a test failed.
 pub fn on_major(major: &str) -> Result<bool> {
     setup::provide()?;
-    match build_tests()? {
+    match build_tests(&[INCREMENTAL])? {
         Some(built) => one_by_one(&built, of_store(&built), Some(major)),
         None => report(Totals::default(), false),
     }
@@ -216,9 +229,10 @@ fn one_by_one<'a>(
     report(totals, passed)
 }
 
-/// Everything is built once, by the same arguments for every run.
-fn build_tests() -> Result<Option<Built>> {
-    build("build the tests", &["test", "--workspace", "--no-run"])
+/// Always builds the whole workspace: another selection would rebuild the dependencies.
+fn build_tests(more: &[&str]) -> Result<Option<Built>> {
+    let arguments = [&["test", "--workspace", "--no-run"], more].concat();
+    build("build the tests", &arguments)
 }
 
 fn tests(built: &Built) -> impl Iterator<Item = &Program> {

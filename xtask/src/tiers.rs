@@ -32,6 +32,16 @@ pub const LONG: &[Tests] = &[
     // Clusters that lose a node, and kill and restart of every kind of test server.
     tests("outbox-test-servers", "servers", "_loses_a_node"),
     tests("outbox-test-servers", "servers", "_keeps_its_word"),
+    // Upgrades from every intermediate schema version. `upgrading::` covers the released ones.
+    tests("outbox-tests", "postgres", "the_printed_script_makes"),
+];
+
+/// Tests that the default run repeats on the newest PostgreSQL. `--all` repeats the whole suite.
+pub const ON_NEWEST: &[Tests] = &[
+    tests("outbox-tests", "postgres", "conformance::"),
+    tests("outbox-tests", "postgres", "enqueue::"),
+    tests("outbox-tests", "postgres", "statements::"),
+    tests("outbox-tests", "postgres", "schema_files_equal"),
 ];
 
 /// Tests of the quick loop's suites that it leaves to the default run.
