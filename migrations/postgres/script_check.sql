@@ -12,7 +12,8 @@ begin
     execute format('select coalesce(max(version), 0) from (%s) r', recorded) into found_version;
     if found_version <> {from} then
         raise exception 'this script begins at version {from}, and the schema is at version %', found_version
-            using hint = format('print one with `outbox migrate --print --from %s`', found_version);
+            using hint = format('if `outbox doctor` reports an older schema, print a script with `outbox migrate --print --from %s`',
+                                found_version);
     end if;
     execute format('select min(v) from generate_series(1, $1) v
                      where not exists (select from (%s) r where r.version = v and r.success

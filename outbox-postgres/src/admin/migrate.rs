@@ -130,8 +130,9 @@ fn failed(desk: &Desk<'_>, error: sqlx::Error) -> StoreError {
     let cure = match (&*code, known.and_then(PgDatabaseError::hint)) {
         ("42501", Some(hint)) => hint.to_owned(),
         ("42501", None) => {
-            "migrate as the owner of the schema; to make one, the login needs the right to \
-             create in this database: grant create on database … to …"
+            "migrate as the owner of the schema (`\\dn` in psql shows it), or as a superuser with \
+             --trust-owner OWNER if another role owns some of its functions. To create a new \
+             schema, the login needs: grant create on database … to …"
                 .to_owned()
         }
         ("55P03", _) => {

@@ -29,6 +29,10 @@ pub(crate) async fn run(store: &SqliteStore) -> Result<u32, StoreError> {
     }
     settle_in(store, &mut tx).await?;
     commit(tx).await?;
+    if (1..SQLITE_VERSION).contains(&found) {
+        let path = store.path().display();
+        tracing::warn!("upgraded the store {path} from version {found} to {SQLITE_VERSION}");
+    }
     Ok(u32::try_from(found.max(SQLITE_VERSION)).unwrap_or(u32::MAX))
 }
 
