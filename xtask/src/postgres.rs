@@ -34,6 +34,7 @@ impl Postgres {
         }
         let mut holder = command
             .args(["sh", "-c", TELL_AND_WAIT])
+            .env("OUTBOX_TEST_POSTGRES_IN_MEMORY", "1")
             .current_dir(root())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())

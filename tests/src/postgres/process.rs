@@ -19,6 +19,21 @@ use tempfile::TempDir;
 
 use super::Binaries;
 
+/// When set, servers keep their files in memory if there is room. The test runner sets it, because
+/// tests kill processes and never the machine. Benchmarks and the chaos run use the disk.
+const IN_MEMORY_VARIABLE: &str = "OUTBOX_TEST_POSTGRES_IN_MEMORY";
+/// Free bytes that `/dev/shm` must have: several servers run at once, each with up to 1 GiB of WAL.
+const IN_MEMORY_FREE_MIN: u64 = 6 << 30;
+
+fn data_root() -> PathBuf {
+    let memory = Path::new("/dev/shm");
+    let free = rustix::fs::statvfs(memory).map_or(0, |blocks| blocks.f_bavail * blocks.f_frsize);
+    match std::env::var_os(IN_MEMORY_VARIABLE).is_some() && free >= IN_MEMORY_FREE_MIN {
+        true => memory.to_owned(),
+        false => std::env::temp_dir(),
+    }
+}
+
 /// What the reaper does once its standard input ends. `$1` is the server's folder. The working
 /// folder of the process is compared, so that a pid used again is never hit.
 const REAPER: &str = r#"
@@ -116,7 +131,7 @@ impl Process {
     fn empty(binaries: Binaries, settings: Vec<String>) -> Result<Self> {
         let folder = tempfile::Builder::new()
             .prefix("outbox-postgres-")
-            .tempdir_in(std::env::temp_dir().canonicalize()?)
+            .tempdir_in(data_root().canonicalize()?)
             .context("failed to create a folder for a test server")?;
         own(folder.path())?;
         let reaper = reaper(folder.path())?;
