@@ -5,7 +5,8 @@ use outbox_tests::postgres::TestDb;
 use sqlx::AssertSqlSafe;
 
 /// Everything that a schema is made of, one object a row. Columns are numbered without the dropped
-/// ones, and default privileges are spelled out.
+/// ones, and default privileges are spelled out. `NOT NULL` is part of the column: PostgreSQL 18 also
+/// lists it as a constraint, under a generated name.
 const CATALOGUE: &str = "
     with home as (select '{schema_in_text}'::regnamespace::oid as oid),
     acl as (
@@ -35,7 +36,7 @@ const CATALOGUE: &str = "
       from pg_sequence s join relation c on c.oid = s.seqrelid
     union all
     select concat_ws(' ', 'constraint', conrelid::regclass, conname, pg_get_constraintdef(c.oid))
-      from pg_constraint c join home on home.oid = c.connamespace
+      from pg_constraint c join home on home.oid = c.connamespace where c.contype <> 'n'
     union all
     select pg_get_indexdef(i.indexrelid) from pg_index i join relation c on c.oid = i.indrelid
     union all
