@@ -88,7 +88,8 @@ async fn login_with_direct_grants_can_check_the_upgraded_schema() {
     let login = database.login("").await.expect("a login");
     let role = format!("{}_login_0", database.name());
     let grants = format!(
-        "grant usage on schema outbox to {role}; grant select on all tables in schema outbox to {role}"
+        "grant usage on schema outbox to {role}; grant select on all tables in schema outbox to {role};
+         grant execute on all functions in schema outbox to {role}"
     );
     run(url, &grants).await.expect("grant");
     connect(url, "outbox")
