@@ -370,7 +370,15 @@ mod tests {
             let batch = packed(&[None], value, None, more);
             let found = Contents::of(&batch);
             assert_eq!(found.is_ok(), fits, "{found:?}");
-            assert_eq!(found, open(&batch).and_then(|batch| Contents::of(&batch)));
+            // `of` stops at the limit and `open` reads on, so their errors report different lengths.
+            let limit_only = |result: Result<Contents, DecodeError>| {
+                result.map_err(|error| match error {
+                    DecodeError::Batch(crate::batch::BatchError::Length { limit, .. }) => limit,
+                    other => panic!("{other}"),
+                })
+            };
+            let opened = open(&batch).and_then(|batch| Contents::of(&batch));
+            assert_eq!(limit_only(found), limit_only(opened));
             let small = Contents::within(&batch, 100_000);
             assert_eq!(small, Ok(None), "it is not unpacked to its end");
         }
