@@ -17,11 +17,11 @@ const LANES: usize = 3;
 
 /// What takes minutes, the longest first: begun late, one of them would run on alone.
 const LONGEST: [(&str, &str); 11] = [
+    ("outbox-cli", "cli"),
     ("outbox-tests", "postgres"),
     ("outbox-cli", "kafka-clients"),
     ("outbox-aws", "sqs"),
     ("outbox-rabbitmq", "conformance"),
-    ("outbox-cli", "cli"),
     ("outbox-kafka", "conformance"),
     ("outbox-log-broker", "log"),
     ("outbox-kafka", "exactly_once"),

@@ -30,8 +30,13 @@ pub const LONG: &[Tests] = &[
     // Other projects' Kafka clients against the bundled broker.
     tests("outbox-cli", "kafka-clients", ""),
     // Clusters that lose a node, and kill and restart of every kind of test server.
+    tests("outbox-kafka", "conformance", "a_cluster_loses_its"),
+    tests("outbox-nats", "streams", "a_cluster_loses_its"),
+    tests("outbox-rabbitmq", "conformance", "that_loses_its_leader"),
     tests("outbox-test-servers", "servers", "_loses_a_node"),
     tests("outbox-test-servers", "servers", "_keeps_its_word"),
+    // Recovers the bundled log from every possible end of its WAL.
+    tests("outbox-log-broker", "log", "wherever_the_wal_ends"),
     // Upgrades from every intermediate schema version. `upgrading::` covers the released ones.
     tests("outbox-tests", "postgres", "the_printed_script_makes"),
 ];
