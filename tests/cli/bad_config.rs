@@ -60,7 +60,10 @@ fn a_value_out_of_bounds_is_named_with_the_bounds() {
     check("[relay]\npage_rows = 0\n")
         .ended_with(CONFIG)
         .complained("outbox.toml:2:13: page_rows is 0, allowed are 1 to 65536");
-    check("[relay]\npage_rows = 65536\n").ended_with(0);
+    let largest = [("OUTBOX_RELAY_PAGE_ROWS", "65536")];
+    Place::new()
+        .run_with(&largest, &["config", "check"])
+        .ended_with(0);
     check("[relay]\nlease_ttl = \"10\"\n")
         .ended_with(CONFIG)
         .complained("outbox.toml:2:13: relay.lease_ttl: \"10\" is not a length of time");
