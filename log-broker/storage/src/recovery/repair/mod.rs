@@ -55,7 +55,7 @@ pub struct Repaired {
 /// there is nothing to do. Blocks for as long as it takes to read all records.
 ///
 /// # Errors
-/// When somebody has it open, a newer release wrote it, or the file system says no.
+/// When another process has it open, a newer release wrote it, or a file operation fails.
 pub fn repair(dir: &Path) -> Result<Option<Repaired>, OpenError> {
     repair_on(&Disk, dir)
 }
