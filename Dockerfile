@@ -1,4 +1,4 @@
-# The program of `cargo xtask dist`, and nothing else. docs/install.md says how the image is built and run.
+# The program of `cargo xtask dist`, and nothing else. docs/guides/install.md says how the image is built and run.
 
 # On an older system than most machines have, so that the archive, too, runs on them.
 FROM rust:1.95-bookworm AS build

@@ -1,4 +1,4 @@
-# PostgreSQL, Kafka, a relay between them, and a shop that places an order each second. docs/install.md walks through it.
+# PostgreSQL, Kafka, a relay between them, and a shop that places an order each second. docs/guides/install.md walks through it.
 # The passwords are for this machine alone: nothing listens elsewhere.
 
 name: outbox

@@ -14,7 +14,7 @@ fn page(name: &str) -> String {
 
 #[test]
 fn the_table_of_brokers_has_a_row_for_each_with_its_promises() {
-    let manual = page("brokers.md");
+    let manual = page("brokers/README.md");
     for adapter in ADAPTERS {
         let (name, promises) = (adapter.name, adapter.promises);
         let row = format!(
@@ -23,7 +23,7 @@ fn the_table_of_brokers_has_a_row_for_each_with_its_promises() {
         );
         assert!(
             manual.contains(&row),
-            "docs/brokers.md lacks the row\n{row}"
+            "docs/brokers/README.md lacks the row\n{row}"
         );
     }
 }

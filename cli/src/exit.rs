@@ -1,4 +1,4 @@
-//! How the process ends: one enum, one mapping from every error, one table in `docs/cli.md`.
+//! How the process ends: one enum, one mapping from every error, one table in `docs/reference/cli.md`.
 
 use outbox_broker_adapters::ConnectError;
 use outbox_core::{InboxAdminError, StoreError};
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::redact::redact;
 
-/// Exit status of the process. A test holds this list and the table in `docs/cli.md` together.
+/// Exit status of the process. A test holds this list and the table in `docs/reference/cli.md` together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 #[repr(u8)]
@@ -157,10 +157,13 @@ mod tests {
 
     #[test]
     fn the_table_in_the_manual_lists_every_exit_status() {
-        let manual = include_str!("../../docs/cli.md");
+        let manual = include_str!("../../docs/reference/cli.md");
         for exit in Exit::ALL {
             let row = format!("| {} | `{}` |", exit.code(), exit.word());
-            assert!(manual.contains(&row), "docs/cli.md lacks the row {row:?}");
+            assert!(
+                manual.contains(&row),
+                "docs/reference/cli.md lacks the row {row:?}"
+            );
         }
     }
 

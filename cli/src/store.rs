@@ -22,7 +22,7 @@ pub use inbox::InboxAddress;
 /// A store's address, told apart by its scheme.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreUrl {
-    /// `postgres://…`, or any other form in `docs/postgres.md`
+    /// `postgres://…`, or any other form in `docs/guides/postgres.md`
     Postgres(String),
     /// `sqlite:path` or `sqlite://path`
     Sqlite(PathBuf),

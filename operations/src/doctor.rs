@@ -116,7 +116,7 @@ fn with_cure(problem: &str) -> (&str, String) {
         Some((text, cure)) => (text, cure.to_owned()),
         None => (
             problem,
-            "mend what the broker's own words name; docs/brokers.md has a page for each kind, with its address, \
+            "mend what the broker's own words name; docs/brokers/README.md has a page for each kind, with its address, \
              login and rights"
                 .to_owned(),
         ),

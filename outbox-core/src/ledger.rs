@@ -1,5 +1,5 @@
 //! What each side says it has of the messages: the ledgers that a reconciliation compares
-//! (`docs/reconcile.md`).
+//! (`docs/operations/reconcile.md`).
 
 use std::sync::Arc;
 

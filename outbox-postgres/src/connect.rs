@@ -9,7 +9,7 @@ use sqlx::postgres::PgConnectOptions;
 
 pub use settings::ConnectionSettings;
 
-/// Opens connections for one connection string, which `docs/postgres.md` describes.
+/// Opens connections for one connection string, which `docs/guides/postgres.md` describes.
 #[derive(Clone, Debug)]
 pub struct Connector(outbox_postgres_connect::Connector);
 

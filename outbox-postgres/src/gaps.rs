@@ -7,7 +7,7 @@
 //!
 //! A gap says only *where* a row may still appear. *Which* row is new there is told by its xid and two
 //! snapshots (`reading`), so gaps that lie close together may be taken as one without any harm: however
-//! many seqs are rolled back, there are never more than [`GAPS_MAX`]. `docs/gaps.md` has the proof; this
+//! many seqs are rolled back, there are never more than [`GAPS_MAX`]. `docs/internals/gaps.md` has the proof; this
 //! module keeps the books and knows no database.
 
 use std::collections::BTreeMap;

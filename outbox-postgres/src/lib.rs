@@ -17,7 +17,7 @@
 //! - `sql`: every statement, one file each.
 //! - [`PostgresInbox`]: the consumer's side.
 //!
-//! `docs/gaps.md` says why a page is read the way it is.
+//! `docs/internals/gaps.md` says why a page is read the way it is.
 
 mod admin;
 mod applied;

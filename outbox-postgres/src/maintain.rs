@@ -3,7 +3,7 @@
 //! The steps themselves are functions of the schema (`migrations/postgres/0004_maintenance.sql`, `0010_retention.sql` and
 //! `0018_upkeep.sql`), for the relay's role may run them and nothing behind them. Each call here is one step in one
 //! transaction; a step that does not get its lock within 50 ms is put off to the next round.
-//! `docs/retention.md` tells the whole story.
+//! `docs/operations/retention.md` tells the whole story.
 
 use std::time::Duration;
 

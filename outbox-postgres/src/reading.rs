@@ -12,7 +12,7 @@
 //! snapshot shows can be read in several statements. [`Gaps`] only say where late rows may be.
 //!
 //! This module decides; it reaches the log through [`Log`], so that a simulation can stand in for the
-//! server. `docs/gaps.md` has the proof.
+//! server. `docs/internals/gaps.md` has the proof.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

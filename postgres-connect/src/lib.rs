@@ -1,7 +1,7 @@
 //! Opens PostgreSQL connections from libpq connection strings.
 //!
 //! The store, the inboxes and the table destination all connect through [`Connector`].
-//! `docs/postgres.md` is the user's manual.
+//! `docs/guides/postgres.md` is the user's manual.
 //!
 //! - `syntax`: splits a URL or a `key=value` string into parameters.
 //! - `parameters`: translates other clients' names, and adds the service file and `PG*` variables.

@@ -9,7 +9,7 @@
 //! - `sorter`: any number of rows in order, on the disk. `row`: how they lie there.
 //! - `compare`: one walk through all ledgers at once. `tally`: counts what it meets.
 //!
-//! `docs/reconcile.md` says why the order of reading makes it exact.
+//! `docs/operations/reconcile.md` says why the order of reading makes it exact.
 
 pub mod limits;
 

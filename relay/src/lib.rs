@@ -17,7 +17,7 @@
 //! - `maintenance` keeps the store's house; [`Schedule`] is a cron expression as usually written.
 //!
 //! The relay knows neither which store nor which broker it drives: both are ports of
-//! `outbox-core`. What it promises, and what tests hold it to, is in `docs/delivery.md`.
+//! `outbox-core`. What it promises, and what tests hold it to, is in `docs/internals/delivery.md`.
 
 mod alerts;
 mod balance;

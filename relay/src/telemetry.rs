@@ -1,4 +1,4 @@
-//! Every metric of the relay. `docs/telemetry.md` is the same table for people, and a test keeps
+//! Every metric of the relay. `docs/reference/telemetry.md` is the same table for people, and a test keeps
 //! the two together.
 
 use std::sync::Arc;

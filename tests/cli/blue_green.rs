@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/blue-green.md` against two clusters.
+//! Runs the commands of `docs/operations/blue-green.md` against two clusters.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -7,7 +7,7 @@ use outbox_tests::postgres::{Binaries, Server, ServerOptions};
 
 use crate::harness::{Place, Running, wait_for};
 
-const RUNBOOK: &str = include_str!("../../docs/blue-green.md");
+const RUNBOOK: &str = include_str!("../../docs/operations/blue-green.md");
 
 struct Switch {
     place: Place,

@@ -25,8 +25,8 @@ fn every_link_leads_to_a_file_or_a_heading() {
         "README.md",
         "CONTRIBUTING.md",
         "SECURITY.md",
-        "docs/cli.md",
-        "docs/configuration.md",
+        "docs/reference/cli.md",
+        "docs/reference/configuration.md",
     ] {
         let path = root().join(document);
         let text = std::fs::read_to_string(&path).expect(document);
@@ -63,7 +63,7 @@ fn anchor(line: &str) -> Option<String> {
 
 #[test]
 fn the_configuration_in_the_readme_and_the_manual_is_valid() {
-    for document in ["README.md", "docs/configuration.md"] {
+    for document in ["README.md", "docs/reference/configuration.md"] {
         let text = std::fs::read_to_string(root().join(document)).expect(document);
         let example = text
             .split("```toml\n")
@@ -102,7 +102,7 @@ fn what_the_readme_sends_has_a_destination_in_its_configuration() {
 
 #[test]
 fn every_command_of_the_manual_exists() {
-    let text = std::fs::read_to_string(root().join("docs/cli.md")).expect("the manual");
+    let text = std::fs::read_to_string(root().join("docs/reference/cli.md")).expect("the manual");
     let overview = text
         .split("```text\n")
         .nth(1)

@@ -9,7 +9,7 @@ use sqlx::AssertSqlSafe;
 use crate::broker::logged;
 use crate::harness::{Place, Running, wait_for};
 
-const MANUAL: &str = "../docs/operations.md";
+const MANUAL: &str = "../docs/operations/README.md";
 
 /// The machines, and what happens to them.
 struct Week {

@@ -6,7 +6,7 @@
 //! - `pooled`: the same behind PgBouncer.
 //! - `network`: a consumer of the network broker, with small and large records.
 //! - `weak`: consumers over inboxes that only remember what was applied.
-//! - `recipes`: the code of `docs/idempotency.md`, with every message delivered twice and at once.
+//! - `recipes`: the code of `docs/guides/idempotency.md`, with every message delivered twice and at once.
 //! - `queues`: dead letters of brokers that keep no offsets.
 //! - `requests`: request and reply over the outbox.
 //! - `reference`: what the documentation lists is what the code has.

@@ -1,4 +1,4 @@
-//! The code of `docs/idempotency.md`: every message is delivered twice and at once, and has its effect once.
+//! The code of `docs/guides/idempotency.md`: every message is delivered twice and at once, and has its effect once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -211,7 +211,7 @@ async fn a_token_has_the_provider_charge_once() {
 
 #[test]
 fn the_recipes_of_the_page_are_those_that_are_tried_here() {
-    let page = include_str!("../../docs/idempotency.md");
+    let page = include_str!("../../docs/guides/idempotency.md");
     let lines = |text: &str| {
         text.lines()
             .map(|line| line.trim().to_owned())
@@ -226,12 +226,12 @@ fn the_recipes_of_the_page_are_those_that_are_tried_here() {
         .collect();
     assert!(
         recipes.len() >= 3,
-        "docs/idempotency.md has lost its recipes"
+        "docs/guides/idempotency.md has lost its recipes"
     );
     for recipe in recipes {
         assert!(
             tried.contains(lines(recipe).trim()),
-            "nobody tries this recipe of docs/idempotency.md:\n{recipe}"
+            "nobody tries this recipe of docs/guides/idempotency.md:\n{recipe}"
         );
     }
 }

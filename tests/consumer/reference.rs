@@ -4,11 +4,14 @@ use outbox_consumer::metrics;
 
 #[test]
 fn every_metric_is_in_the_documentation_with_its_kind_and_meaning() {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/consumer.md");
-    let page = std::fs::read_to_string(page).expect("docs/consumer.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/guides/consumer.md");
+    let page = std::fs::read_to_string(page).expect("docs/guides/consumer.md");
     for (name, kind, meaning) in metrics::TABLE {
         let row = format!("| `{name}` | {kind} | {meaning} |");
-        assert!(page.contains(&row), "docs/consumer.md has no row\n{row}");
+        assert!(
+            page.contains(&row),
+            "docs/guides/consumer.md has no row\n{row}"
+        );
     }
     let rows = page
         .lines()
@@ -16,6 +19,6 @@ fn every_metric_is_in_the_documentation_with_its_kind_and_meaning() {
     assert_eq!(
         rows.count(),
         metrics::TABLE.len(),
-        "docs/consumer.md lists a metric too many"
+        "docs/guides/consumer.md lists a metric too many"
     );
 }

@@ -244,7 +244,7 @@ async fn a_trigger_in_somebodys_own_outbox_has_no_rights_in_another_one() {
     assert_eq!(acted, [name]);
 }
 
-/// As `docs/sql.md` has it.
+/// As `docs/reference/sql.md` has it.
 #[tokio::test]
 async fn a_schema_can_be_closed_to_the_writers_of_others() {
     let database = TestDb::new().await;
@@ -259,7 +259,7 @@ async fn a_schema_can_be_closed_to_the_writers_of_others() {
         .fetch_one(&mut writers[0])
         .await
         .expect("read");
-    let manual = include_str!("../../docs/sql.md");
+    let manual = include_str!("../../docs/reference/sql.md");
     let (_, statements) = manual
         .split_once("delete from orders.rights")
         .expect("the statements");

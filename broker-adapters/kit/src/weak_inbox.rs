@@ -96,7 +96,7 @@ pub struct Buried {
 }
 
 /// Remembers on a server which messages a consumer has applied: for effects outside of any database that tolerate a
-/// rare repeat. `docs/idempotency.md` says when that is enough. Clones share the connection.
+/// rare repeat. `docs/guides/idempotency.md` says when that is enough. Clones share the connection.
 ///
 /// Its transaction has nothing to write through: what a handler does is done at once.
 #[derive(Debug)]

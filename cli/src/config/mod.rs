@@ -1,7 +1,7 @@
 //! Settings: flags over `OUTBOX_*` variables over `outbox.toml` over defaults.
 //!
 //! A setting is a field of [`Settings`] and its default: file, variables, flags, `outbox config check`
-//! and the warning about unknown variables all go by that. `docs/configuration.md` has a row for each,
+//! and the warning about unknown variables all go by that. `docs/reference/configuration.md` has a row for each,
 //! and a flag, where there is one, is in [`crate::args`].
 
 mod access;
@@ -253,14 +253,14 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_setting_and_its_variable() {
-        let manual = include_str!("../../../docs/configuration.md");
+        let manual = include_str!("../../../docs/reference/configuration.md");
         let settings = Settings::default().in_force();
         assert!(settings.len() > 30, "{settings:?}");
         for key in settings.keys() {
             let row = format!("| `{key}` | `{}` |", variable(key));
             assert!(
                 manual.contains(&row),
-                "docs/configuration.md lacks the row {row:?}"
+                "docs/reference/configuration.md lacks the row {row:?}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Every metric of the broker. `docs/telemetry.md` is the same table for people, and a test keeps
+//! Every metric of the broker. `docs/reference/telemetry.md` is the same table for people, and a test keeps
 //! the two together.
 
 use std::time::Instant;

@@ -7,8 +7,8 @@ use outbox_broker::METRICS;
 
 #[test]
 fn the_table_of_metrics_is_the_code() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/telemetry.md");
-    let text = std::fs::read_to_string(path).expect("docs/telemetry.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/telemetry.md");
+    let text = std::fs::read_to_string(path).expect("docs/reference/telemetry.md");
     let documented: BTreeSet<String> = text
         .lines()
         .filter(|line| line.starts_with("| `outbox_broker_"))

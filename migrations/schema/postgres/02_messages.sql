@@ -2,7 +2,7 @@
 
 -- The log. The order of the columns matters:
 --   xid stands before seq, so that its default is evaluated first. A transaction therefore has its
---   xid before it takes a seq, which is what makes a fence of a gap sound (docs/gaps.md).
+--   xid before it takes a seq, which is what makes a fence of a gap sound (docs/internals/gaps.md).
 --   seq is GENERATED ALWAYS with CACHE 1: a cached or hand-picked seq would commit below a fence.
 --   created_at is clock_timestamp(), not now(): it is taken beside the seq, so that it grows with
 --   seq up to the concurrency of the writers, and "start at time T" can search the log by seq. now() is

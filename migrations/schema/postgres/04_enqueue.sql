@@ -1,4 +1,4 @@
--- The functions that writers call (docs/sql.md). They run as their owner with a pinned search_path,
+-- The functions that writers call (docs/reference/sql.md). They run as their owner with a pinned search_path,
 -- because writers have no privileges on tables. They are PL/pgSQL because it caches plans for the
 -- session.
 

@@ -1,4 +1,4 @@
--- How far each destination has been delivered (docs/gaps.md).
+-- How far each destination has been delivered (docs/internals/gaps.md).
 
 -- Cursors. Insert-only: one updated row gets slower with every settle while a snapshot is held. Two
 -- tables take turns; house-keeping copies what is newest out of the idle one and truncates it.
@@ -56,7 +56,7 @@ create view {schema}.progress as
             order by id desc limit 1) p;
 
 -- When messages were sent, told apart by a reconciliation: a consumer has its time from then on,
--- and not from when they were created (docs/reconcile.md). A message that simply goes through costs
+-- and not from when they were created (docs/operations/reconcile.md). A message that simply goes through costs
 -- nothing here: the rows of progress say when its turn was over, and what they said outlives their
 -- tables, a row for each ten seconds.
 create table {schema}.progress_history (

@@ -1,4 +1,4 @@
--- Which messages must be kept, and the functions that delete the others (docs/retention.md).
+-- Which messages must be kept, and the functions that delete the others (docs/operations/retention.md).
 
 -- How long messages stay once every destination is past them. A relay asks for a retention of its
 -- own; the store keeps them for at least what an operator has said here, so that nobody else can

@@ -1,4 +1,4 @@
--- Recovery from a sequence that went back (docs/gaps.md). Writers then commit messages below a
+-- Recovery from a sequence that went back (docs/internals/gaps.md). Writers then commit messages below a
 -- cursor, where no relay reads. Such messages are called skipped.
 
 -- Returns the skipped messages among `seqs`: those that were created after a destination had

@@ -1,7 +1,7 @@
--- Prepared messages (docs/prepared.md).
+-- Prepared messages (docs/guides/prepared.md).
 
 -- Messages of services whose data is in another database: prepared here, which sends them to
--- nobody, and enqueued once the service has committed its own transaction (docs/prepared.md). A
+-- nobody, and enqueued once the service has committed its own transaction (docs/guides/prepared.md). A
 -- relay serves them over HTTP, and asks a service that says nothing what became of it.
 create table {schema}.prepared (
     id            uuid        not null constraint prepared_pkey primary key,

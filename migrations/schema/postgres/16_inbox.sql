@@ -1,4 +1,4 @@
--- The consumer's side (docs/consumer.md). The inbox tables and their trigger can also be created
+-- The consumer's side (docs/guides/consumer.md). The inbox tables and their trigger can also be created
 -- alone, in the consumer's own database.
 
 -- The ids of the messages that each consumer has applied.

@@ -13,7 +13,7 @@ create table outbox_progress (
     rate          real    not null default 0
 ) strict, without rowid;
 
--- The cursor of each destination, every 10 s in which it moved (docs/reconcile.md).
+-- The cursor of each destination, every 10 s in which it moved (docs/operations/reconcile.md).
 create table outbox_progress_history (
     destination text    not null references outbox_destination (name) on delete cascade,
     settled_at  integer not null,

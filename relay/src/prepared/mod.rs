@@ -1,5 +1,5 @@
 //! Prepared messages, for services whose data is not in the outbox's database: HTTP to prepare and decide them
-//! (`server`, `request`), and questions to a service that says nothing (`checks`). `docs/prepared.md` has the promises.
+//! (`server`, `request`), and questions to a service that says nothing (`checks`). `docs/guides/prepared.md` has the promises.
 
 mod checks;
 mod client;
