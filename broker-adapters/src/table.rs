@@ -88,12 +88,13 @@ pub fn endpoint(address: &Address) -> Result<Box<dyn Endpoint>, AddressError> {
 fn unknown(scheme: &str) -> String {
     if let Some((_, feature)) = FEATURES.iter().find(|(known, _)| *known == scheme) {
         return format!(
-            "this program was built without feature {feature}: build it with --features full"
+            "this binary was built without feature {feature}. Hint: rebuild it with --features \
+             full"
         );
     }
     let examples: Vec<_> = ADAPTERS.iter().map(|adapter| adapter.example).collect();
     format!(
-        "no broker of the kind {scheme:?} is known; there is: {}",
+        "unknown broker scheme {scheme:?}; supported addresses: {}",
         examples.join(", ")
     )
 }
@@ -141,11 +142,11 @@ mod tests {
         for (address, part) in [
             (
                 "pulsar://user:hush@host",
-                "no broker of the kind \"pulsar\" is known; there is: log:",
+                "unknown broker scheme \"pulsar\"; supported addresses: log:",
             ),
             (
                 "log:x?partition=1",
-                "option \"partition\" is unknown; there is: partitions",
+                "option \"partition\" is unknown; valid options: partitions",
             ),
         ] {
             let parsed = address.parse().expect(address);

@@ -18,7 +18,7 @@ fn the_table_of_brokers_has_a_row_for_each_with_its_promises() {
     for adapter in ADAPTERS {
         let (name, promises) = (adapter.name, adapter.promises);
         let row = format!(
-            "| [{name}](brokers/{name}.md) | `{}` | {} | {} | {} |",
+            "| [{name}]({name}.md) | `{}` | {} | {} | {} |",
             adapter.example, promises.sent, promises.order, promises.once
         );
         assert!(

@@ -66,7 +66,7 @@ fn a_value_out_of_bounds_is_named_with_the_bounds() {
         .ended_with(0);
     check("[relay]\nlease_ttl = \"10\"\n")
         .ended_with(CONFIG)
-        .complained("outbox.toml:2:13: relay.lease_ttl: \"10\" is not a length of time");
+        .complained("outbox.toml:2:13: relay.lease_ttl: \"10\" is not a duration");
     check("[maintenance]\nschedule = \"* * * *\"\n")
         .ended_with(CONFIG)
         .complained("4 fields, not 5");
@@ -116,7 +116,7 @@ fn a_value_of_the_broker_out_of_bounds_is_named_with_the_bounds() {
         ),
         (
             "producer_expiry = \"1\"",
-            "2:19: broker.producer_expiry: \"1\" is not a length of time",
+            "2:19: broker.producer_expiry: \"1\" is not a duration",
         ),
     ] {
         check(&format!("[broker]\n{line}\n"))
@@ -214,7 +214,7 @@ fn a_mistyped_broker_is_found_without_a_relay() {
         .run(&["config", "check"])
         .ended_with(CONFIG)
         .complained("destination \"a\"")
-        .complained("no broker of the kind \"lgo\" is known");
+        .complained("unknown broker scheme \"lgo\"");
 }
 
 #[test]

@@ -200,7 +200,7 @@ async fn a_topic_that_consumers_still_read_is_not_drained() {
     let refused = served.run(&drain("billing", WIDE));
     refused
         .ended_with(7)
-        .complained("let all its consumers read orders.wide instead");
+        .complained("switch all its consumers to orders.wide");
     source.close().await;
     let itself = served.run(&drain("billing", NARROW));
     itself.ended_with(7).complained("into itself");

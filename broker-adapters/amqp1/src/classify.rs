@@ -31,7 +31,10 @@ pub fn verdict(outcome: Outcome) -> Verdict {
             None => (Class::Transient, "rejected without a reason".to_owned()),
         },
         // RabbitMQ says so when no queue takes it.
-        Outcome::Released(_) => (Class::Outage, "released: nobody there takes it".to_owned()),
+        Outcome::Released(_) => (
+            Class::Outage,
+            "released: the server did not accept the message".to_owned(),
+        ),
         Outcome::Modified(modified) if modified.undeliverable_here == Some(true) => {
             (Class::Transient, "modified: undeliverable here".to_owned())
         }
@@ -77,7 +80,8 @@ pub fn unsent(error: &SendError) -> Verdict {
         SendError::Detached(error) => return Verdict::Unlinked(error.to_string()),
         SendError::MessageSizeExceeded(limit) => {
             let (size, limit) = (limit.size, limit.max_size);
-            let text = format!("it takes {size} bytes with its headers, the limit is {limit}");
+            let text =
+                format!("the message is {size} bytes with its headers, above the limit of {limit}");
             return Verdict::Refused(Class::Permanent, text);
         }
         SendError::MessageEncodeError => Class::Permanent,
@@ -118,11 +122,11 @@ pub fn stopped(reason: &SessionStopReason) -> String {
         ) => said(error),
         SessionStopReason::RemoteEnded
         | SessionStopReason::ConnectionStopped(ConnectionStopReason::RemoteClosed) => {
-            "the server has ended the connection".to_owned()
+            "the server closed the connection".to_owned()
         }
         SessionStopReason::Ended
         | SessionStopReason::ConnectionStopped(ConnectionStopReason::Closed) => {
-            "the connection is lost".to_owned()
+            "the connection was lost".to_owned()
         }
     }
 }

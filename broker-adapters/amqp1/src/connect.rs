@@ -40,7 +40,7 @@ impl Line {
     /// Says goodbye.
     pub async fn close(mut self) {
         if let Ok(Err(error)) = timeout(CLOSED_WITHIN, self.amqp.close()).await {
-            tracing::debug!(%error, "the server did not say goodbye");
+            tracing::debug!(%error, "the server did not confirm the close");
         }
     }
 }
@@ -49,7 +49,7 @@ impl Drop for Line {
     /// Left to itself, the client would first send all that it still has, whatever was said of it meanwhile.
     fn drop(&mut self) {
         if let Err(error) = self.socket.shutdown(Shutdown::Both) {
-            tracing::debug!(%error, "the connection was over already");
+            tracing::debug!(%error, "the connection was already closed");
         }
     }
 }
@@ -71,14 +71,16 @@ pub async fn connect(options: &Options, tls: Option<&Arc<ClientConfig>>) -> Resu
             connected = timeout(each, connect_to(server, options, tls)) => match connected {
                 Ok(Ok(line)) => return Ok(line),
                 Ok(Err(problem)) => problem,
-                Err(_) => format!("no answer within {each:?}"),
+                Err(_) => format!("no response within {each:?}"),
             },
             problem = stranger(&place) => problem,
         };
         problems.push(format!("{place}: {problem}"));
     }
     let problems = problems.join("; ");
-    Err(format!("connect to the AMQP 1.0 server at {problems}"))
+    Err(format!(
+        "cannot connect to the AMQP 1.0 server at {problems}"
+    ))
 }
 
 async fn connect_to(
@@ -136,9 +138,9 @@ pub async fn begin(
         Ok(Err(BeginError::RemoteEndedWithError(error))) => said(&error),
         Ok(Err(BeginError::ConnectionStopped(reason))) => stopped(&reason.into()),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("no answer within {within:?}"),
+        Err(_) => format!("no response within {within:?}"),
     };
-    Err(format!("the AMQP 1.0 server: {problem}"))
+    Err(format!("cannot open an AMQP 1.0 session: {problem}"))
 }
 
 fn unopened(error: &OpenError) -> String {
@@ -146,7 +148,7 @@ fn unopened(error: &OpenError) -> String {
         OpenError::SaslError {
             code: SaslCode::Auth,
             ..
-        } => "the server refuses the login".to_owned(),
+        } => "authentication failed".to_owned(),
         OpenError::RemoteClosedWithError(error) => said(error),
         OpenError::NotImplemented(Some(text)) | OpenError::DecodeError(text) => text.clone(),
         OpenError::Io(error) => error.to_string(),

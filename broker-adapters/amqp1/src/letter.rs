@@ -51,7 +51,7 @@ impl Letter {
         if !envelope.content_type.is_ascii() {
             let content_type = envelope.content_type;
             return Err(format!(
-                "its content type {content_type:?} is no ASCII, and AMQP has room for nothing else"
+                "content type {content_type:?} is not ASCII, which AMQP requires"
             ));
         }
         let headers = envelope.headers.into_iter();

@@ -44,22 +44,24 @@ pub static ADAPTER: Adapter = Adapter {
         OptionHelp {
             name: "address",
             default: "`{topic}`",
-            text: "The queue or topic at the server: a name, or a template such as `shop.{topic}`.",
+            text: "The target queue or topic: a name, or a template such as `shop.{topic}`.",
         },
         OptionHelp {
             name: "kind",
             default: "queue",
-            text: "What an address is to Artemis: a `queue` or a `topic`. Classic goes by names such as `topic://{topic}`.",
+            text: "The address type in Artemis: `queue` or `topic`. Classic uses a name prefix \
+                   instead, as in `topic://{topic}`.",
         },
         OptionHelp {
             name: "max_message_size",
-            default: "what the server says",
-            text: "The largest message in bytes with its headers, for servers that have a limit and do not tell it.",
+            default: "set by the server",
+            text: "The maximum message size in bytes, including headers. Set it if the server has \
+                   a limit that it does not announce.",
         },
         OptionHelp {
             name: "queue",
             default: "none",
-            text: "The queue that a consumer reads. Publishing does not use it.",
+            text: "The queue that a consumer reads. Not used for publishing.",
         },
         Format::OPTION,
         Tls::OPTIONS[0],
@@ -67,9 +69,9 @@ pub static ADAPTER: Adapter = Adapter {
         Tls::OPTIONS[2],
     ],
     promises: Promises {
-        sent: "the server has accepted it, which it does when a durable message is on its disk",
-        order: "a key's next message is sent when the one before it is accepted",
-        once: "Service Bus with duplicate detection, by the message id; elsewhere nothing: consumers drop repetitions",
+        sent: "accepted by the server, which first writes a durable message to disk",
+        order: "one message per key in flight",
+        once: "Service Bus with duplicate detection: by message ID; otherwise none",
     },
     configure: |address| Ok(Box::new(Amqp1::of_address(address)?)),
 };
@@ -109,7 +111,7 @@ impl Endpoint for Amqp1 {
     /// Groups are the server's affair: whoever is to have all messages has a queue of its own.
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let Some(name) = &self.options.queue else {
-            let problem = "a consumer reads one queue: name it by the option queue";
+            let problem = "a consumer requires a queue. Hint: set the `queue` option";
             return Err(ConnectError::Local(problem.into()));
         };
         let queue = Amqp1Queue::new(self.options.clone(), self.client_config()?, name);

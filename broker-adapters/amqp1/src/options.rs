@@ -51,7 +51,7 @@ impl Kind {
             None | Some("queue") => Ok(Self::Queue),
             Some("topic") => Ok(Self::Topic),
             Some(other) => {
-                Err(address.error(format!("kind is {other:?}, it must be queue or topic")))
+                Err(address.error(format!("kind must be queue or topic, not {other:?}")))
             }
         }
     }
@@ -64,10 +64,11 @@ impl Options {
     /// When something in it cannot be used.
     pub fn of_address(address: &Address) -> Result<Self, AddressError> {
         if address.hosts().is_empty() {
-            return Err(address.error("it names no server: write amqp1://host:5672"));
+            return Err(address.error("missing host. Hint: use amqp1://host:5672"));
         }
         if !address.path().trim_matches('/').is_empty() {
-            let cure = "name the queue or topic as an option: address = \"orders\"";
+            let cure = "unexpected path. Hint: set the queue or topic with the option address = \
+                 \"orders\"";
             return Err(address.error(cure));
         }
         let usual_port = match address.scheme() {
@@ -80,7 +81,7 @@ impl Options {
             (name, host.port.unwrap_or(usual_port))
         };
         let naming = Naming::of_address(address, "address", "{topic}", check_name)?;
-        let size = address.value("max_message_size", "a number of bytes above 0")?;
+        let size = address.value("max_message_size", "a positive number of bytes")?;
         Ok(Self {
             servers: address.hosts().iter().map(server).collect(),
             login: address.login().cloned(),
@@ -103,7 +104,7 @@ fn is_service_bus(host: &Host) -> bool {
 /// none.
 pub fn check_name(name: &str) -> Result<(), String> {
     match name.is_empty() {
-        true => Err("an address of the server has at least one character".to_owned()),
+        true => Err("an AMQP address must not be empty".to_owned()),
         false => Ok(()),
     }
 }
@@ -128,11 +129,14 @@ mod tests {
     #[test]
     fn what_cannot_be_right_is_refused_with_the_cure() {
         for (address, part) in [
-            ("amqp1:", "write amqp1://host:5672"),
-            ("amqp1://a/orders", "as an option"),
-            ("amqp1://a?kind=exchange", "it must be queue or topic"),
-            ("amqp1://a?address={queue}", "there is {topic} and {key}"),
-            ("amqp1://a?max_message_size=0", "a number of bytes above 0"),
+            ("amqp1:", "use amqp1://host:5672"),
+            ("amqp1://a/orders", "with the option address"),
+            ("amqp1://a?kind=exchange", "kind must be queue or topic"),
+            (
+                "amqp1://a?address={queue}",
+                "valid placeholders: {topic} and {key}",
+            ),
+            ("amqp1://a?max_message_size=0", "a positive number of bytes"),
         ] {
             let Err(error) = options(address) else {
                 panic!("{address} is right");

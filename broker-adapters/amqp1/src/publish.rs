@@ -21,7 +21,7 @@ use crate::session::{LINKS_MAX, Session};
 const WIDTH: usize = 1_000;
 /// Why an address is left alone that says nothing.
 const SILENT: &str =
-    "the server takes no message for it and does not say why: it may be full or blocked";
+    "the server accepts no messages and gives no reason: the address may be full or blocked";
 
 /// Publishes to one server, or to one of several.
 pub struct Amqp1Broker {

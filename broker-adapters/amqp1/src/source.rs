@@ -122,7 +122,7 @@ impl Amqp1Queue {
                 // It would come again and again, and hold up all others.
                 Err(RecvError::MessageDecode(broken)) => {
                     let (queue, error) = (&*self.name, &broken.source);
-                    tracing::error!(queue, %error, "rejected a message that cannot be read");
+                    tracing::error!(queue, %error, "rejected a message that cannot be decoded");
                     let rejected = from.receiver.reject(broken.info, None).await;
                     rejected.map_err(|error| self.outage(&error.to_string()))?;
                 }
@@ -159,7 +159,10 @@ impl Queue for Amqp1Queue {
     async fn settle(&self, tags: Vec<Tag>) -> Result<(), SourceError> {
         for tag in tags {
             if let Err(error) = tag.link.accept(tag.delivery).await {
-                tracing::debug!(queue = self.name, %error, "not accepted: it comes again");
+                tracing::debug!(
+                    queue = self.name, %error,
+                    "cannot acknowledge a message; it will be redelivered"
+                );
             }
         }
         Ok(())
@@ -173,7 +176,8 @@ impl Queue for Amqp1Queue {
                 let queue = &*self.name;
                 tracing::debug!(
                     queue,
-                    "the server may not know all that was accepted: it comes again"
+                    "the server may have missed acknowledgements; those messages will be \
+                     redelivered"
                 );
             }
             reading.line.close().await;

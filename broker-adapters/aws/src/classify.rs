@@ -44,7 +44,7 @@ impl Refusal {
         }
         Self {
             blame: Blame::Everybody,
-            text: format!("no answer from Amazon: {cause}"),
+            text: format!("no response from AWS: {cause}"),
         }
     }
 
@@ -52,7 +52,7 @@ impl Refusal {
     pub fn timed_out(timeout: Duration) -> Self {
         Self {
             blame: Blame::Everybody,
-            text: format!("no answer from Amazon within {timeout:.0?}"),
+            text: format!("no response from AWS within {timeout:.0?}"),
         }
     }
 
@@ -80,7 +80,7 @@ impl Refusal {
         let colon = if message.is_empty() { "" } else { ": " };
         Self {
             blame: blame(code, message),
-            text: format!("Amazon answered {code}{colon}{message}"),
+            text: format!("AWS returned {code}{colon}{message}"),
         }
     }
 }

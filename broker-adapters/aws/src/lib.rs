@@ -35,9 +35,9 @@ pub static ADAPTER: Adapter = Adapter {
     example: "sqs://eu-central-1/{topic}.fifo",
     options: OPTIONS,
     promises: Promises {
-        sent: "Amazon has stored the message on several servers",
-        order: "FIFO queues and topics, with the key as `MessageGroupId`",
-        once: "FIFO queues and topics, for five minutes, by the message's id",
+        sent: "stored by AWS on several servers",
+        order: "FIFO queues and topics only; the key is the `MessageGroupId`",
+        once: "FIFO queues and topics only: by message ID, for five minutes",
     },
     configure: |address| Ok(Box::new(Options::of_address(address)?)),
 };
@@ -64,13 +64,13 @@ impl Endpoint for Options {
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let local = |problem: &str| ConnectError::Local(problem.into());
         if self.kind == Kind::Topic {
-            let problem =
-                "SNS keeps no messages: read a queue of SQS that is subscribed to the topic";
+            let problem = "cannot consume from SNS, which stores no messages. Hint: read an SQS \
+                           queue that is subscribed to the topic";
             return Err(local(problem));
         }
         if !self.is_one {
-            let problem =
-                "a consumer reads one queue: name it, as in sqs://eu-central-1/billing.fifo";
+            let problem = "a consumer requires a single queue. Hint: name it in the address, as in \
+                 sqs://eu-central-1/billing.fifo";
             return Err(local(problem));
         }
         let name = self.name("", None).map_err(|problem| local(&problem))?;

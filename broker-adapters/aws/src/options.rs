@@ -10,12 +10,12 @@ pub const OPTIONS: &[OptionHelp] = &[
     OptionHelp {
         name: "profile",
         default: "`AWS_PROFILE`",
-        text: "Whose credentials to take from Amazon's configuration files.",
+        text: "The profile to use from the AWS configuration files.",
     },
     OptionHelp {
         name: "endpoint",
-        default: "the region's",
-        text: "Another address of the service, such as that of a VPC endpoint: `https://…`.",
+        default: "the regional endpoint",
+        text: "A custom service URL, such as a VPC endpoint: `https://…`.",
     },
     Format::OPTION,
     // Our own certificate is of no use to Amazon: it asks for none.
@@ -66,7 +66,7 @@ impl Options {
             "sns" => (Kind::Topic, "sns://eu-central-1/123456789012/{topic}.fifo"),
             _ => (Kind::Queue, "sqs://eu-central-1/{topic}.fifo"),
         };
-        let wrong = || address.error(format!("write region and name, as in {example}"));
+        let wrong = || address.error(format!("expected a region and a name, as in {example}"));
         let [region] = address.hosts() else {
             return Err(wrong());
         };
@@ -122,8 +122,8 @@ impl Options {
         match !stem.is_empty() && name.len() <= most && stem.bytes().all(legal) {
             true => Ok(name),
             false => Err(format!(
-                "messages of {topic:?} would go to {name:?}, but a name has 1 to {most} characters of \
-                 A-Z a-z 0-9 _ -, and .fifo at its end where order is kept"
+                "topic {topic:?} maps to the invalid name {name:?}: a name must have 1 to {most} \
+                 characters from A-Z a-z 0-9 _ -, including the suffix .fifo for ordered delivery"
             )),
         }
     }
@@ -180,7 +180,10 @@ mod tests {
                 "sns://eu-central-1/{topic}",
                 "sns://eu-central-1/123456789012/",
             ),
-            ("sqs://eu-central-1/a b", "a name has 1 to 80 characters"),
+            (
+                "sqs://eu-central-1/a b",
+                "a name must have 1 to 80 characters",
+            ),
         ] {
             let Err(error) = options(address) else {
                 panic!("{address} is wrong");

@@ -90,7 +90,7 @@ impl Amazon {
         let mut names = keyed.filter_map(|message| self.options.name_of(message).ok());
         let name = names.find(|name| batch.ordered && !is_fifo(name))?;
         Some(format!(
-            "{name:?} does not keep messages in order: send them to a FIFO queue or topic, whose name \
+            "{name:?} does not preserve message order. Hint: use a FIFO queue or topic, whose name \
              ends with .fifo, or set order = \"none\" for this destination"
         ))
     }

@@ -130,7 +130,7 @@ pub fn results<'a>(
 ) -> Results {
     let unanswered = Refusal {
         blame: Blame::Message(Class::Transient),
-        text: "Amazon's answer does not mention this message".to_owned(),
+        text: "the AWS response has no result for this message".to_owned(),
     };
     let sent = sent.map(|id| (id, Ok(())));
     let refused = refused.map(|(id, code, text)| {

@@ -124,7 +124,7 @@ impl Held {
                 queue = self.name,
                 code,
                 message,
-                "a message is no longer ours"
+                "this process no longer holds the message"
             );
         }
     }
@@ -133,7 +133,11 @@ impl Held {
         loop {
             tokio::time::sleep(SAID_EVERY).await;
             if let Err(error) = self.hide(HIDDEN_SECONDS).await {
-                tracing::warn!(queue = self.name, %error, "cannot keep messages from other processes");
+                tracing::warn!(
+                    queue = self.name, %error,
+                    "cannot extend the visibility timeout; other processes may receive the \
+                     messages"
+                );
             }
         }
     }
@@ -179,7 +183,10 @@ impl Queue for SqsQueue {
             keeping.abort();
         }
         if let Err(error) = self.held.hide(0).await {
-            tracing::debug!(%error, "messages appear again when they have been hidden for long enough");
+            tracing::debug!(
+                %error,
+                "cannot release messages; they reappear after the visibility timeout"
+            );
         }
     }
 }

@@ -13,7 +13,7 @@ use reqwest::{Response, StatusCode};
 const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
 
 /// Precedes the status in the text of a refusal.
-const ANSWERED: &str = "the receiver answered";
+const ANSWERED: &str = "the receiver returned";
 
 /// A request that was not answered with 2xx.
 #[derive(Clone, Debug, PartialEq)]
@@ -41,7 +41,7 @@ pub enum Blame {
 pub fn refused(answer: &Response, words: &str) -> Refusal {
     let status = answer.status();
     let words = match status.is_redirection() {
-        true => "use the URL that this redirect leads to",
+        true => "redirect not followed. Hint: use the redirect's target URL",
         false => words,
     };
     let colon = if words.is_empty() { "" } else { ": " };
@@ -110,8 +110,8 @@ pub fn unanswered(error: &reqwest::Error, timeout: Duration) -> Refusal {
         cause = source;
     }
     let text = match error.is_timeout() {
-        true => format!("no answer from the receiver within {timeout:.1?}"),
-        false => format!("no answer from the receiver: {cause}"),
+        true => format!("no response from the receiver within {timeout:.1?}"),
+        false => format!("no response from the receiver: {cause}"),
     };
     Refusal {
         blame: Blame::Server,

@@ -33,9 +33,9 @@ pub static ADAPTER: Adapter = Adapter {
     example: "https://example.com/webhooks/{topic}",
     options: OPTIONS,
     promises: Promises {
-        sent: "the receiver has answered with a 2xx status",
-        order: "a key's next message is sent when the one before was taken",
-        once: "the receiver, by the header `Idempotency-Key`",
+        sent: "the receiver returned a 2xx status",
+        order: "one message per key in flight",
+        once: "by the receiver, using the `Idempotency-Key` header",
     },
     configure: |address| Ok(Box::new(Options::of_address(address)?)),
 };

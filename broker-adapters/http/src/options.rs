@@ -15,39 +15,40 @@ pub const OPTIONS: &[OptionHelp] = &[
     OptionHelp {
         name: "secret",
         default: "none",
-        text: "Signs each request as [Standard Webhooks](https://www.standardwebhooks.com) says: `whsec_…`. \
-               While receivers change over to a new one, both, the new one first, with a space between them.",
+        text: "The key that signs each request, as specified by [Standard \
+               Webhooks](https://www.standardwebhooks.com): `whsec_…`. During a rotation, set both \
+               keys, separated by a space, with the new one first.",
     },
     OptionHelp {
         name: "secret_headers",
         default: "none",
-        text: "Headers of each request, one a line, such as `Authorization: Bearer …`.",
+        text: "Headers to add to each request, one per line, such as `Authorization: Bearer …`.",
     },
     OptionHelp {
         name: "secret_query",
         default: "none",
-        text: "What stands behind the `?` of the receiver's URL. In the address itself our own options stand \
-               there.",
+        text: "The query string of the receiver's URL. The query string of the address holds these \
+               options instead.",
     },
     OptionHelp {
         name: "timeout",
         default: "15s",
-        text: "How long a receiver may take to answer, 1s to 25s.",
+        text: "The response timeout, from 1s to 25s.",
     },
     OptionHelp {
         name: "concurrency",
         default: "16",
-        text: "Requests to one server at a time, 1 to 1000.",
+        text: "The maximum number of concurrent requests per server, from 1 to 1000.",
     },
     OptionHelp {
         name: "follow_redirects",
         default: "false",
-        text: "`true`: redirects with status 307 or 308 are followed, on the same server only.",
+        text: "`true` follows 307 and 308 redirects, to the same server only.",
     },
     OptionHelp {
         name: "allow_private",
         default: "false",
-        text: "`true`: receivers may be on this machine or in a private network.",
+        text: "`true` allows receivers on this machine or in a private network.",
     },
     Format::OPTION,
     Tls::OPTIONS[0],
@@ -109,7 +110,7 @@ fn timeout(address: &Address) -> Result<Duration, AddressError> {
     let timeout = address.span("timeout")?.unwrap_or(TIMEOUT);
     match (Duration::from_secs(1)..=TIMEOUT_MAX).contains(&timeout) {
         true => Ok(timeout),
-        false => Err(address.error(format!("timeout is {timeout:?}, it must be 1s to 25s"))),
+        false => Err(address.error(format!("timeout must be 1s to 25s, not {timeout:?}"))),
     }
 }
 
@@ -120,9 +121,7 @@ fn concurrency(address: &Address) -> Result<usize, AddressError> {
         .unwrap_or(CONCURRENCY);
     match (1..=1_000).contains(&concurrency) {
         true => Ok(concurrency),
-        false => Err(address.error(format!(
-            "concurrency is {concurrency}, it must be {expected}"
-        ))),
+        false => Err(address.error(format!("concurrency must be {expected}, not {concurrency}"))),
     }
 }
 
@@ -135,9 +134,9 @@ fn basic(login: &Login) -> Result<HeaderValue, String> {
 fn header(line: &str) -> Result<(HeaderName, HeaderValue), String> {
     let (name, value) = line
         .split_once(':')
-        .ok_or("secret_headers: write each header as Name: value, in a line of its own")?;
+        .ok_or("secret_headers: expected one \"Name: value\" per line")?;
     let name = name.trim().parse();
-    let name = name.map_err(|_| "secret_headers: one of the names is no name of a header")?;
+    let name = name.map_err(|_| "secret_headers: invalid header name")?;
     Ok((name, secret_value(value.trim())?))
 }
 

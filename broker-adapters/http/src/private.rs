@@ -11,7 +11,8 @@ use reqwest::dns::{Addrs, Name, Resolve, Resolving};
 /// Why there is no connection.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "the receiver is on this machine or in a private network: if that is right, set allow_private = true"
+    "the receiver is on this machine or in a private network. Hint: if that is intended, set \
+     allow_private = true"
 )]
 pub struct Private;
 

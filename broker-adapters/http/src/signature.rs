@@ -22,7 +22,8 @@ impl Signer {
         };
         let keys: Option<_> = text.split_whitespace().map(key).collect();
         let expected = format!("whsec_ and at least {KEY_BYTES_MIN} random bytes in base64");
-        let wrong = || format!("secret: write it as {expected}, several with spaces between them");
+        let wrong =
+            || format!("secret: expected {expected}. Hint: separate multiple secrets with spaces");
         Ok(Self {
             keys: keys.ok_or_else(wrong)?,
         })

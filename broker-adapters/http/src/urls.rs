@@ -24,15 +24,14 @@ impl Urls {
     /// The template is the address itself. It may be a secret, so no error repeats it.
     pub fn of_address(address: &Address) -> Result<Self, AddressError> {
         let [host] = address.hosts() else {
-            return Err(
-                address.error("write one server, as in https://example.com/webhooks/{topic}")
-            );
+            return Err(address
+                .error("expected exactly one host, as in https://example.com/webhooks/{topic}"));
         };
         let port = host.port.map_or(String::new(), |port| format!(":{port}"));
         let server = format!("{}://{}{port}", address.scheme(), host.name);
         let template = format!("{server}{}", address.path());
         if template.contains("{key}") {
-            return Err(address.error("a URL can depend on {topic}, and not on {key}"));
+            return Err(address.error("the URL may contain {topic}, but not {key}"));
         }
         let naming = Naming::new(&template, address.rename());
         let urls = Self {
@@ -52,7 +51,7 @@ impl Urls {
     /// Where messages of `topic` go, or why they cannot go there.
     pub fn of(&self, topic: &str) -> Result<Url, String> {
         let url = Url::parse(&self.naming.name(topic, None));
-        let mut url = url.map_err(|e| format!("the URL for topic {topic:?} is none: {e}"))?;
+        let mut url = url.map_err(|e| format!("invalid URL for topic {topic:?}: {e}"))?;
         if self.query.is_some() {
             url.set_query(self.query.as_deref());
         }

@@ -288,7 +288,7 @@ async fn no_error_shows_more_of_a_url_than_its_server() {
     let Some(Stopped::Outage(text)) = answer.stopped else {
         panic!("{answer:?}");
     };
-    assert_eq!(text, "the receiver answered 404 Not Found");
+    assert_eq!(text, "the receiver returned 404 Not Found");
     assert_eq!(receiver.paths(), ["/T0/hush-hush/B0?code=hush-hush"]);
     for wrong in [
         "/hush?code=hush",

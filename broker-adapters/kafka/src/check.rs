@@ -92,7 +92,7 @@ pub(crate) async fn check_transactions(options: &Options) -> Result<(), CheckErr
         .map_err(|error| CheckError::Unavailable(error.to_string()))?;
     begun.map_err(|error| match code(&error) {
         Code::UnsupportedFeature | Code::UnsupportedVersion => CheckError::Unfit(format!(
-            "exactly_once needs transactions, which this server does not have: {error}"
+            "exactly_once requires transactions, which this broker does not support: {error}"
         )),
         _ => CheckError::Unavailable(error.to_string()),
     })
@@ -100,7 +100,7 @@ pub(crate) async fn check_transactions(options: &Options) -> Result<(), CheckErr
 
 fn told(text: String) -> String {
     match text.is_empty() {
-        true => format!("the server has not answered within {ANSWERS_WITHIN:?}"),
+        true => format!("no response from the broker within {ANSWERS_WITHIN:?}"),
         false => text,
     }
 }

@@ -36,8 +36,9 @@ const NO_KEY: &str =
     "the message has no key, and its topic is compacted. Hint: enqueue it with a key";
 const INVALID: &str =
     "Hint: a compacted topic requires a key, and schema validation a matching payload";
-const NOT_ACKNOWLEDGED: &str = "the server works, and does not acknowledge: a partition may be without a \
-                                leader, or have fewer copies in sync than min.insync.replicas asks for";
+const NOT_ACKNOWLEDGED: &str = "the broker is reachable but does not acknowledge writes: a \
+                                partition may have no leader, or fewer in-sync replicas than \
+                                min.insync.replicas";
 
 /// What came of it.
 pub(crate) struct Round {
@@ -364,7 +365,7 @@ impl<'a, 'b> Delivery<'a, 'b> {
         match answers {
             true => Ok(()),
             false if trouble.text.is_empty() => {
-                Err(Stopped::Outage("the server does not answer".to_owned()))
+                Err(Stopped::Outage("no response from the broker".to_owned()))
             }
             false => Err(Stopped::Outage(trouble.text)),
         }

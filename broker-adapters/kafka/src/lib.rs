@@ -48,9 +48,9 @@ pub static ADAPTER: Adapter = Adapter {
     example: "kafka://user:password@host:9092",
     options: options::OPTIONS,
     promises: Promises {
-        sent: "on all copies that are in sync",
-        order: "by key, in its partition",
-        once: "nothing after a crash; `exactly_once = true`: a transaction for each batch",
+        sent: "stored by all in-sync replicas",
+        order: "one partition per key",
+        once: "none after a crash, unless `exactly_once = true` (one transaction per batch)",
     },
     configure: |address| {
         Ok(Box::new(KafkaAddress {

@@ -37,18 +37,18 @@ pub(crate) const OPTIONS: &[OptionHelp] = &[
     option(
         "topic",
         "{topic}",
-        "The Kafka topic: a template with `{topic}` and `{key}`.",
+        "The Kafka topic: a name, or a template with `{topic}` or `{key}`.",
     ),
     Format::OPTION,
     option(
         "compression",
         "none",
-        "`gzip`, `snappy`, `lz4` or `zstd`: how batches are compressed.",
+        "The compression codec for batches: `gzip`, `snappy`, `lz4` or `zstd`.",
     ),
     option(
         "positions",
         "outbox-positions.{destination}",
-        "With `exactly_once`: the topic that remembers what was published.",
+        "With `exactly_once`: the topic that records which messages were published.",
     ),
     option(
         "sasl_mechanism",
@@ -82,8 +82,8 @@ pub(crate) const OPTIONS: &[OptionHelp] = &[
     ),
     option(
         "oauth_ca",
-        "the system's",
-        "A PEM file with the certificate authorities of `oauth_endpoint`.",
+        "system trust store",
+        "A PEM file with the CA certificates for `oauth_endpoint`.",
     ),
     option(
         "token_file",
@@ -108,7 +108,7 @@ pub(crate) const OPTIONS: &[OptionHelp] = &[
     option(
         "tls",
         "false",
-        "`true`: over TLS, as with `kafkas://`; `ca` and `certificate` imply it.",
+        "`true` enables TLS, like `kafkas://`. Setting `ca` or `certificate` implies it.",
     ),
     Tls::OPTIONS[0],
     Tls::OPTIONS[1],
@@ -134,7 +134,7 @@ pub(crate) struct Options {
 impl Options {
     pub fn of_address(address: &Address) -> Result<Self, AddressError> {
         if !matches!(address.path(), "" | "/") {
-            let text = "nothing may follow the servers: name the topic by the option topic";
+            let text = "unexpected path. Hint: set the topic with the `topic` option";
             return Err(address.error(text));
         }
         let mechanism = one_of(address, "sasl_mechanism", &MECHANISMS)?;
@@ -267,7 +267,7 @@ impl Options {
 
 fn connection(address: &Address, mechanism: &str) -> Result<ClientConfig, AddressError> {
     if address.hosts().is_empty() {
-        return Err(address.error("it names no server: write kafka://host:9092"));
+        return Err(address.error("missing host. Hint: use kafka://host:9092"));
     }
     let hosts = address.hosts().iter().map(|host| host.with_port(PORT));
     let mut config = ClientConfig::new();
@@ -331,11 +331,14 @@ fn login(
     let Some(login) = address.login() else {
         return match address.option("sasl_mechanism") {
             None => Ok(false),
-            Some(_) => Err(address.error("sasl_mechanism is for kafka://user:password@host")),
+            Some(_) => Err(address.error(
+                "sasl_mechanism requires credentials. Hint: use kafka://user:password@host",
+            )),
         };
     };
     let Some(password) = &login.password else {
-        return Err(address.error("write kafka://user:password@host, or no user at all"));
+        return Err(address
+            .error("missing password. Hint: use kafka://user:password@host, or omit the user"));
     };
     config
         .set("sasl.mechanism", mechanism)
@@ -349,7 +352,7 @@ fn positions(address: &Address) -> Result<String, AddressError> {
     let template = template.unwrap_or("outbox-positions.{destination}");
     match expect_topic(&template.replace(DESTINATION, "destination")) {
         Ok(()) => Ok(template.to_owned()),
-        Err(problem) => Err(address.error(format!("positions is {template:?}, and {problem}"))),
+        Err(problem) => Err(address.error(format!("positions = {template:?}: {problem}"))),
     }
 }
 
@@ -360,7 +363,7 @@ fn one_of(address: &Address, name: &str, known: &[&str]) -> Result<String, Addre
         true => Ok(value.to_owned()),
         false => {
             let known = known.join(", ");
-            Err(address.error(format!("{name} is {value:?}, it must be one of {known}")))
+            Err(address.error(format!("{name} must be one of {known}, not {value:?}")))
         }
     }
 }
@@ -369,12 +372,14 @@ fn one_of(address: &Address, name: &str, known: &[&str]) -> Result<String, Addre
 fn expect_topic(name: &str) -> Result<(), String> {
     let legal = |b: u8| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'_' | b'-');
     if matches!(name, "" | "." | "..") || !name.bytes().all(legal) {
-        return Err("a topic of Kafka has letters, digits, '.', '_' and '-' only".to_owned());
+        return Err(
+            "a Kafka topic name may contain only letters, digits, '.', '_' and '-'".to_owned(),
+        );
     }
     match name.len() {
         ..=TOPIC_BYTES_MAX => Ok(()),
         _ => Err(format!(
-            "a topic of Kafka has at most {TOPIC_BYTES_MAX} characters"
+            "a Kafka topic name may have at most {TOPIC_BYTES_MAX} characters"
         )),
     }
 }
@@ -411,12 +416,12 @@ mod tests {
     #[test]
     fn a_bad_address_says_what_is_wrong_and_shows_no_secret() {
         for (text, part) in [
-            ("kafka:", "names no server"),
-            ("kafka://a/topic", "name the topic by the option topic"),
-            ("kafka://user@a", "write kafka://user:password@host"),
+            ("kafka:", "missing host"),
+            ("kafka://a/topic", "set the topic with the `topic` option"),
+            ("kafka://user@a", "missing password"),
             (
                 "kafka://a?sasl_mechanism=PLAIN",
-                "is for kafka://user:password@host",
+                "sasl_mechanism requires credentials",
             ),
             (
                 "kafka://u:hush@a?sasl_mechanism=GSSAPI",
@@ -428,9 +433,12 @@ mod tests {
             ),
             (
                 "kafka://u:hush@a?topic=my/{topic}",
-                "letters, digits, '.', '_' and '-' only",
+                "only letters, digits, '.', '_' and '-'",
             ),
-            ("kafka://u:hush@a?certificate=./c.pem", "give both"),
+            (
+                "kafka://u:hush@a?certificate=./c.pem",
+                "must be set together",
+            ),
         ] {
             let Err(error) = options(text) else {
                 panic!("{text} cannot be right");

@@ -87,16 +87,16 @@ pub enum ConnectError {
     #[error(transparent)]
     Address(#[from] AddressError),
     /// Its messages can only be read with its own clients.
-    #[error("consumers cannot read from this kind of broker yet: use a client of its own")]
+    #[error("consuming from this broker type is not supported. Hint: use the broker's own client")]
     PublishesOnly,
     /// A queue: whoever reads a message takes it from its consumer.
     #[error(
-        "this program cannot look into this kind of broker without taking messages from its consumers: compare with \
-         what they have applied"
+        "cannot inspect this broker type without taking messages from its consumers. Hint: compare \
+         with their inbox instead (--inbox)"
     )]
     KeepsNothing,
     /// A file that the options name cannot be used.
-    #[error("use the file {path}: {problem}")]
+    #[error("cannot use file {path}: {problem}")]
     File {
         /// The file.
         path: PathBuf,

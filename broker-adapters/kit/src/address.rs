@@ -125,7 +125,8 @@ impl Address {
         for (name, value) in options {
             if self.options.contains_key(&name) {
                 return Err(self.error(format!(
-                    "option {name:?} stands both in the address and in options: say it once"
+                    "option {name:?} is set both in the address and in options. Hint: remove one \
+                     of them"
                 )));
             }
             self.options.insert(name, value);
@@ -163,7 +164,7 @@ impl Address {
     /// # Errors
     /// When it is none.
     pub fn span(&self, name: &str) -> Result<Option<Duration>, AddressError> {
-        let expected = "a length of time such as 250ms, 10s or 5m";
+        let expected = "a duration such as 250ms, 10s or 5m";
         self.parsed(name, expected, |text| parse_span(text).ok())
     }
 
@@ -186,7 +187,7 @@ impl Address {
         };
         parse(text).map(Some).ok_or_else(|| {
             let shown = shown(name, text);
-            self.error(format!("{name} is {shown:?}, it must be {expected}"))
+            self.error(format!("{name} must be {expected}, not {shown:?}"))
         })
     }
 
@@ -201,7 +202,9 @@ impl Address {
             Some(name) => {
                 let known: Vec<_> = known.iter().map(|option| option.name).collect();
                 let known = known.join(", ");
-                Err(self.error(format!("option {name:?} is unknown; there is: {known}")))
+                Err(self.error(format!(
+                    "option {name:?} is unknown; valid options: {known}"
+                )))
             }
         }
     }
@@ -240,7 +243,9 @@ fn is_scheme_byte(byte: u8) -> bool {
 fn parse(text: &str) -> Result<Address, String> {
     let (scheme, rest) = text.split_once(':').unwrap_or_default();
     if scheme.is_empty() || !scheme.bytes().all(is_scheme_byte) {
-        return Err("it must begin with the kind of broker, as in kafka://host:9092".to_owned());
+        return Err(
+            "missing scheme. Hint: start with the broker type, as in kafka://host:9092".to_owned(),
+        );
     }
     let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
     let (authority, path) = match place.strip_prefix("//") {
@@ -253,7 +258,7 @@ fn parse(text: &str) -> Result<Address, String> {
         }
     };
     if !authority.is_empty() && path.contains('@') && !authority.contains('@') {
-        return Err("a / in a user or password must be written as %2F".to_owned());
+        return Err("a / in a user name or password must be encoded as %2F".to_owned());
     }
     let (login, hosts) = match authority.rsplit_once('@') {
         None => (None, authority),
@@ -277,7 +282,9 @@ fn parse_login(text: &str) -> Result<Login, String> {
         Some((user, password)) => (user, Some(password)),
     };
     if password == Some("") || (user.is_empty() && password.is_none()) {
-        return Err("write user:password@host, or no user at all".to_owned());
+        return Err(
+            "incomplete credentials. Hint: use user:password@host, or omit the user".to_owned(),
+        );
     }
     Ok(Login {
         user: decoded(user)?,
@@ -298,7 +305,7 @@ fn parse_host(text: &str) -> Result<Host, String> {
     let port = port.map(|port| port.parse().ok().filter(|&port: &u16| port > 0));
     match (name, port) {
         ("", _) | (_, Some(None)) => {
-            Err("write its servers as host or host:port, with a port from 1 to 65535".to_owned())
+            Err("each server must be host or host:port, with a port from 1 to 65535".to_owned())
         }
         (name, port) => Ok(Host {
             name: name.to_owned(),
@@ -315,9 +322,9 @@ fn parse_query(query: &str, last_wins: bool) -> Result<BTreeMap<String, String>,
         let (name, value) = pair
             .split_once('=')
             .filter(|(_, value)| !value.is_empty())
-            .ok_or("an option has no value: write name=value")?;
+            .ok_or("an option has no value. Hint: use name=value")?;
         if options.insert(name.to_owned(), decoded(value)?).is_some() && !last_wins {
-            return Err(format!("option {name:?} stands there twice"));
+            return Err(format!("option {name:?} is set twice"));
         }
     }
     Ok(options)
@@ -325,7 +332,7 @@ fn parse_query(query: &str, last_wins: bool) -> Result<BTreeMap<String, String>,
 
 fn decoded(text: &str) -> Result<String, String> {
     let decoded = percent_decode_str(text).decode_utf8();
-    let decoded = decoded.map_err(|_| "what its % signs stand for is no UTF-8".to_owned());
+    let decoded = decoded.map_err(|_| "a percent-encoded value is not valid UTF-8".to_owned());
     decoded.map(std::borrow::Cow::into_owned)
 }
 
@@ -484,9 +491,14 @@ mod tests {
             .unwrap_err();
         assert_eq!(
             error.to_string(),
-            "broker kafka://a?acks=1: option \"acks\" is unknown; there is: topic, linger"
+            "broker kafka://a?acks=1: option \"acks\" is unknown; valid options: topic, linger"
         );
         let twice = address.with_options([("acks".to_owned(), "all".to_owned())]);
-        assert!(twice.unwrap_err().problem.contains("say it once"));
+        assert!(
+            twice
+                .unwrap_err()
+                .problem
+                .contains("set both in the address and in options")
+        );
     }
 }

@@ -50,8 +50,8 @@ impl Format {
     pub const OPTION: OptionHelp = OptionHelp {
         name: "format",
         default: "binary",
-        text: "`binary`: the payload as it is, CloudEvents attributes as headers. `structured`: both as one \
-               JSON document.",
+        text: "`binary`: the unchanged payload, with CloudEvents attributes as headers. \
+               `structured`: payload and attributes in one JSON document.",
     };
 
     /// What `address` asks for.
@@ -63,7 +63,7 @@ impl Format {
             None | Some("binary") => Ok(Self::Binary),
             Some("structured") => Ok(Self::Structured),
             Some(other) => {
-                let text = format!("format is {other:?}, it must be binary or structured");
+                let text = format!("format must be binary or structured, not {other:?}");
                 Err(address.error(text))
             }
         }

@@ -46,7 +46,7 @@ impl Naming {
             let name = naming.name(topic, Some("key"));
             check(&name).map_err(|problem| {
                 bad(format!(
-                    "it sends messages of {topic:?} to {name:?}, and {problem}"
+                    "topic {topic:?} maps to the invalid name {name:?}: {problem}"
                 ))
             })?;
         }
@@ -137,8 +137,8 @@ impl Naming {
         let name = self.of(message);
         match begins(&name) && !begins(chosen) {
             true => Err(format!(
-                "it would go to {name:?}, and names that begin with {reserved:?} belong to the server: only the \
-                 destination's own options may lead there"
+                "the message maps to {name:?}, but names that start with {reserved:?} are reserved \
+                 by the server. Only the destination's options may select them, not a topic or key"
             )),
             false => Ok(()),
         }
@@ -163,10 +163,10 @@ fn parse(template: &str) -> Result<Vec<Part>, String> {
     let mut parts = Vec::new();
     let mut rest = template;
     while let Some((text, behind)) = rest.split_once('{') {
-        let known = "there is {topic} and {key}";
+        let known = "valid placeholders: {topic} and {key}";
         let (name, behind) = behind
             .split_once('}')
-            .ok_or(format!("a {{ has no }}; {known}"))?;
+            .ok_or(format!("unclosed {{; {known}"))?;
         if !text.is_empty() {
             parts.push(Part::Text(text.to_owned()));
         }
@@ -266,18 +266,14 @@ mod tests {
             (
                 "{topik}",
                 &[][..],
-                "{topik} is unknown; there is {topic} and {key}",
+                "{topik} is unknown; valid placeholders: {topic} and {key}",
             ),
-            ("shop.{topic", &[], "a { has no }"),
-            (
-                "shop/{topic}",
-                &[],
-                "to \"shop/topic\", and a topic has no /",
-            ),
+            ("shop.{topic", &[], "unclosed {"),
+            ("shop/{topic}", &[], "name \"shop/topic\": a topic has no /"),
             (
                 "{topic}",
                 &[("a", "b/c")],
-                "of \"a\" to \"b/c\", and a topic has no /",
+                "\"a\" maps to the invalid name \"b/c\": a topic has no /",
             ),
         ] {
             let error = naming(template, rename).unwrap_err().to_string();

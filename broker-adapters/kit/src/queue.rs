@@ -127,7 +127,10 @@ impl<Q: Queue> Shared<Q> {
             match self.queue.receive(room).await {
                 Ok(deliveries) => self.hold(deliveries),
                 Err(error) => {
-                    tracing::warn!(queue = &*self.name, %error, "cannot receive; trying again");
+                    tracing::warn!(
+                        queue = &*self.name, %error,
+                        "cannot receive messages; retrying"
+                    );
                     self.held().problem = Some(error);
                     tokio::time::sleep(PAUSE).await;
                 }
@@ -216,7 +219,11 @@ impl<Q: Queue> Source for QueueSource<Q> {
         // A message that nobody here handles is neither lost nor passed over: it stays the queue's.
         for (topic, kept) in held.topics.iter().filter(|(topic, _)| !is_read(topic)) {
             let (queue, held) = (&*self.shared.name, kept.deliveries.len());
-            tracing::error!(queue, %topic, held, "no handler for messages of this topic: add one, or unbind it");
+            tracing::error!(
+                queue, %topic, held,
+                "no handler for this topic. Hint: add a handler, or unbind the topic from the \
+                 queue"
+            );
         }
         let read = held.topics.keys().filter(|topic| is_read(topic));
         Ok(read

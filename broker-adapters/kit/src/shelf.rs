@@ -62,8 +62,9 @@ impl<S: Shelf> ShelfSource<S> {
     /// When `naming` does not say where all messages of a topic are.
     pub fn new(shelf: S, naming: &Naming) -> Result<Self, ConnectError> {
         if naming.parts_keys() {
-            let problem = "this destination has {key} in the names of its places, so that nobody can tell where all messages \
-                           of a topic are: compare with what its consumers have applied";
+            let problem = "cannot locate all messages of a topic, because this destination's name \
+                           template contains {key}. Hint: compare with the consumers' inbox \
+                           instead (--inbox)";
             return Err(ConnectError::Local(problem.into()));
         }
         Ok(Self {
@@ -89,7 +90,10 @@ impl<S: Shelf> Source for ShelfSource<S> {
         topics: &[TopicPattern],
     ) -> Result<Vec<TopicPartition>, SourceError> {
         if let Some(pattern) = topics.iter().find(|topic| topic.as_str().contains('*')) {
-            let text = format!("{:?} is a pattern, and no topic", pattern.as_str());
+            let text = format!(
+                "expected a topic name, not the pattern {:?}",
+                pattern.as_str()
+            );
             return Err(SourceError::Permanent(text));
         }
         let names = topics
@@ -156,7 +160,7 @@ impl<S: Shelf> Source for ShelfSource<S> {
         _next: &[(TopicPartition, i64)],
     ) -> Result<(), SourceError> {
         Err(SourceError::Permanent(
-            "who only looks commits nothing".to_owned(),
+            "a read-only source cannot commit offsets".to_owned(),
         ))
     }
 

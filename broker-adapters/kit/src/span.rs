@@ -24,8 +24,8 @@ pub fn parse_span(text: &str) -> Result<Duration, String> {
     let parsed = one_unit(trimmed).or_else(|| several_units(trimmed));
     parsed.ok_or_else(|| {
         format!(
-            "{text:?} is not a length of time. Hint: write a number with a unit from ms to w, such \
-             as 250ms, 10s, 1h30m or 7d"
+            "{text:?} is not a duration. Hint: write a number with a unit from ms to w, such as \
+             250ms, 10s, 1h30m or 7d"
         )
     })
 }

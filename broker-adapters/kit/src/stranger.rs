@@ -20,7 +20,7 @@ pub async fn stranger(address: &str) -> String {
     let Some(who) = answer.and_then(known) else {
         return pending().await;
     };
-    format!("this port speaks {who}: see that scheme and port of the address belong together")
+    format!("this port speaks {who}. Hint: check that the address's scheme matches its port")
 }
 
 /// Whose answers begin so.

@@ -25,18 +25,18 @@ impl Tls {
     pub const OPTIONS: [OptionHelp; 3] = [
         OptionHelp {
             name: "ca",
-            default: "the system's",
-            text: "A PEM file with the authorities that may have signed the broker's certificate.",
+            default: "system trust store",
+            text: "A PEM file with the CA certificates that verify the server.",
         },
         OptionHelp {
             name: "certificate",
             default: "none",
-            text: "A PEM file with our own certificate, for brokers that ask for one.",
+            text: "A PEM file with the client certificate, for mutual TLS.",
         },
         OptionHelp {
             name: "private_key",
             default: "none",
-            text: "The PEM file with the key of our own certificate.",
+            text: "A PEM file with the private key of the client certificate.",
         },
     ];
 
@@ -53,7 +53,7 @@ impl Tls {
         };
         match tls.certificate.is_some() == tls.private_key.is_some() {
             true => Ok(tls),
-            false => Err(address.error("certificate and private_key belong together: give both")),
+            false => Err(address.error("certificate and private_key must be set together")),
         }
     }
 
@@ -129,7 +129,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ConnectErro
     let read = CertificateDer::pem_file_iter(path).and_then(Iterator::collect);
     let certificates: Vec<_> = read.map_err(|error| unusable(path, &error))?;
     match certificates.is_empty() {
-        true => Err(unusable(path, &"there is no certificate in it")),
+        true => Err(unusable(path, &"it contains no certificate")),
         false => Ok(certificates),
     }
 }

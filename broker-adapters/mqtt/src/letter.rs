@@ -51,7 +51,7 @@ impl Letter {
         let bytes = packet.size() + IDENTIFIER_BYTES;
         if bytes > packet_max {
             return Err(format!(
-                "its packet has {bytes} bytes, and the server takes {packet_max} at most"
+                "the packet is {bytes} bytes, above the server's limit of {packet_max}"
             ));
         }
         let publish = PublishOptions::new(options.qos).retain(options.retain);

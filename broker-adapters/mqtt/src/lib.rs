@@ -38,19 +38,20 @@ pub static ADAPTER: Adapter = Adapter {
         OptionHelp {
             name: "qos",
             default: "1",
-            text: "1: at least once. 2: the server, too, keeps a message from coming twice while the \
-                   connection lasts.",
+            text: "1: at least once. 2: the server also drops duplicates while the connection \
+                   lasts.",
         },
         OptionHelp {
             name: "no_subscriber",
             default: "hold",
-            text: "`hold` keeps a message back while the server says that nobody subscribes to its topic, \
-                   `drop` takes it for sent.",
+            text: "What to do when the server reports no subscribers for a topic: `hold` retries \
+                   the message, `drop` counts it as sent.",
         },
         OptionHelp {
             name: "retain",
             default: "false",
-            text: "Whether the server keeps the last message of each topic for later subscribers.",
+            text: "Whether the server retains the last message of each topic for future \
+                   subscribers.",
         },
         OptionHelp {
             name: "keepalive",
@@ -63,9 +64,9 @@ pub static ADAPTER: Adapter = Adapter {
         Tls::OPTIONS[2],
     ],
     promises: Promises {
-        sent: "the server has acknowledged it; whether it is on disk by then is up to the server",
-        order: "a key's next message is sent when the one before it is acknowledged",
-        once: "nothing: consumers drop repetitions by the message id",
+        sent: "acknowledged by the server; durability depends on the server",
+        order: "one message per key in flight",
+        once: "none",
     },
     configure: |address| Ok(Box::new(Mqtt::of_address(address)?)),
 };

@@ -40,7 +40,10 @@ impl Options {
     /// When something in it cannot be used.
     pub fn of_address(address: &Address) -> Result<Self, AddressError> {
         if address.hosts().is_empty() || !address.path().trim_matches('/').is_empty() {
-            return Err(address.error("write mqtt://host:1883, and the topic as an option"));
+            return Err(address.error(
+                "expected a host and no path, as in mqtt://host:1883. Hint: set the topic with the \
+                 `topic` option",
+            ));
         }
         let usual_port = match address.scheme() {
             "mqtts" => TLS_PORT,
@@ -55,7 +58,8 @@ impl Options {
             None | Some("1") => QoS::AtLeastOnce,
             Some("2") => QoS::ExactlyOnce,
             Some(other) => {
-                let text = format!("qos is {other:?}, it must be 1 or 2: 0 acknowledges nothing");
+                let text =
+                    format!("qos must be 1 or 2, not {other:?}: QoS 0 has no acknowledgements");
                 return Err(address.error(text));
             }
         };
@@ -63,7 +67,7 @@ impl Options {
             None | Some("hold") => true,
             Some("drop") => false,
             Some(other) => {
-                let text = format!("no_subscriber is {other:?}, it must be hold or drop");
+                let text = format!("no_subscriber must be hold or drop, not {other:?}");
                 return Err(address.error(text));
             }
         };
@@ -86,17 +90,19 @@ impl Options {
 /// Whether messages can be published to a topic of this name.
 pub fn check_topic(name: &str) -> Result<(), String> {
     if name.is_empty() || name.len() > TOPIC_MAX {
-        return Err(format!("a topic's name has 1 to {TOPIC_MAX} bytes"));
+        return Err(format!(
+            "an MQTT topic name must have 1 to {TOPIC_MAX} bytes"
+        ));
     }
     if name.chars().any(is_forbidden) || name.matches('/').count() > LEVELS_MAX {
         // Servers cut the connection for it.
         return Err(format!(
-            "a topic's name has no control characters, and {LEVELS_MAX} slashes at most"
+            "an MQTT topic name must have no control characters and at most {LEVELS_MAX} slashes"
         ));
     }
     match valid_topic(name) {
         true => Ok(()),
-        false => Err("a topic to publish to has no + and no #".to_owned()),
+        false => Err("an MQTT topic name must not contain the wildcards + or #".to_owned()),
     }
 }
 
@@ -128,11 +134,14 @@ mod tests {
     #[test]
     fn what_cannot_be_right_is_refused_with_the_cure() {
         for (address, part) in [
-            ("mqtt:", "write mqtt://host:1883"),
-            ("mqtt://a/orders", "the topic as an option"),
-            ("mqtt://a?qos=0", "it must be 1 or 2"),
-            ("mqtt://a?no_subscriber=keep", "it must be hold or drop"),
-            ("mqtt://a?topic=shop/%23", "has no + and no #"),
+            ("mqtt:", "as in mqtt://host:1883"),
+            ("mqtt://a/orders", "the `topic` option"),
+            ("mqtt://a?qos=0", "qos must be 1 or 2"),
+            (
+                "mqtt://a?no_subscriber=keep",
+                "no_subscriber must be hold or drop",
+            ),
+            ("mqtt://a?topic=shop/%23", "must not contain the wildcards"),
         ] {
             let Err(error) = options(address) else {
                 panic!("{address} is right");

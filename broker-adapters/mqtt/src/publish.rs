@@ -49,8 +49,8 @@ impl MqttBroker {
         let text = match verdict {
             Verdict::Unheard if self.options.holds_unheard => {
                 format!(
-                    "nobody subscribes to the MQTT topic {topic:?}. Hint: if a rule or bridge of \
-                     the server consumes it, as in EMQX, set no_subscriber = \"drop\""
+                    "the MQTT topic {topic:?} has no subscribers. Hint: if a server-side rule or \
+                     bridge consumes it, as in EMQX, set no_subscriber = \"drop\""
                 )
             }
             Verdict::Taken | Verdict::Unheard => {
@@ -58,7 +58,7 @@ impl MqttBroker {
                 return Ok(Outcome::Sent { duplicate: false });
             }
             Verdict::Refused(class, reason) => {
-                let text = format!("the MQTT server refuses a message to {topic:?}: {reason}");
+                let text = format!("the MQTT server rejected a message to {topic:?}: {reason}");
                 match class {
                     Class::Outage => text,
                     _ => return Ok(failed(class, text)),

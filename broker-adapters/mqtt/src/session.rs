@@ -83,13 +83,13 @@ impl Session {
                     return Self::of(client, events, limits.as_ref(), options);
                 }
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no answer within {each:?}"),
+                Err(_) => format!("no response within {each:?}"),
             };
             problems.push(format!("{}:{}: {problem}", server.0, server.1));
         }
         let problems = problems.join("; ");
         Err(Problem::Away(format!(
-            "connect to the MQTT server at {problems}"
+            "cannot connect to the MQTT server at {problems}"
         )))
     }
 
@@ -105,11 +105,12 @@ impl Session {
             .is_some_and(|most| most < qos)
         {
             let text =
-                format!("the MQTT server takes no messages of QoS {qos}: see the option qos");
+                format!("the MQTT server does not support QoS {qos}. Hint: check the `qos` option");
             return Err(Problem::Unfit(text));
         }
         if options.retain && limits.and_then(|l| l.retain_available) == Some(0) {
-            let text = "the MQTT server retains no messages: leave out the option retain";
+            let text = "the MQTT server does not support retained messages. Hint: remove the \
+                        `retain` option";
             return Err(Problem::Unfit(text.to_owned()));
         }
         let shared = Arc::<Shared>::default();
@@ -196,7 +197,7 @@ impl Session {
     /// Why it is over, or else what the client says.
     fn ended(&self, otherwise: &str) -> String {
         let ended = lock(&self.shared.ended).clone();
-        ended.unwrap_or_else(|| format!("the MQTT server is away: {otherwise}"))
+        ended.unwrap_or_else(|| format!("the MQTT server is unavailable: {otherwise}"))
     }
 
     /// Runs beside what is sent, and ends the connection when nothing is acknowledged any more: then all
@@ -205,7 +206,7 @@ impl Session {
         self.shared.silence.restart();
         async {
             let silence = self.shared.silence.lasts(SILENCE).await;
-            let text = format!("the MQTT server has acknowledged nothing for {silence:?}");
+            let text = format!("no acknowledgement from the MQTT server for {silence:?}");
             lock(&self.shared.ended).get_or_insert(text);
             self.driver.abort();
             self.shared.is_over.send_replace(true);
@@ -264,7 +265,7 @@ async fn drive(mut events: EventLoop, shared: Arc<Shared>) {
             }
             Ok(_) => {}
             Err(error) => {
-                let text = format!("the MQTT server is away: {error}");
+                let text = format!("the MQTT server is unavailable: {error}");
                 lock(&shared.ended).get_or_insert(text);
                 *lock(&shared.error) = Some(error);
                 shared.is_over.send_replace(true);

@@ -30,8 +30,8 @@ pub(crate) fn ack(subject: &str, answer: Result<Message, NoAnswer>) -> Result<Ac
         Err(NoAnswer::Forbidden(text)) => return refused(Class::Outage, text),
         Err(NoAnswer::Late) => {
             let text = format!(
-                "no stream has acknowledged a message to {subject:?}: its stream has no leader, or \
-                 acknowledges nothing (no_ack)"
+                "no acknowledgement for a message to {subject:?}: its stream has no leader, or has \
+                 acknowledgements disabled (no_ack)"
             );
             return refused(Class::Outage, text);
         }
@@ -52,7 +52,8 @@ pub(crate) fn ack(subject: &str, answer: Result<Message, NoAnswer>) -> Result<Ac
             text: error.to_string(),
         })),
         Err(_) => {
-            let text = format!("something that is no stream answers on {subject:?}");
+            let text =
+                format!("the response on subject {subject:?} is not a JetStream acknowledgement");
             refused(Class::Outage, text)
         }
     }
@@ -61,8 +62,8 @@ pub(crate) fn ack(subject: &str, answer: Result<Message, NoAnswer>) -> Result<Ac
 /// The cure for a subject that nobody listens on.
 pub(crate) fn no_stream(subject: &str) -> String {
     format!(
-        "no stream takes the subject {subject:?}: create one, or add the subject to one (nats stream add, \
-         nats stream edit)"
+        "no stream matches the subject {subject:?}. Hint: create a stream (nats stream add), or \
+         add the subject to one (nats stream edit)"
     )
 }
 

@@ -91,7 +91,7 @@ impl Link {
             problem = only_strangers(&servers) => return Err(problem),
         };
         let client = client
-            .map_err(|_| format!("no server answered within {CONNECTED_WITHIN:?}"))?
+            .map_err(|_| format!("no server responded within {CONNECTED_WITHIN:?}"))?
             .map_err(|error| error.to_string())?;
         let inbox = client.new_inbox();
         let answers = client.subscribe(format!("{inbox}.*")).await;
@@ -286,7 +286,7 @@ impl Waiting {
         let mut requests = self.requests();
         match event {
             Event::Connected => requests.deaf = false,
-            Event::Disconnected => requests.lose_all("the connection broke".to_owned()),
+            Event::Disconnected => requests.lose_all("the connection was lost".to_owned()),
             Event::ClientError(ClientError::Other(text)) => requests.trouble.clone_from(text),
             Event::ServerError(ServerError::Other(text)) => requests.refused(text),
             Event::ServerError(error) => requests.trouble = error.to_string(),
@@ -311,7 +311,7 @@ impl Requests {
     fn refused(&mut self, text: &str) {
         if text.starts_with("Permissions Violation for Subscription") {
             self.deaf = true;
-            self.lose_all(format!("no acknowledgement can be received: {text}"));
+            self.lose_all(format!("cannot receive acknowledgements: {text}"));
         }
         let subject = text.strip_prefix("Permissions Violation for Publish to ");
         let Some(subject) = subject.map(|subject| subject.trim_matches('"')) else {

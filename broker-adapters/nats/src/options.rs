@@ -25,27 +25,28 @@ pub static ADAPTER: Adapter = Adapter {
         OptionHelp {
             name: "subject",
             default: "{topic}",
-            text: "The subject of a message. `{topic}` stands for its topic, `{key}` for its key.",
+            text: "The subject: a name, or a template with `{topic}` or `{key}`.",
         },
         OptionHelp {
             name: "token",
             default: "none",
-            text: "Logs in by a token instead of a user.",
+            text: "A token to authenticate with, instead of a user.",
         },
         OptionHelp {
             name: "creds",
             default: "none",
-            text: "Logs in by this credentials file (JWT and key), as `nats --creds` does.",
+            text: "A credentials file (JWT and key) to authenticate with, like `nats --creds`.",
         },
         OptionHelp {
             name: "nkey",
             default: "none",
-            text: "Logs in by the seed in this file, as `nats --nkey` does.",
+            text: "A file with an NKey seed to authenticate with, like `nats --nkey`.",
         },
         OptionHelp {
             name: "inbox_prefix",
             default: "_INBOX",
-            text: "Where acknowledgements are sent to, for users who may not subscribe to `_INBOX.>`.",
+            text: "The subject prefix for acknowledgements. Set it if the user may not subscribe \
+                   to `_INBOX.>`.",
         },
         Format::OPTION,
         Tls::OPTIONS[0],
@@ -53,9 +54,9 @@ pub static ADAPTER: Adapter = Adapter {
         Tls::OPTIONS[2],
     ],
     promises: Promises {
-        sent: "stored by the stream, on most of its replicas",
-        order: "by key: the next message goes when the one before is acknowledged",
-        once: "the stream drops repetitions within its `duplicate_window`, 2 minutes unless set",
+        sent: "stored by a majority of the stream's replicas",
+        order: "one message per key in flight",
+        once: "by the stream, within its `duplicate_window` (default 2 minutes)",
     },
     configure: |address| Ok(Box::new(Options::of(address)?)),
 };
@@ -91,15 +92,16 @@ enum Login {
 impl Options {
     fn of(address: &Address) -> Result<Self, AddressError> {
         if address.hosts().is_empty() || !matches!(address.path(), "" | "/") {
-            return Err(
-                address.error("write nats://host:4222, with commas between several servers")
-            );
+            return Err(address.error(
+                "expected a host and no path, as in nats://host:4222. Hint: separate multiple \
+                     servers with commas",
+            ));
         }
         let servers = address.hosts().iter().map(|host| {
             let server = format!("{}://{}", address.scheme(), host.with_port(PORT));
             server
                 .parse()
-                .map_err(|error| address.error(format!("{server} is no server: {error}")))
+                .map_err(|error| address.error(format!("invalid server {server}: {error}")))
         });
         let tls = Tls::of_address(address)?;
         Ok(Self {
@@ -160,8 +162,8 @@ pub(crate) fn check_subject(subject: &str) -> Result<(), String> {
     match subject.split('.').any(illegal) {
         false => Ok(()),
         true => Err(format!(
-            "{subject:?} is no subject: between its dots must be something, other than * and >, without \
-             whitespace"
+            "{subject:?} is not a valid subject: each dot-separated token must be non-empty, \
+             contain no whitespace, and not be * or >"
         )),
     }
 }
@@ -187,9 +189,10 @@ fn login(address: &Address) -> Result<Login, AddressError> {
     ];
     let mut ways = ways.into_iter().flatten();
     match (ways.next(), ways.next()) {
-        (_, Some(_)) => {
-            Err(address.error("user and password, token, creds, nkey: log in by one of them only"))
-        }
+        (_, Some(_)) => Err(address.error(
+            "multiple authentication methods are set. Hint: use only one of user and password, \
+                 token, creds or nkey",
+        )),
         (way, None) => Ok(way.unwrap_or(Login::Nobody)),
     }
 }
@@ -221,8 +224,9 @@ impl Endpoint for Options {
 
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         if self.subject.topic_of(&self.subject.name_of("a")).is_none() {
-            let problem = "consumers find a message's topic in its subject: the option subject must be {topic}, \
-                           with fixed text around it at most";
+            let problem = "a consumer cannot derive the topic from this subject template. Hint: \
+                           set the `subject` option to {topic}, with at most a fixed prefix and \
+                           suffix";
             return Err(ConnectError::Local(problem.into()));
         }
         self.connect_options()?;
@@ -243,13 +247,16 @@ mod tests {
     #[test]
     fn an_address_that_cannot_be_right_is_refused_and_shows_no_secret() {
         for (address, problem) in [
-            ("nats:", "write nats://host:4222"),
-            ("nats://a/stream", "write nats://host:4222"),
-            ("nats://hush@a?token=hush", "one of them only"),
-            ("nats://u:hush@a?token=hush", "one of them only"),
-            ("nats://a?subject=shop..%7Btopic%7D", "is no subject"),
-            ("tls://a?subject=%3E", "is no subject"),
-            ("tls://a?certificate=c.pem", "give both"),
+            ("nats:", "as in nats://host:4222"),
+            ("nats://a/stream", "as in nats://host:4222"),
+            ("nats://hush@a?token=hush", "use only one of"),
+            ("nats://u:hush@a?token=hush", "use only one of"),
+            (
+                "nats://a?subject=shop..%7Btopic%7D",
+                "is not a valid subject",
+            ),
+            ("tls://a?subject=%3E", "is not a valid subject"),
+            ("tls://a?certificate=c.pem", "must be set together"),
         ] {
             let parsed: Address = address.parse().expect(address);
             let Err(error) = Options::of(&parsed) else {

@@ -170,10 +170,10 @@ async fn expect_stream(link: &Link, subject: &str) -> Result<(), String> {
         Ok(answer) => answer,
         Err(NoAnswer::Forbidden(_)) => return Ok(()),
         Err(NoAnswer::Lost(text) | NoAnswer::TooLarge(text)) => return Err(text),
-        Err(NoAnswer::Late) => return Err("JetStream does not answer".to_owned()),
+        Err(NoAnswer::Late) => return Err("no response from JetStream".to_owned()),
     };
     if answer.status.is_some() {
-        return Err("JetStream is not enabled at this server".to_owned());
+        return Err("JetStream is not enabled on this server".to_owned());
     }
     let answer: Value = serde_json::from_slice(&answer.payload).unwrap_or_default();
     if let Some(problem) = answer["error"]["description"].as_str() {
@@ -181,7 +181,7 @@ async fn expect_stream(link: &Link, subject: &str) -> Result<(), String> {
     }
     match answer["total"].as_u64() {
         Some(0) if subject == ">" => {
-            Err("there is no stream: create one (nats stream add)".to_owned())
+            Err("no stream exists. Hint: create one (nats stream add)".to_owned())
         }
         Some(0) => Err(no_stream(subject)),
         _ => Ok(()),

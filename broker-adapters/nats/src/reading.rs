@@ -56,7 +56,7 @@ impl Reading {
             self.read += 1;
             if info.consumer_sequence != self.read {
                 return Err(outage(
-                    "messages were lost on their way; they are read again",
+                    "messages were lost in transit and will be read again",
                 ));
             }
             pending = info.pending;

@@ -58,7 +58,8 @@ impl Shelf for NatsShelf {
             .await?;
         let Some(stream) = names["streams"][0].as_str() else {
             let text = format!(
-                "no stream takes the subject {subject:?}, though messages were sent there. Cure: make it, and compare again"
+                "no stream matches the subject {subject:?}, although messages were sent to it. \
+                 Hint: create the stream, then reconcile again"
             );
             return Err(SourceError::Permanent(text));
         };
@@ -76,8 +77,8 @@ impl Shelf for NatsShelf {
         let info = found.info(json!({})).await?;
         if info["config"]["retention"] == "workqueue" {
             let text = format!(
-                "stream {stream} is a work queue, which keeps nothing that was consumed: compare with what its \
-                 consumers have applied"
+                "stream {stream} is a work queue, which deletes consumed messages. Hint: compare \
+                 with the consumers' inbox instead (--inbox)"
             );
             return Err(SourceError::Permanent(text));
         }
@@ -196,7 +197,7 @@ impl Subject {
         if self.heard.elapsed() > LAGS_MAX {
             let (stream, last) = (&self.stream, self.last);
             let text = format!(
-                "stream {stream} does not give the messages up to {last} within {LAGS_MAX:?}"
+                "stream {stream} did not return the messages up to {last} within {LAGS_MAX:?}"
             );
             return Err(outage(text));
         }

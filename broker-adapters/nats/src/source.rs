@@ -178,7 +178,7 @@ impl NatsSource {
             match timeout(ANSWERED_WITHIN, &mut read).await {
                 Ok(stretch) => return stretch,
                 Err(_) if received() - before >= PROGRESS_BYTES_MIN => {}
-                Err(_) => return Err(outage("no answer")),
+                Err(_) => return Err(outage("no response")),
             }
         }
     }
@@ -186,7 +186,7 @@ impl NatsSource {
     async fn stream_of(&self, topic: &str) -> Result<Stream, SourceError> {
         let topics = self.topics.lock().await;
         let stream = topics.streams.get(topic).cloned();
-        stream.ok_or_else(|| outage(format!("no stream holds messages of {topic}")))
+        stream.ok_or_else(|| outage(format!("no stream contains messages of topic {topic}")))
     }
 
     async fn open(&self, from: &TopicPartition, offset: i64) -> Result<Reading, SourceError> {

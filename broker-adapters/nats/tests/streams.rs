@@ -108,7 +108,7 @@ async fn a_missing_stream_is_told_before_a_message_waits_for_it() {
     let other = broker(&format!("{}?subject=other.{{topic}}", server.url())).await;
     for broker in [&fixed, &any, &other] {
         let Err(CheckError::Unavailable(text)) = broker.check().await else {
-            panic!("there is no stream");
+            panic!("no stream exists");
         };
         assert!(text.contains("nats stream add"), "{text}");
     }
@@ -176,9 +176,9 @@ async fn a_token_or_a_key_lets_us_in() {
     let token = server("authorization { token: hush }\n");
     let ours = broker(&format!("nats://{}?token=hush", token.address())).await;
     let Err(CheckError::Unavailable(text)) = ours.check().await else {
-        panic!("there is no stream");
+        panic!("no stream exists");
     };
-    assert!(text.contains("there is no stream"), "we are in: {text}");
+    assert!(text.contains("no stream exists"), "we are in: {text}");
 
     // A key pair of NATS's own documentation.
     let seed = "SUACSSL3UAHUDXKFSNVUZRF5UHPMWZ6BFDTJ7M6USDXIEDNPPQYYYCU3VY";
@@ -195,9 +195,9 @@ async fn a_token_or_a_key_lets_us_in() {
     ))
     .await;
     let Err(CheckError::Unavailable(text)) = ours.check().await else {
-        panic!("there is no stream");
+        panic!("no stream exists");
     };
-    assert!(text.contains("there is no stream"), "we are in: {text}");
+    assert!(text.contains("no stream exists"), "we are in: {text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -479,7 +479,11 @@ async fn who_cannot_look_is_told_why() {
         streams.create_stream(config).await.expect("a stream");
     }
     for (url, topic, problem) in [
-        (&admin, "nothing", "no stream takes the subject \"nothing\""),
+        (
+            &admin,
+            "nothing",
+            "no stream matches the subject \"nothing\"",
+        ),
         (&admin, "work", "stream work is a work queue"),
         (&limited, "orders", "$JS.API.STREAM.INFO.orders: "),
     ] {

@@ -20,11 +20,11 @@ pub(crate) fn fault(error: &Error) -> Fault {
     match &*code {
         // Undefined table, undefined schema.
         "42P01" | "3F000" => Fault::Everybody(format!(
-            "{text}. Cure: make the tables as docs/brokers/postgres.md says"
+            "{text}. Hint: create the tables as described in docs/brokers/postgres.md"
         )),
         "42501" => Fault::Everybody(format!(
-            "{text}. Cure: grant select, insert on the table, and select, insert, update on the one of \
-             publishers"
+            "{text}. Hint: grant select, insert on the events table, and select, insert, update on \
+             the publishers table"
         )),
         // Data exceptions, constraints, and what triggers raise.
         code if ["22", "23", "P0"]

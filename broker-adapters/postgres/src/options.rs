@@ -21,12 +21,13 @@ pub static ADAPTER: Adapter = Adapter {
         OptionHelp {
             name: "table",
             default: "outbox_events",
-            text: "The table, with its schema or without. `…_publishers` beside it says who may write.",
+            text: "The events table, optionally schema-qualified. The table `…_publishers` next to \
+                   it records which relay may write.",
         },
         OptionHelp {
             name: "sslmode",
             default: "prefer",
-            text: "As everywhere in PostgreSQL: `disable`, `prefer`, `require`, `verify-ca` or `verify-full`.",
+            text: "As in libpq: `disable`, `prefer`, `require`, `verify-ca` or `verify-full`.",
         },
         Format::OPTION,
         Tls::OPTIONS[0],
@@ -66,9 +67,10 @@ pub static ADAPTER: Adapter = Adapter {
         libpq("pgbouncer", "false"),
     ],
     promises: Promises {
-        sent: "committed in that database",
-        order: "by `position`, which rises in the order of commits",
-        once: "one row for each message, as long as it stays there; relays that lost their lease are shut out",
+        sent: "committed in the target database",
+        order: "by `position`, which increases in commit order",
+        once: "one row per message, until the row is deleted; relays that lost their lease are \
+               fenced off",
     },
     configure: |address| Ok(Box::new(Options::of(address)?)),
 };
@@ -136,7 +138,9 @@ fn parameters(address: &Address) -> Result<Vec<(String, String)>, AddressError> 
     let (hosts, database) = (address.hosts(), address.path().trim_start_matches('/'));
     let has_host = !hosts.is_empty() || address.option("host").is_some();
     if !has_host || database.is_empty() || database.contains('/') {
-        return Err(address.error("write postgres://user:password@host:5432/database"));
+        return Err(address.error(
+            "expected a host and a database, as in postgres://user:password@host:5432/database",
+        ));
     }
     let decoded = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let names: Vec<_> = hosts.iter().map(|host| decoded(&host.name)).collect();
@@ -184,7 +188,8 @@ fn table(address: &Address) -> Result<Table, AddressError> {
     let parts: Vec<_> = name.split('.').collect();
     if parts.len() > 2 || !parts.iter().all(|part| legal(part)) {
         return Err(address.error(format!(
-            "table is {name:?}, it must be a name or schema.name, each of 1 to 48 bytes without quotes"
+            "table must be a name or schema.name, each part 1 to 48 bytes without quotes, not \
+             {name:?}"
         )));
     }
     Ok(Table {
@@ -220,7 +225,7 @@ mod tests {
             assert!(
                 error
                     .to_string()
-                    .contains("it must be a name or schema.name"),
+                    .contains("table must be a name or schema.name"),
                 "{error}"
             );
         }

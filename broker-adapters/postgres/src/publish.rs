@@ -98,7 +98,7 @@ impl TableBroker {
             end(connection, inserted).await
         };
         let stored = timeout(limit, storing).await.map_err(|_| {
-            let text = format!("the server does not answer within {limit:.0?}");
+            let text = format!("no response from the server within {limit:.0?}");
             Hitch::Stopped(Stopped::Outage(text))
         })?;
         if !matches!(stored, Err(Hitch::Stopped(Stopped::Outage(_)))) {
@@ -187,7 +187,8 @@ impl TableBroker {
         Ok(match newest.fetch_optional(connection).await? {
             Some((newer,)) if newer > fence.epoch => Stopped::Fenced { newer: Some(newer) },
             _ => Stopped::Outage(format!(
-                "{publishers} lacks the row ('', ''). Cure: insert into {publishers} values ('', '', 0)"
+                "{publishers} lacks the row ('', ''). Hint: insert into {publishers} values ('', \
+                 '', 0)"
             )),
         })
     }
@@ -287,7 +288,9 @@ impl Broker for TableBroker {
         match looked.map(|looked| looked.map_err(|error| fault(&error))) {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(Fault::Everybody(text) | Fault::OneMessage(text))) => unavailable(text),
-            Err(_) => unavailable(format!("it does not answer within {ANSWERS_WITHIN:?}")),
+            Err(_) => unavailable(format!(
+                "no response from the server within {ANSWERS_WITHIN:?}"
+            )),
         }
     }
 

@@ -57,13 +57,13 @@ impl From<Status> for Refusal {
             while let Some(source) = cause.source() {
                 cause = source;
             }
-            return Self::outage(format!("no answer from Pub/Sub: {cause}"));
+            return Self::outage(format!("no response from Pub/Sub: {cause}"));
         }
         let (code, text) = (status.code(), status.message());
         let colon = if text.is_empty() { "" } else { ": " };
         Self {
             code,
-            text: format!("Pub/Sub answered {code:?}{colon}{text}"),
+            text: format!("Pub/Sub returned {code:?}{colon}{text}"),
         }
     }
 }

@@ -66,9 +66,9 @@ impl Connection {
         let problem = match timeout(CONNECTED_WITHIN, connect(server, tls)).await {
             Ok(Ok(connection)) => return Ok(connection),
             Ok(Err(error)) => error.to_string(),
-            Err(_) => format!("no answer within {CONNECTED_WITHIN:?}"),
+            Err(_) => format!("no response within {CONNECTED_WITHIN:?}"),
         };
-        Err(format!("connect to Pub/Sub at {server}: {problem}"))
+        Err(format!("cannot connect to Pub/Sub at {server}: {problem}"))
     }
 
     /// Whether another one is needed.
@@ -81,7 +81,7 @@ impl Connection {
     /// and the connection ends with all calls: nothing of them is sent any more.
     pub async fn call<C: Call>(&self, request: tonic::Request<C>) -> Result<C::Answer, Refusal> {
         let silence = || {
-            let text = format!("Pub/Sub has said nothing for {:?}", C::SILENCE_MAX);
+            let text = format!("no response from Pub/Sub for {:?}", C::SILENCE_MAX);
             Err(Refusal::outage(text))
         };
         let mut grpc = Grpc::with_origin(Requests(self.requests.clone()), self.origin.clone())
@@ -118,7 +118,7 @@ async fn connect(server: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Connect
     let (requests, connection) = connecting.await?;
     tasks.execute(async move {
         if let Err(error) = connection.await {
-            tracing::debug!(%error, "the connection to Pub/Sub has ended");
+            tracing::debug!(%error, "the connection to Pub/Sub closed");
         }
     });
     Ok(Connection {

@@ -124,9 +124,11 @@ impl Credentials {
                     token_uri,
                 })
             }
-            File::Other => {
-                Err("it is neither the key of a service account nor the login of a user".to_owned())
-            }
+            File::Other => Err(
+                "unsupported credentials type: expected a service account key or user \
+                     credentials"
+                    .to_owned(),
+            ),
         }
     }
 }
@@ -150,7 +152,7 @@ impl Account {
         let random = SystemRandom::new();
         self.key
             .sign(&RSA_PKCS1_SHA256, &random, said.as_bytes(), &mut signature)
-            .map_err(|_| "the key of the service account cannot sign".to_owned())?;
+            .map_err(|_| "cannot sign with the service account key".to_owned())?;
         let grant = "urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Ajwt-bearer";
         let signature = BASE64.encode(signature);
         Ok(format!("grant_type={grant}&assertion={said}.{signature}"))

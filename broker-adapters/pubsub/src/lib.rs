@@ -41,9 +41,9 @@ pub static ADAPTER: Adapter = Adapter {
     example: "pubsub://my-project",
     options: OPTIONS,
     promises: Promises {
-        sent: "Google has stored the message in several zones",
-        order: "by key, which is the ordering key; subscriptions must ask for order",
-        once: "nothing: consumers drop repetitions by the message id",
+        sent: "stored by Google in several zones",
+        order: "the key is the ordering key; subscriptions must enable ordering",
+        once: "none",
     },
     configure: |address| Ok(Box::new(Options::of_address(address)?)),
 };
@@ -66,8 +66,8 @@ impl Endpoint for Options {
     /// Groups are subscriptions: whoever is to have all messages has one of his own.
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let Some(name) = &self.subscription else {
-            let problem = "a consumer reads one subscription: name it, as in \
-                           pubsub://my-project?subscription=billing";
+            let problem = "a consumer requires a subscription. Hint: set the `subscription` \
+                           option, as in pubsub://my-project?subscription=billing";
             return Err(ConnectError::Local(problem.into()));
         };
         let subscription = Subscription::new(Client::new(self)?, self.subscription_path(name));

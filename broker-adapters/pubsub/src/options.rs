@@ -11,22 +11,23 @@ pub const OPTIONS: &[OptionHelp] = &[
     OptionHelp {
         name: "topic",
         default: "`{topic}`",
-        text: "The topic of Pub/Sub that messages go to: a name, or a template with `{topic}` or `{key}`.",
+        text: "The Pub/Sub topic: a name, or a template with `{topic}` or `{key}`.",
     },
     OptionHelp {
         name: "subscription",
         default: "none",
-        text: "The subscription that a consumer reads. Publishing does not use it.",
+        text: "The subscription that a consumer reads. Not used for publishing.",
     },
     OptionHelp {
         name: "credentials",
-        default: "as Google's programs find them",
-        text: "A JSON file with the key of a service account.",
+        default: "Application Default Credentials",
+        text: "A JSON file with a service account key.",
     },
     OptionHelp {
         name: "endpoint",
         default: "`https://pubsub.googleapis.com`",
-        text: "Another address of the service: that of a region, or `http://localhost:8085` for the emulator.",
+        text: "A custom service URL: a regional endpoint, or `http://localhost:8085` for the \
+               emulator.",
     },
     Format::OPTION,
     // Our own certificate is of no use to Google: it asks for none.
@@ -52,7 +53,8 @@ pub struct Options {
 
 impl Options {
     pub fn of_address(address: &Address) -> Result<Self, AddressError> {
-        let example = "write the project, as in pubsub://my-project; options say the rest";
+        let example = "expected only a project ID, as in pubsub://my-project. Hint: use options \
+                       for other settings";
         let [project] = address.hosts() else {
             return Err(address.error(example));
         };
@@ -81,7 +83,8 @@ impl Options {
     /// Where `message` goes, or why it can go nowhere.
     pub fn topic_of(&self, message: &Pending) -> Result<String, String> {
         let name = self.topic.of(message);
-        let wrong = |problem| format!("it would go to the topic {name:?}, and {problem}");
+        let wrong =
+            |problem| format!("the message maps to the invalid topic name {name:?}: {problem}");
         legal(&name).map_err(wrong)?;
         Ok(self.topic_path(&name))
     }
@@ -119,7 +122,7 @@ fn endpoint(address: &Address) -> Result<Uri, AddressError> {
         matches!(endpoint.scheme_str(), Some("https" | "http")) && endpoint.path() == "/"
     });
     endpoint.ok_or_else(|| {
-        let problem = format!("endpoint is {text:?}, it must be https://host or http://host:port");
+        let problem = format!("endpoint must be https://host or http://host:port, not {text:?}");
         address.error(problem)
     })
 }
@@ -135,7 +138,8 @@ fn legal(name: &str) -> Result<(), String> {
     {
         true => Ok(()),
         false => Err(
-            "a name has 3 to 255 characters of A-Z a-z 0-9 - _ . ~ + %, begins with a letter, and not with goog"
+            "a name must have 3 to 255 characters from A-Z a-z 0-9 - _ . ~ + %, start with a \
+             letter, and not start with goog"
                 .to_owned(),
         ),
     }
@@ -170,8 +174,11 @@ mod tests {
             ("pubsub:shop", "as in pubsub://my-project"),
             ("pubsub://shop/orders", "as in pubsub://my-project"),
             ("pubsub://user:hush@shop", "as in pubsub://my-project"),
-            ("pubsub://shop?topic=7up", "a name has 3 to 255 characters"),
-            ("pubsub://shop?topic=google", "not with goog"),
+            (
+                "pubsub://shop?topic=7up",
+                "a name must have 3 to 255 characters",
+            ),
+            ("pubsub://shop?topic=google", "not start with goog"),
             ("pubsub://shop?endpoint=localhost:8085", "http://host:port"),
         ] {
             let error = options(address).expect_err(address).to_string();

@@ -163,8 +163,9 @@ impl PubsubBroker {
             Ok(granted) if granted.permissions.is_empty() => Err(Refusal {
                 code: Code::NotFound,
                 text: format!(
-                    "{topic} is missing, or this login lacks the right {PUBLISH}: create it with `gcloud pubsub \
-                     topics create`, or grant roles/pubsub.publisher"
+                    "{topic} does not exist, or these credentials lack the permission {PUBLISH}. \
+                     Hint: create it with `gcloud pubsub topics create`, or grant \
+                     roles/pubsub.publisher"
                 ),
             }),
             Err(refusal) if refusal.code == Code::Unimplemented => {

@@ -71,7 +71,7 @@ impl Held {
                 tracing::debug!(
                     subscription = self.path,
                     text,
-                    "a message is no longer ours"
+                    "this process no longer holds the message"
                 );
                 Ok(())
             }
@@ -97,7 +97,10 @@ impl Held {
         loop {
             tokio::time::sleep(SAID_EVERY).await;
             if let Err(error) = self.hold(HELD_SECONDS).await {
-                tracing::warn!(%error, "cannot keep messages from other processes");
+                tracing::warn!(
+                    %error,
+                    "cannot extend the ack deadline; other processes may receive the messages"
+                );
             }
         }
     }
@@ -159,7 +162,10 @@ impl Queue for Subscription {
             keeping.abort();
         }
         if let Err(error) = self.held.hold(0).await {
-            tracing::debug!(%error, "messages come again when they have been kept for long enough");
+            tracing::debug!(
+                %error,
+                "cannot release messages; they are redelivered after the ack deadline"
+            );
         }
     }
 }

@@ -51,7 +51,7 @@ struct Problem {
 impl Token {
     /// The errors do not show what was read.
     fn read(answer: &[u8], asked: Instant) -> Result<Self, String> {
-        let unreadable = "no token from Google: its answer cannot be read";
+        let unreadable = "cannot get a token from Google: invalid response";
         let answer: Answer = serde_json::from_slice(answer).map_err(|_| unreadable)?;
         let header = format!("Bearer {}", answer.access_token).parse();
         let mut header: MetadataValue<Ascii> = header.map_err(|_| unreadable)?;
@@ -99,7 +99,10 @@ impl Tokens {
         let token = match (self.ask().await, newest.take()) {
             (Ok(token), _) => token,
             (Err(error), Some(old)) if Instant::now() < old.ends => {
-                tracing::warn!(error, "no new token: the old one still holds for minutes");
+                tracing::warn!(
+                    error,
+                    "cannot renew the Google token; the current one is still valid"
+                );
                 Token {
                     renewed: Instant::now() + PAUSE,
                     ..old
@@ -130,7 +133,7 @@ impl Tokens {
                     format!(": {}: {}", problem.error, problem.error_description)
                 });
                 let problem = problem.unwrap_or_default();
-                Err(format!("no token from Google: {status}{problem}"))
+                Err(format!("cannot get a token from Google: {status}{problem}"))
             }
         }
     }
@@ -157,10 +160,10 @@ impl Tokens {
         }
         match self.credentials {
             Credentials::Machine { .. } => format!(
-                "no credentials: name a file in the option credentials or in GOOGLE_APPLICATION_CREDENTIALS; \
-                 without one this machine is asked, and it has none to give: {cause}"
+                "no credentials: no file is configured, and the metadata server provided none: \
+                 {cause}. Hint: set the `credentials` option or GOOGLE_APPLICATION_CREDENTIALS"
             ),
-            _ => format!("no token from Google: no answer: {cause}"),
+            _ => format!("cannot get a token from Google: no response: {cause}"),
         }
     }
 }

@@ -26,13 +26,16 @@ pub async fn connect(
             connected = connecting => match connected {
                 Ok(Ok(connection)) => return Ok(connection),
                 Ok(Err(error)) => error.to_string(),
-                Err(_) => format!("no answer within {each:?}"),
+                Err(_) => format!("no response within {each:?}"),
             },
             problem = stranger(&place) => problem,
         };
         problems.push(format!("{place}: {problem}"));
     }
-    Err(format!("connect to RabbitMQ at {}", problems.join("; ")))
+    Err(format!(
+        "cannot connect to RabbitMQ at {}",
+        problems.join("; ")
+    ))
 }
 
 async fn connect_to(

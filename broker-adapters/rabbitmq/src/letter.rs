@@ -55,12 +55,12 @@ impl Letter {
                 "CC" | "BCC" => format!("outbox-{name}").into(),
                 _ => name,
             };
-            let name = short("name of a header", name)?;
+            let name = short("header name", name)?;
             headers.insert(name, AMQPValue::LongString(value.into_owned().into()));
         }
         if bytes > frame_max {
             return Err(format!(
-                "its headers take about {bytes} bytes, and the server's frame_max is {frame_max}"
+                "the headers are about {bytes} bytes, above the server's frame_max of {frame_max}"
             ));
         }
         let own = message.headers.as_deref();
@@ -92,9 +92,8 @@ impl Letter {
 fn short(what: &str, text: impl Into<String>) -> Result<ShortString, String> {
     let text = text.into();
     let shown: String = text.chars().take(40).collect();
-    ShortString::try_new(text).map_err(|_| {
-        format!("its {what} {shown:?}… is longer than the 255 bytes that AMQP has for it")
-    })
+    ShortString::try_new(text)
+        .map_err(|_| format!("{what} {shown:?}… exceeds AMQP's limit of 255 bytes"))
 }
 
 /// What came out of `queue`. A message of another producer is known by its `message_id`, if it has one.

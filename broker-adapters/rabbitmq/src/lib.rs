@@ -42,23 +42,25 @@ pub static ADAPTER: Adapter = Adapter {
     options: &[
         OptionHelp {
             name: "exchange",
-            default: "RabbitMQ's default exchange",
-            text: "Where messages are published: a name, or a template with `{topic}` or `{key}`.",
+            default: "the default exchange",
+            text: "The exchange: a name, or a template with `{topic}` or `{key}`.",
         },
         OptionHelp {
             name: "routing_key",
             default: "`{topic}`",
-            text: "Their routing key, a template too. At the default exchange it is the queue's name.",
+            text: "The routing key: a name or a template. With the default exchange, it is the \
+                   queue name.",
         },
         OptionHelp {
             name: "queue",
             default: "none",
-            text: "The queue that a consumer reads. Publishing does not use it.",
+            text: "The queue that a consumer reads. Not used for publishing.",
         },
         OptionHelp {
             name: "mandatory",
             default: "true",
-            text: "`false` counts a message that no queue takes as sent. The delayed message exchange needs it.",
+            text: "`false` counts an unroutable message as sent. The delayed message exchange \
+                   requires `false`.",
         },
         OptionHelp {
             name: "heartbeat",
@@ -68,17 +70,17 @@ pub static ADAPTER: Adapter = Adapter {
         OptionHelp {
             name: "connection_timeout",
             default: "5000",
-            text: "Milliseconds to connect, for all servers together.",
+            text: "The connection timeout in milliseconds, shared by all servers.",
         },
         OptionHelp {
             name: "channel_max",
-            default: "the server's",
-            text: "The most channels on a connection.",
+            default: "set by the server",
+            text: "The maximum number of channels per connection.",
         },
         OptionHelp {
             name: "frame_max",
-            default: "the server's",
-            text: "The largest frame in bytes.",
+            default: "set by the server",
+            text: "The maximum frame size in bytes.",
         },
         OptionHelp {
             name: "auth_mechanism",
@@ -112,13 +114,13 @@ pub static ADAPTER: Adapter = Adapter {
         OptionHelp {
             name: "server_name_indication",
             default: "the host",
-            text: "The name that is sent to the server and that its certificate must have.",
+            text: "The TLS server name (SNI). The server's certificate must match it.",
         },
     ],
     promises: Promises {
-        sent: "every queue that it was routed to has confirmed it, on disk where the queue is durable",
-        order: "a key's next message is sent when the one before it is confirmed",
-        once: "nothing: consumers drop repetitions by the message id",
+        sent: "confirmed by every queue it was routed to; on disk if the queue is durable",
+        order: "one message per key in flight",
+        once: "none",
     },
     configure: |address| Ok(Box::new(Rabbit::of_address(address)?)),
 };
@@ -157,7 +159,7 @@ impl Endpoint for Rabbit {
     /// Groups are the server's affair: whoever is to have all messages has a queue of its own.
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let Some(name) = &self.options.queue else {
-            let problem = "a consumer reads one queue: name it by the option queue";
+            let problem = "a consumer requires a queue. Hint: set the `queue` option";
             return Err(ConnectError::Local(problem.into()));
         };
         let queue = RabbitQueue::new(self.options.clone(), self.connector()?, name);

@@ -55,13 +55,13 @@ impl Options {
     /// When something in it cannot be used.
     pub fn of_address(address: &Address) -> Result<Self, AddressError> {
         if address.hosts().is_empty() {
-            return Err(address.error("it names no server: write amqp://host:5672"));
+            return Err(address.error("missing host. Hint: use amqp://host:5672"));
         }
         let vhost = vhost(address)?;
         let query = query(address)?;
         let server = |host| server(address, host, &vhost, &query);
         let timeout: Option<NonZeroU32> =
-            address.value("connection_timeout", "a number of milliseconds above 0")?;
+            address.value("connection_timeout", "a positive number of milliseconds")?;
         let timeout = timeout.map(|millis| Duration::from_millis(millis.get().into()));
         let exchange = address.option("exchange").unwrap_or_default();
         let queue = address.option("queue");
@@ -105,15 +105,15 @@ pub fn tls(address: &Address) -> Result<Option<Tls>, AddressError> {
         private_key: file("private_key", "keyfile")?,
     };
     if tls.certificate.is_some() != tls.private_key.is_some() {
-        return Err(address.error("certificate and private_key belong together: give both"));
+        return Err(address.error("certificate and private_key must be set together"));
     }
     if address
         .option("verify")
         .is_some_and(|mode| mode != "verify_peer")
     {
         return Err(address.error(
-            "verify must be verify_peer: certificate verification cannot be disabled. Hint: set \
-             ca to the certificate of your authority",
+            "verify must be verify_peer: certificate verification cannot be disabled. Hint: set ca \
+             to your CA certificate",
         ));
     }
     let encrypted = address.scheme() == "amqps";
@@ -146,7 +146,7 @@ fn query(address: &Address) -> Result<AMQPQueryString, AddressError> {
 fn check_name(name: &str) -> Result<(), String> {
     match name.len() > MAX_SHORT_STRING_LENGTH {
         true => Err(format!(
-            "AMQP's names have at most {MAX_SHORT_STRING_LENGTH} bytes"
+            "an AMQP name may have at most {MAX_SHORT_STRING_LENGTH} bytes"
         )),
         false => Ok(()),
     }
@@ -156,10 +156,10 @@ fn check_name(name: &str) -> Result<(), String> {
 fn vhost(address: &Address) -> Result<String, AddressError> {
     let name = address.path().trim_start_matches('/');
     if name.contains('/') {
-        return Err(address.error("a / in the name of a virtual host must be written as %2F"));
+        return Err(address.error("a / in a virtual host name must be encoded as %2F"));
     }
     let decoded = percent_decode_str(name).decode_utf8();
-    let decoded = decoded.map_err(|_| address.error("the virtual host's name is no UTF-8"))?;
+    let decoded = decoded.map_err(|_| address.error("the virtual host name is not valid UTF-8"))?;
     Ok(match &*decoded {
         "" => "/".to_owned(),
         name => name.to_owned(),
@@ -218,8 +218,8 @@ mod tests {
     fn what_cannot_be_right_is_refused_with_the_cure() {
         let long = "x".repeat(256);
         for (address, part) in [
-            ("amqp:", "it names no server"),
-            ("amqp://a/b/c", "must be written as %2F"),
+            ("amqp:", "missing host"),
+            ("amqp://a/b/c", "must be encoded as %2F"),
             (&*format!("amqp://a?exchange={long}"), "at most 255 bytes"),
         ] {
             let Err(error) = options(address) else {

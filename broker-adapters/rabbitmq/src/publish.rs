@@ -74,13 +74,11 @@ impl RabbitBroker {
                 }
                 Ok(Receipt::Returned(text)) => (no_queue(&letter, &text), MOMENT),
                 Ok(Receipt::Rejected) => (
-                    held(
-                        "a queue has refused the message: it is full, or has just lost its leader",
-                    ),
+                    held("a queue rejected the message: it is full, or has just lost its leader"),
                     MOMENT,
                 ),
                 Err(Trouble::Silent) => (
-                    held("a queue does not confirm the message: it may have no leader"),
+                    held("a queue did not confirm the message: it may have no leader"),
                     WHILE,
                 ),
                 Err(Trouble::Connection(text)) => return Err(Stopped::Outage(text)),
@@ -107,7 +105,7 @@ fn no_queue(letter: &Letter, text: &str) -> Refusal {
         false => "",
     };
     held(&format!(
-        "{text}: no queue takes messages from exchange {:?} with routing key {:?}{hint}",
+        "{text}: no queue is bound to exchange {:?} with routing key {:?}{hint}",
         exchange.as_str(),
         routing_key.as_str()
     ))

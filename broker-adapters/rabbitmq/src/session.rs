@@ -31,8 +31,8 @@ const ANSWERS_WITHIN: Duration = Duration::from_secs(1);
 /// Channels of one connection; RabbitMQ allows 2,047. Beyond that they are closed and opened again.
 const LINES_MAX: usize = 500;
 /// What `connection.blocked` means.
-const BLOCKED: &str = "RabbitMQ takes no messages from anybody: its memory or disk is short \
-                       (rabbitmq-diagnostics alarms)";
+const BLOCKED: &str = "RabbitMQ has blocked all publishers because it is low on memory or disk \
+                       space. Hint: run `rabbitmq-diagnostics alarms`";
 
 /// What the server said of one message.
 #[derive(Debug, PartialEq)]
@@ -265,7 +265,7 @@ impl Session {
         match timeout(ANSWERS_WITHIN, self.connection.create_channel()).await {
             Ok(Ok(_)) => Silence::Queues,
             Ok(Err(error)) => Silence::Server(error.to_string()),
-            Err(_) => Silence::Server(format!("RabbitMQ has not answered for {SILENCE:?}")),
+            Err(_) => Silence::Server(format!("no response from RabbitMQ for {SILENCE:?}")),
         }
     }
 }

@@ -137,12 +137,15 @@ impl Queue for RabbitQueue {
         let Ok(settled) = timeout(SETTLED_WITHIN, join_all(settled)).await else {
             tracing::debug!(
                 queue = self.name,
-                "not acknowledged in time: it comes again"
+                "acknowledgement timed out; the messages will be redelivered"
             );
             return Ok(());
         };
         for error in settled.into_iter().filter_map(Result::err) {
-            tracing::debug!(queue = self.name, %error, "not acknowledged: it comes again");
+            tracing::debug!(
+                queue = self.name, %error,
+                "cannot acknowledge a message; it will be redelivered"
+            );
         }
         Ok(())
     }
@@ -151,7 +154,10 @@ impl Queue for RabbitQueue {
         if let Some(Reading { wanted, ended, .. }) = self.reading.lock().await.take() {
             drop(wanted);
             if let Err(error) = ended.await {
-                tracing::debug!(queue = self.name, %error, "the connection ends with its process");
+                tracing::debug!(
+                    queue = self.name, %error,
+                    "cannot close the connection; it closes when the process exits"
+                );
             }
         }
     }
@@ -165,6 +171,6 @@ async fn end(connection: Connection, consumer: Consumer, unwanted: oneshot::Rece
     let closed = timeout(CLOSED_WITHIN, connection.close(SUCCESS, "OK".into())).await;
     if !matches!(closed, Ok(Ok(()))) {
         let queue = consumer.queue();
-        tracing::debug!(%queue, "RabbitMQ did not say goodbye");
+        tracing::debug!(%queue, "RabbitMQ did not confirm the close");
     }
 }

@@ -216,7 +216,7 @@ fn an_alarm_is_an_outage_that_says_so_and_passes() {
             relay.until(|now| now.sent > 0).await;
             let _alarm = Alarm::raise(&stand);
             relay
-                .until(|now| now.said.contains("memory or disk is short"))
+                .until(|now| now.said.contains("low on memory or disk space"))
                 .await;
         };
         let (failed, ()) = tokio::join!(relay.send(sent.clone()), trouble);
@@ -301,7 +301,7 @@ fn tls_parameter_that_cannot_be_obeyed_is_rejected() {
         ("amqp://localhost?verify=verify_peer", "use amqps://"),
         ("amqps://localhost?verify=verify_none", "cannot be disabled"),
         ("amqps://localhost?ca=a&cacertfile=b", "the same option"),
-        ("amqps://localhost?certfile=a", "give both"),
+        ("amqps://localhost?certfile=a", "must be set together"),
     ] {
         let Err(error) = (ADAPTER.configure)(&address.parse().expect("an address")) else {
             panic!("{address} was accepted");

@@ -52,7 +52,7 @@ impl Marks for RedisMarks {
     fn at(address: &Address) -> Result<Self, ConnectError> {
         for option in ["stream", "maxlen", "format"] {
             if address.option(option).is_some() {
-                let problem = format!("{option} is for destinations, an inbox has no use for it");
+                let problem = format!("{option} applies only to destinations, not to an inbox");
                 return Err(address.error(problem).into());
             }
         }
@@ -156,7 +156,7 @@ impl RedisMarks {
         let found = Masters::found(&mut masters, &self.options).await;
         found.map_err(away)?;
         RwLockReadGuard::try_map(masters.downgrade(), Option::as_ref)
-            .map_err(|_| away("no server is known".to_owned()))
+            .map_err(|_| away("no server has been discovered".to_owned()))
     }
 }
 

@@ -32,28 +32,30 @@ pub static ADAPTER: Adapter = Adapter {
         OptionHelp {
             name: "stream",
             default: "{topic}",
-            text: "The key of a message's stream. `{topic}` stands for its topic, `{key}` for its key.",
+            text: "The stream's key: a name, or a template with `{topic}` or `{key}`.",
         },
         OptionHelp {
             name: "maxlen",
             default: "unbounded",
-            text: "Trims each stream to about so many entries, read or not (`MAXLEN ~`).",
+            text: "Trims each stream to about this many entries, including unread ones (`MAXLEN \
+                   ~`).",
         },
         OptionHelp {
             name: "replicas",
             default: "0",
-            text: "Replicas that have a message before it counts as sent (`WAIT`).",
+            text: "The number of replicas that must have a message before it counts as sent \
+                   (`WAIT`).",
         },
         OptionHelp {
             name: "fsync",
             default: "false",
-            text: "`true`: it is on the disk of the master and of those replicas too (`WAITAOF`, \
-                   Redis 7.2 or Valkey).",
+            text: "`true` also waits until the master and those replicas have the message on disk \
+                   (`WAITAOF`; Redis 7.2 or Valkey).",
         },
         OptionHelp {
             name: "sentinel_password",
             default: "none",
-            text: "The password of the sentinels, if they have one.",
+            text: "The password of the sentinels, if they require one.",
         },
         Format::OPTION,
         Tls::OPTIONS[0],
@@ -61,9 +63,10 @@ pub static ADAPTER: Adapter = Adapter {
         Tls::OPTIONS[2],
     ],
     promises: Promises {
-        sent: "by the master, on its disk with `appendfsync always`; `replicas` and `fsync` ask for more",
-        order: "by key: the next message goes when the one before is stored",
-        once: "nothing: what is repeated after a fault is stored again, and the inbox drops it",
+        sent: "stored by the master; on disk with `appendfsync always`; `replicas` and `fsync` \
+               require more",
+        order: "one message per key in flight",
+        once: "none",
     },
     configure: |address| Ok(Box::new(RedisAddress::of(address)?)),
 };
@@ -134,12 +137,12 @@ impl RedisAddress {
         let replicas = address.value("replicas", "0 to 16")?.unwrap_or(0);
         if replicas > REPLICAS_MAX {
             return Err(address.error(format!(
-                "replicas is {replicas}, it must be 0 to {REPLICAS_MAX}"
+                "replicas must be 0 to {REPLICAS_MAX}, not {replicas}"
             )));
         }
-        let maxlen = address.value("maxlen", "a number of entries, 1 or more")?;
+        let maxlen = address.value("maxlen", "a positive number of entries")?;
         if maxlen == Some(0) {
-            return Err(address.error("maxlen is 0, which would keep no message at all"));
+            return Err(address.error("maxlen must be at least 1: 0 would discard every message"));
         }
         let options = Options {
             deployment,
@@ -189,27 +192,25 @@ fn place(address: &Address, kind: &str) -> Result<(Deployment, i64), AddressErro
         "" => 0,
         number => number.parse().map_err(|_| {
             address.error(format!(
-                "its database is {number:?}, it must be a number, as in redis://host/0"
+                "the database must be a number, as in redis://host/0, not {number:?}"
             ))
         })?,
     };
     match (kind, address.hosts().len()) {
         ("", 1) => Ok((Deployment::Single, database)),
         ("", _) => Err(address.error(
-            "write one server, as in redis://host:6379; several are redis+cluster://a,b,c or \
-             redis+sentinel://a,b,c/master",
+            "expected exactly one server, as in redis://host:6379. Hint: for multiple servers, use \
+             redis+cluster://a,b,c or redis+sentinel://a,b,c/master",
         )),
         ("sentinel", 1..) if !master.is_empty() => {
             Ok((Deployment::Sentinel(master.to_owned()), database))
         }
         ("cluster", 1..) if database == 0 => Ok((Deployment::Cluster, 0)),
-        ("cluster", _) => {
-            Err(address.error("write redis+cluster://host:6379,host:6379 without a database"))
-        }
-        _ => {
-            Err(address
-                .error("write the sentinels and the master's name: redis+sentinel://a,b,c/main"))
-        }
+        ("cluster", _) => Err(address.error(
+            "expected cluster nodes and no database, as in redis+cluster://host:6379,host:6379",
+        )),
+        _ => Err(address
+            .error("expected sentinels and a master name, as in redis+sentinel://a,b,c/main")),
     }
 }
 
@@ -221,7 +222,8 @@ impl Endpoint for RedisAddress {
 
     async fn source(&self, group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let [stream] = &self.options.stream.known()[..] else {
-            let problem = "a consumer reads one stream: name it by the option stream";
+            let problem =
+                "a consumer requires a single stream. Hint: set the `stream` option to its name";
             return Err(ConnectError::Local(problem.into()));
         };
         let queue = RedisQueue::new(self.connectable()?, stream, group);
@@ -272,12 +274,12 @@ mod tests {
     #[test]
     fn an_address_that_cannot_be_right_is_refused_with_the_right_one() {
         for (address, problem) in [
-            ("redis:", "write one server"),
+            ("redis:", "expected exactly one server"),
             ("redis://a,b", "redis+cluster://a,b,c"),
-            ("redis://a/main", "it must be a number"),
-            ("redis+sentinel://a", "the master's name"),
-            ("redis+cluster://a/1", "without a database"),
-            ("redis://a?maxlen=0", "no message at all"),
+            ("redis://a/main", "database must be a number"),
+            ("redis+sentinel://a", "a master name"),
+            ("redis+cluster://a/1", "no database"),
+            ("redis://a?maxlen=0", "maxlen must be at least 1"),
             (
                 "redis://a?sentinel_password=x",
                 "requires redis+sentinel://",

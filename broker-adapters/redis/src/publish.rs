@@ -168,7 +168,7 @@ fn too_large(message: &Pending, server: &Server) -> Option<Failure> {
     (size > limit).then(|| Failure {
         class: Class::Permanent,
         text: format!(
-            "its payload has {size} bytes, and the server takes {limit} (proto-max-bulk-len)"
+            "the payload is {size} bytes, above the server's limit of {limit} (proto-max-bulk-len)"
         ),
     })
 }

@@ -190,7 +190,10 @@ impl Group {
         loop {
             tokio::time::sleep(GONE_AFTER / 4).await;
             if let Err(error) = self.set_idle(Duration::ZERO).await {
-                tracing::warn!(stream = &*self.stream, %error, "cannot keep entries from other processes");
+                tracing::warn!(
+                    stream = &*self.stream, %error,
+                    "cannot reset the idle time of pending entries; other processes may claim them"
+                );
             }
         }
     }
@@ -234,7 +237,10 @@ impl Queue for RedisQueue {
 
     async fn close(&self) {
         if let Err(error) = self.group.set_idle(2 * GONE_AFTER).await {
-            tracing::debug!(%error, "entries are taken over when they have been idle for long enough");
+            tracing::debug!(
+                %error,
+                "cannot release pending entries; other processes claim them after the idle timeout"
+            );
         }
     }
 }

@@ -91,7 +91,7 @@ impl Server {
             server.expect_login().await?;
             Ok(server)
         };
-        let late = |_| format!("{address}: no answer within {CONNECTED_WITHIN:?}");
+        let late = |_| format!("{address}: no response within {CONNECTED_WITHIN:?}");
         timeout(CONNECTED_WITHIN, connecting).await.map_err(late)?
     }
 
@@ -100,8 +100,8 @@ impl Server {
     async fn expect_login(&self) -> Result<(), String> {
         match self.ask(&cmd("PING")).await {
             Err(Refused::By(error)) if error.code() == "NOAUTH" => Err(format!(
-                "{}: {}: the address needs a login: user:password@, or :password@, before its servers \
-                 (for sentinels the option sentinel_password)",
+                "{}: {}. Hint: put user:password@ or :password@ before the servers in the address; \
+                 for sentinels, set the `sentinel_password` option",
                 self.address,
                 said(&error).trim_end_matches('.')
             )),
@@ -231,7 +231,7 @@ impl Server {
             {
                 (local > 0, copies)
             }
-            Ok(other) => return unconfirmed(format!("it answers {other:?}"), true),
+            Ok(other) => return unconfirmed(format!("unexpected response {other:?}"), true),
             Err(Refused::By(error)) if is_unsupported(&error) => {
                 return unconfirmed(said(&error), true);
             }
@@ -248,7 +248,7 @@ impl Server {
             true => {
                 format!("{copies} of {replicas} replicas have the messages after {COPIED_WITHIN:?}")
             }
-            false => format!("the messages are not on its disk after {COPIED_WITHIN:?}"),
+            false => format!("the messages are not on disk after {COPIED_WITHIN:?}"),
         };
         unconfirmed(format!("{}: {text}", self.address), false)
     }
@@ -264,7 +264,7 @@ impl Server {
         let mut unconfirmed = self.unconfirmed();
         unconfirmed.extend(messages.into_iter().map(Pending::identity));
         if unconfirmed.len() > limits::UNSETTLED_MAX {
-            self.give_up("too many messages lack their confirmation");
+            self.give_up("too many unconfirmed messages");
         }
     }
 
@@ -290,23 +290,26 @@ fn forgetting(
     let mut warnings = Vec::new();
     match (appendonly, appendfsync) {
         (Some("no"), _) => {
-            warnings.push("this Redis forgets messages when it restarts: set appendonly yes");
+            warnings.push("this Redis loses messages when it restarts. Hint: set appendonly yes");
         }
         // With this option the server itself answers for its disk.
         _ if asked.fsync => {}
         (Some(_), Some("always")) => {}
         (Some(_), Some(_)) => warnings.push(
-            "this Redis answers up to two seconds before it writes, and forgets that much when it is killed: set \
-             appendfsync always, or the option fsync = true",
+            "this Redis acknowledges writes up to two seconds before it persists them, and loses \
+             those writes if it is killed. Hint: set appendfsync always, or the option fsync = \
+             true",
         ),
         _ => warnings.push(
-            "whether this Redis keeps messages when it restarts is not known, for its user may not read settings: \
-             see that appendonly is yes, appendfsync always and maxmemory-policy noeviction, or grant +config|get",
+            "cannot check whether this Redis persists messages: the user may not read its \
+             configuration. Hint: verify appendonly yes, appendfsync always and maxmemory-policy \
+             noeviction, or grant +config|get",
         ),
     }
     if policy.is_some_and(|policy| policy.starts_with("allkeys")) {
         warnings.push(
-            "this Redis drops whole streams when its memory is full: set maxmemory-policy noeviction",
+            "this Redis evicts entire streams when its memory is full. Hint: set maxmemory-policy \
+             noeviction",
         );
     }
     warnings
@@ -327,22 +330,16 @@ mod tests {
                 false,
                 &[][..],
             ),
-            (None, None, None, false, &["not known"]),
+            (None, None, None, false, &["cannot check"]),
             (None, None, None, true, &[]),
-            (
-                Some("no"),
-                Some("always"),
-                None,
-                false,
-                &["forgets messages"],
-            ),
+            (Some("no"), Some("always"), None, false, &["loses messages"]),
             (Some("yes"), Some("everysec"), None, false, &["two seconds"]),
             (
                 Some("yes"),
                 Some("everysec"),
                 Some("allkeys-lru"),
                 true,
-                &["whole streams"],
+                &["entire streams"],
             ),
         ] {
             let warnings = forgetting(kept, synced, policy, asked(fsync));

@@ -166,7 +166,7 @@ impl Servers {
         let answers = <[Value; N]>::try_from(answers);
         answers
             .map(Some)
-            .map_err(|_| damaged("an answer is missing"))
+            .map_err(|_| damaged("a response is missing"))
     }
 }
 
@@ -253,7 +253,7 @@ impl FromStr for Id {
         let pair =
             pair.and_then(|(millis, number)| Some((millis.parse().ok()?, number.parse().ok()?)));
         let (millis, number) =
-            pair.ok_or_else(|| damaged(format!("{text:?} is no id of an entry")))?;
+            pair.ok_or_else(|| damaged(format!("{text:?} is not a valid entry ID")))?;
         Ok(Self(millis, number))
     }
 }

@@ -72,7 +72,7 @@ async fn a_forgotten_login_is_told_by_the_check_and_holds_up_messages_of_any_siz
         panic!("nobody has logged in");
     };
     assert!(
-        text.contains("NOAUTH") && text.contains("the address needs a login"),
+        text.contains("NOAUTH") && text.contains("Hint: put user:password@"),
         "{text}"
     );
     // More than somebody who is not logged in may send.

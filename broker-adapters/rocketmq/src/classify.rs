@@ -30,7 +30,7 @@ impl From<Unanswered> for Refusal {
             Fault::Call => Blame::Message(Class::Outage),
             Fault::Connection => Blame::Everybody,
         };
-        let text = format!("no answer from RocketMQ: {}", unanswered.text);
+        let text = format!("no response from RocketMQ: {}", unanswered.text);
         Self { blame, text }
     }
 }
@@ -45,7 +45,7 @@ pub fn done(status: Option<Status>) -> Result<(), Refusal> {
         OK => Ok(()),
         code => Err(Refusal {
             blame: blame(code, &status.message),
-            text: format!("RocketMQ answered {code}: {}", status.message),
+            text: format!("RocketMQ returned {code}: {}", status.message),
         }),
     }
 }

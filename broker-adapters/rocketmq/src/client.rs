@@ -58,13 +58,16 @@ impl Client {
                 connected = connecting => match connected {
                     Ok(Ok(client)) => return Ok(client),
                     Ok(Err(text)) => text,
-                    Err(_) => format!("no answer within {each:?}"),
+                    Err(_) => format!("no response within {each:?}"),
                 },
                 problem = stranger(&place) => problem,
             };
             problems.push(format!("{place}: {problem}"));
         }
-        Err(format!("connect to RocketMQ at {}", problems.join("; ")))
+        Err(format!(
+            "cannot connect to RocketMQ at {}",
+            problems.join("; ")
+        ))
     }
 
     async fn connect_to(
@@ -208,7 +211,7 @@ impl Client {
 pub fn silent(within: Duration) -> Unanswered {
     Unanswered {
         fault: Fault::Connection,
-        text: format!("it has been silent for {within:?}"),
+        text: format!("timed out after {within:?}"),
     }
 }
 

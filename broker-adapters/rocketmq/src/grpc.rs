@@ -70,7 +70,7 @@ impl Connection {
             .await?;
         let driver = tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection to RocketMQ has ended");
+                tracing::debug!(%error, "a connection to RocketMQ closed");
             }
         });
         Ok(Self {
@@ -103,7 +103,10 @@ impl Connection {
                 } else {
                     Fault::Connection
                 },
-                text: format!("the answer is no gRPC, but HTTP {}", head.status),
+                text: format!(
+                    "expected a gRPC response, but received HTTP {}",
+                    head.status
+                ),
             });
         }
         // Where there is nothing to answer, the end stands in the head.

@@ -37,9 +37,10 @@ pub static ADAPTER: Adapter = Adapter {
     example: "rocketmq://key:secret@localhost:8081",
     options: OPTIONS,
     promises: Promises {
-        sent: "stored by the broker, on disk and by its replicas as far as it waits for them itself",
-        order: "topics of the type FIFO, with the key as message group",
-        once: "nothing: consumers drop repetitions by the message id",
+        sent: "stored by the broker; on disk and replicated only if the broker is configured to \
+               wait for that",
+        order: "FIFO topics only; the key is the message group",
+        once: "none",
     },
     configure: |address| Ok(Box::new(Options::of_address(address)?)),
 };
@@ -64,7 +65,8 @@ impl Endpoint for Options {
 
     async fn source(&self, group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let Some(topic) = &self.only_topic else {
-            let problem = "a consumer reads one topic: name it by the option topic";
+            let problem =
+                "a consumer requires a single topic. Hint: set the `topic` option to its name";
             return Err(ConnectError::Local(problem.into()));
         };
         let group = name_of(group).map_err(|problem| ConnectError::Local(problem.into()))?;

@@ -221,7 +221,11 @@ impl Member {
     }
 
     fn pass_over(&self, Refusal { text, .. }: &Refusal) {
-        tracing::debug!(topic = self.topic, text, "a message is no longer ours");
+        tracing::debug!(
+            topic = self.topic,
+            text,
+            "this process no longer holds the message"
+        );
     }
 
     /// An error about our topic.

@@ -8,12 +8,13 @@ pub const OPTIONS: &[OptionHelp] = &[
     OptionHelp {
         name: "topic",
         default: "`{topic}`",
-        text: "RocketMQ's topic: a name, or a template with `{topic}` or `{key}`. A dot becomes a `-`.",
+        text: "The RocketMQ topic: a name, or a template with `{topic}` or `{key}`. Each dot \
+               becomes `-`.",
     },
     OptionHelp {
         name: "namespace",
         default: "none",
-        text: "The namespace of topics and groups, where a managed RocketMQ wants to know it.",
+        text: "The namespace of topics and groups, for managed services that require one.",
     },
     Format::OPTION,
     Tls::OPTIONS[0],
@@ -46,11 +47,14 @@ pub struct Options {
 impl Options {
     pub fn of_address(address: &Address) -> Result<Self, AddressError> {
         if address.hosts().is_empty() {
-            return Err(address.error("it names no server: write rocketmq://host:8081"));
+            return Err(address.error("missing host. Hint: use rocketmq://host:8081"));
         }
         let login = address.login();
         if login.is_some_and(|login| login.user.is_empty() || login.password.is_none()) {
-            return Err(address.error("a login is an access key and its secret: key:secret@host"));
+            return Err(address.error(
+                "incomplete credentials. Hint: use an access key and its secret, as in \
+                 key:secret@host",
+            ));
         }
         let servers = address.hosts().iter();
         let servers = servers.map(|host| (host.name.clone(), host.port.unwrap_or(PORT)));
@@ -93,7 +97,8 @@ pub fn name_of(name: &str) -> Result<String, String> {
     match (1..=NAME_BYTES_MAX).contains(&name.len()) && name.bytes().all(legal) {
         true => Ok(name),
         false => Err(format!(
-            "a name of RocketMQ has 1 to {NAME_BYTES_MAX} characters of A-Z a-z 0-9 _ - % |, not {name:?}"
+            "a RocketMQ name must have 1 to {NAME_BYTES_MAX} characters from A-Z a-z 0-9 _ - % |, \
+             not {name:?}"
         )),
     }
 }
@@ -131,7 +136,7 @@ mod tests {
     #[test]
     fn what_cannot_be_right_is_refused_with_the_cure() {
         for (address, part) in [
-            ("rocketmq:", "write rocketmq://host:8081"),
+            ("rocketmq:", "use rocketmq://host:8081"),
             ("rocketmq://key@a", "key:secret@host"),
             ("rocketmq://a?topic=a+b", "1 to 127 characters"),
         ] {

@@ -61,11 +61,11 @@ impl Takes {
     fn objection(self, wants_order: bool) -> Option<&'static str> {
         match self {
             Self::Alone if wants_order => Some(
-                "does not keep messages in order: make it a topic of the type FIFO, or set order = \"none\" for \
-                 this destination",
+                "does not preserve message order. Hint: change its type to FIFO, or set order = \
+                 \"none\" for this destination",
             ),
             Self::Others => Some(
-                "takes only delayed or transactional messages: send to a topic of the type FIFO or NORMAL",
+                "accepts only delayed or transactional messages. Hint: use a FIFO or NORMAL topic",
             ),
             _ => None,
         }
@@ -152,7 +152,7 @@ async fn find(client: &Client, topic: &str) -> Result<Takes, Refusal> {
 fn objected(topic: &str, objection: &str) -> Refusal {
     Refusal {
         blame: Blame::Topic,
-        text: format!("RocketMQ's topic {topic:?} {objection}"),
+        text: format!("RocketMQ topic {topic:?} {objection}"),
     }
 }
 

@@ -76,8 +76,11 @@ impl Reading {
         let keeps_order = |queue: &MessageQueue| queue.accept_message_types == [FIFO];
         if queues.iter().any(keeps_order) && !reading.registration.in_order {
             let (topic, group) = (&member.topic, &member.group);
-            tracing::warn!(%topic, %group, "the topic keeps messages in order, but this consumer group does not: \
-                           mqadmin updateSubGroup -g GROUP -o true");
+            tracing::warn!(
+                %topic, %group,
+                "the topic is ordered, but this consumer group is not. Hint: run `mqadmin \
+                 updateSubGroup -g GROUP -o true`"
+            );
         }
         Ok(reading)
     }
@@ -91,8 +94,8 @@ impl Reading {
         let first = brokers.values().next();
         if brokers.values().any(|proxy| Some(proxy) != first) {
             return Err(SourceError::Outage(format!(
-                "the brokers of topic {:?} have a proxy each, and none knows the messages of the others: connect to \
-                 proxies in cluster mode",
+                "each broker of topic {:?} has its own proxy (local mode), which cannot read from \
+                 the other brokers. Hint: connect to proxies in cluster mode",
                 member.topic
             )));
         }

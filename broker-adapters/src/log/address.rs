@@ -32,21 +32,22 @@ pub static ADAPTER: Adapter = Adapter {
         OptionHelp {
             name: "partitions",
             default: "16",
-            text: "Partitions of each topic that it makes.",
+            text: "The number of partitions for each topic that the relay creates.",
         },
         OptionHelp {
             name: "tls",
             default: "false",
-            text: "`true`: over TLS, which the files below imply. Of a served log only, as are they.",
+            text: "`true` enables TLS. Setting any of the files below implies it. TLS options \
+                   require `log://host:port`.",
         },
         Tls::OPTIONS[0],
         Tls::OPTIONS[1],
         Tls::OPTIONS[2],
     ],
     promises: Promises {
-        sent: "on the disk of the one broker",
-        order: "by key, in its partition",
-        once: "the log drops repetitions, and shuts out relays that lost their lease",
+        sent: "on the disk of the single broker",
+        order: "one partition per key",
+        once: "by the broker log, which also fences off relays that lost their lease",
     },
     configure: |address| Ok(Box::new(LogAddress::of(address)?)),
 };
@@ -67,20 +68,20 @@ impl LogAddress {
     fn of(address: &Address) -> Result<Self, AddressError> {
         let place = match address.hosts() {
             [] if address.path().is_empty() => {
-                return Err(address.error("it names no folder: write log:./path"));
+                return Err(address.error("missing directory. Hint: use log:./path"));
             }
             [] => Place::Folder(address.path().into()),
             _ => Place::Server(client(address)?),
         };
         if let (Place::Folder(_), Some(option)) = (&place, of_servers_only(address)) {
-            let text = format!("{option} is for a log that is served: log://host:port");
+            let text = format!("{option} requires a broker address. Hint: use log://host:port");
             return Err(address.error(text));
         }
         let mut options = LogBrokerOptions::default();
         let expected = format!("1 to {PARTITIONS_MAX}");
         if let Some(partitions) = address.value("partitions", &expected)? {
             if !(1..=PARTITIONS_MAX).contains(&partitions) {
-                let text = format!("partitions is {partitions}, it must be {expected}");
+                let text = format!("partitions must be {expected}, not {partitions}");
                 return Err(address.error(text));
             }
             options.partitions = partitions;
@@ -97,11 +98,12 @@ fn of_servers_only(address: &Address) -> Option<&'static str> {
 
 fn client(address: &Address) -> Result<ClientOptions, AddressError> {
     let ([host], "" | "/") = (address.hosts(), address.path()) else {
-        return Err(address
-            .error("write log://host:port for a broker, log:./path or log:/path for a folder"));
+        return Err(address.error(
+            "expected log://host:port for a broker, or log:./path or log:/path for a directory",
+        ));
     };
     if host.port.is_none() {
-        return Err(address.error("its port is missing: write log://host:port"));
+        return Err(address.error("missing port. Hint: use log://host:port"));
     }
     let mut client = ClientOptions::new(host.with_port(0));
     client.login = match address.login() {
@@ -111,7 +113,10 @@ fn client(address: &Address) -> Result<ClientOptions, AddressError> {
             Some(ClientLogin {
                 user: login.user.clone(),
                 password: password.ok_or_else(|| {
-                    address.error("write log://user:password@host:port, or no user at all")
+                    address.error(
+                        "missing password. Hint: use log://user:password@host:port, or omit the \
+                         user",
+                    )
                 })?,
             })
         }
@@ -258,16 +263,13 @@ mod tests {
     #[test]
     fn a_bad_address_says_what_is_wrong() {
         for (text, part) in [
-            ("log:", "names no folder"),
-            ("log://host:1/path", "write log://host:port"),
-            ("log://host", "port is missing"),
-            (
-                "log://shop@host:9092",
-                "write log://user:password@host:port",
-            ),
-            ("log://host:9092?tls=maybe", "it must be true or false"),
-            ("log://host:9092?certificate=x", "give both"),
-            ("log:x?tls=true", "tls is for a log that is served"),
+            ("log:", "missing directory"),
+            ("log://host:1/path", "expected log://host:port"),
+            ("log://host", "missing port"),
+            ("log://shop@host:9092", "use log://user:password@host:port"),
+            ("log://host:9092?tls=maybe", "tls must be true or false"),
+            ("log://host:9092?certificate=x", "must be set together"),
+            ("log:x?tls=true", "tls requires a broker address"),
             ("log:x?partitions=0", "must be 1 to"),
         ] {
             let error = LogAddress::of(&address(text)).expect_err(text).to_string();

@@ -182,15 +182,16 @@ impl LogBroker {
                 Stored::TooLarge { topic, limit } => {
                     if !topics.limit_batches(&topic, limit) {
                         let text = format!(
-                            "topic {topic} takes batches of {limit} bytes at most, and refuses smaller ones"
+                            "topic {topic} reports a batch size limit of {limit} bytes, but \
+                             rejects smaller batches"
                         );
                         return Err(Stopped::Outage(text));
                     }
                 }
                 Stored::NoKey { topic } => {
                     let text = format!(
-                        "topic {topic} is compacted, and takes no message without a key: change its cleanup.policy and \
-                         resend the message, or discard it"
+                        "topic {topic} is compacted and rejects messages without a key. Hint: \
+                         change its cleanup.policy and resend the message, or discard the message"
                     );
                     let failure = permanent(text);
                     let keyless = |m: &Pending| m.key.is_none() && m.topic == topic;
@@ -212,7 +213,8 @@ impl LogBroker {
                     let before = chosen.len();
                     chosen.retain(|p| outcomes[p.message].is_none());
                     if chosen.len() == before {
-                        let text = "the broker names duplicates that were not sent".to_owned();
+                        let text = "the broker reported duplicates that were not in the request"
+                            .to_owned();
                         return Err(Stopped::Outage(text));
                     }
                 }
@@ -261,8 +263,9 @@ impl LogBroker {
                     self.give_back(buffer);
                     let topic = topics.name(run[0].topic);
                     let text = format!(
-                        "the record takes {bytes} bytes, max.message.bytes of topic {topic} is {bytes_max}: \
-                         raise it and resend the message, or discard it"
+                        "the record is {bytes} bytes, but max.message.bytes of topic {topic} is \
+                         {bytes_max}. Hint: raise the limit and resend the message, or discard the \
+                         message"
                     );
                     return Err((first.message, permanent(text)));
                 }
@@ -325,7 +328,7 @@ impl LogBroker {
                     });
                     continue;
                 }
-                None => permanent(format!("topic {:?} is not there", message.topic)),
+                None => permanent(format!("topic {:?} does not exist", message.topic)),
             };
             failed.extend(domain.filter(|_| batch.ordered).map(|d| (d, ())));
             outcomes[n] = Some(Outcome::Failed(failure));
@@ -346,7 +349,7 @@ impl LogBroker {
 
     fn too_large(&self, bytes: usize) -> Failure {
         permanent(format!(
-            "the record takes up to {bytes} bytes, the log's limit is {}",
+            "the record is up to {bytes} bytes, above the broker log's limit of {}",
             self.record_bytes_max()
         ))
     }
@@ -423,7 +426,7 @@ fn leave_out(
     match chosen.len() < before {
         true => Ok(()),
         false => Err(Stopped::Outage(format!(
-            "{}; but that is none of these messages",
+            "{}; this error matches no message in the batch",
             failure.text
         ))),
     }

@@ -157,7 +157,7 @@ impl Remote {
             return Ok(Ok(partitions));
         }
         if let Some(why) = self.is_full() {
-            let text = format!("topic {name:?} is not there, and none can be made now: {why}");
+            let text = format!("topic {name:?} does not exist and cannot be created now: {why}");
             return Ok(Err(passing(text)));
         }
         match self

@@ -21,7 +21,9 @@ static OPEN_LOGS: Mutex<Option<HashMap<PathBuf, Weak<Log>>>> = Mutex::const_new(
 pub async fn open_log(address: &Address) -> Result<Arc<Log>, ConnectError> {
     match folder(address)? {
         Some(path) => open(&path).await,
-        None => Err(address.error("it names no folder: write log:./path").into()),
+        None => Err(address
+            .error("missing directory. Hint: use log:./path")
+            .into()),
     }
 }
 

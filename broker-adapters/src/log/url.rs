@@ -46,7 +46,8 @@ pub async fn open_log(url: &str) -> Result<Arc<Log>, ConnectError> {
 fn parse(url: &str) -> Result<Address, ConnectError> {
     let address: Address = url.parse()?;
     if !ADAPTER.schemes.contains(&address.scheme()) {
-        let problem = "it is not the bundled log. Hint: write log:./path or log://host:port";
+        let problem =
+            "not an address of the bundled broker. Hint: use log:./path or log://host:port";
         return Err(address.error(problem).into());
     }
     address.expect_options(ADAPTER.options)?;

@@ -35,7 +35,10 @@ pub async fn remove_old(client: Client, places: Places, first: NaiveDate) {
         Ok::<(), Error>(())
     };
     if let Err(error) = removed.await {
-        tracing::debug!(%days, %error, "old marks are left for the next time");
+        tracing::debug!(
+            %days, %error,
+            "cannot delete old inbox entries; the next cleanup will retry"
+        );
     }
 }
 

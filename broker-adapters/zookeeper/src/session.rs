@@ -31,7 +31,7 @@ impl Session {
     pub fn new(address: &Address) -> Result<Self, ConnectError> {
         if address.scheme() != "zookeeper" {
             return Err(address
-                .error("it must begin with zookeeper:// for this inbox")
+                .error("this inbox requires a zookeeper:// address")
                 .into());
         }
         address.expect_options(&[])?;
@@ -39,7 +39,7 @@ impl Session {
         let servers = hosts.collect::<Vec<_>>().join(",");
         if servers.is_empty() {
             return Err(address
-                .error("name a server, as in zookeeper://host:2181")
+                .error("missing host. Hint: use zookeeper://host:2181")
                 .into());
         }
         let folder = match address.path().trim_end_matches('/') {
@@ -70,7 +70,7 @@ impl Session {
         }
         let connected = connector.connect(&self.servers).await;
         let connected = connected.map_err(|error| {
-            let text = format!("connect to ZooKeeper at {}: {error}", self.servers);
+            let text = format!("cannot connect to ZooKeeper at {}: {error}", self.servers);
             InboxError::Outage(text.into())
         })?;
         Ok(client.insert(connected).clone())
@@ -80,10 +80,12 @@ impl Session {
     pub async fn failed(&self, client: &Client, path: &str, error: Error) -> InboxError {
         if !is_away(&error) {
             let cure = match error {
-                Error::NoAuth => ": nodes there belong to another user",
+                Error::NoAuth => ": the nodes belong to another user",
                 _ => "",
             };
-            return InboxError::Other(format!("ZooKeeper refuses {path}: {error}{cure}").into());
+            return InboxError::Other(
+                format!("ZooKeeper rejected a request for {path}: {error}{cure}").into(),
+            );
         }
         let mut current = self.client.lock().await;
         let is_current = |current: &Client| current.session_id() == client.session_id();

@@ -222,7 +222,7 @@ mod tests {
     fn a_value_that_checks_itself_is_refused_with_line_and_column() {
         let error = error_of("[relay]\nlease_ttl = \"10\"\n");
         assert!(
-            error.starts_with("outbox.toml:2:13: relay.lease_ttl: \"10\" is not a length"),
+            error.starts_with("outbox.toml:2:13: relay.lease_ttl: \"10\" is not a duration"),
             "{error}"
         );
         let error =

@@ -103,7 +103,7 @@ async fn nodes_of_another_user_are_an_error_that_names_them() {
         panic!("{refused:?}");
     };
     let problem = problem.to_string();
-    let expected = "nodes there belong to another user";
+    let expected = "the nodes belong to another user";
     assert!(problem.contains("/outbox/mailer/claimed/") && problem.ends_with(expected));
 }
 

@@ -124,12 +124,15 @@ impl Journal {
                 Some(Err(KafkaError::PartitionEOF(_))) if end == End::Now => return Ok(()),
                 // It goes on by itself: a connection that broke, a group that nobody asks for.
                 Some(Err(error)) => {
-                    tracing::debug!(%error, topic = self.topic, "reading positions")
+                    tracing::debug!(
+                        %error, topic = self.topic,
+                        "error while reading the positions topic"
+                    )
                 }
                 None => {}
             }
         }
-        Err(self.unusable("it takes long to read"))
+        Err(self.unusable("the read timed out"))
     }
 
     /// `None` of another store with a destination of this name.
@@ -141,8 +144,8 @@ impl Journal {
         position.map(Some).ok_or_else(|| {
             let (topic, offset) = (&self.topic, message.offset());
             let text = format!(
-                "topic {topic:?} has a record at offset {offset} that this version cannot read: update it, \
-                 or give the positions a topic of their own"
+                "topic {topic:?} has a record at offset {offset} that this version cannot read. \
+                 Hint: upgrade outbox, or set the `positions` option to a dedicated topic"
             );
             Stopped::Outage(text)
         })
@@ -199,7 +202,7 @@ impl Journal {
 
     fn unusable(&self, problem: &str) -> Stopped {
         Stopped::Outage(format!(
-            "topic {:?}, which exactly_once needs: {problem}",
+            "topic {:?}, required by exactly_once: {problem}",
             self.topic
         ))
     }

@@ -79,7 +79,7 @@ impl Broker for OnceBroker {
                 // Kafka says that somebody came after us. Only the positions know who leads.
                 Err(Stopped::Fenced { newer: None }) if !was_shut_out => was_shut_out = true,
                 Err(Stopped::Fenced { newer: None }) => {
-                    let text = "another relay publishes for this destination at the same time";
+                    let text = "another relay is publishing to this destination concurrently";
                     break Some(Stopped::Outage(text.to_owned()));
                 }
                 Err(stopped) => break Some(stopped),

@@ -82,7 +82,8 @@ impl Reader {
                 None if !page.records.is_empty() => break,
                 None if heard.elapsed() > SILENCE_MAX => {
                     let name = &self.topic.name;
-                    let text = format!("topic {name:?} gives nothing for {SILENCE_MAX:?}");
+                    let text =
+                        format!("reading topic {name:?} returned no records for {SILENCE_MAX:?}");
                     return Err(SourceError::Outage(text));
                 }
                 None => {}
@@ -107,7 +108,7 @@ impl Reader {
                         return Err(SourceError::Permanent(text));
                     }
                     // It connects again by itself; and nobody needs the group that it may not ask about.
-                    _ => tracing::debug!(%error, "reading goes on"),
+                    _ => tracing::debug!(%error, "read error; continuing"),
                 },
             }
         }
@@ -141,8 +142,8 @@ impl Topic {
         let has_hole = message.offset() > partition.next;
         if has_hole && self.compacts.is_none() {
             return Err(SourceError::Permanent(format!(
-                "topic {:?} has holes, of transactions or of compaction, and nobody tells us which: grant \
-                 DescribeConfigs on it",
+                "topic {:?} has missing offsets, and its configuration is needed to distinguish \
+                 transaction markers from compaction. Hint: grant DescribeConfigs on the topic",
                 self.name
             )));
         }
@@ -176,8 +177,8 @@ fn first_held(
         }
         if began.elapsed() > OPEN_MAX {
             return Err(SourceError::Outage(format!(
-                "somebody's transaction hides what follows offset {readable} of partition {partition} of topic \
-                 {topic:?}: it was open for {OPEN_MAX:?}"
+                "cannot read past offset {readable} of partition {partition} of topic {topic:?}: a \
+                 transaction has been open for {OPEN_MAX:?}"
             )));
         }
         std::thread::sleep(LOOK_EVERY);

@@ -107,11 +107,11 @@ fn take(client: &Client, offset: i64, bytes_max: usize) -> Result<Stretch, Sourc
             Some(Err(KafkaError::PartitionEOF(_))) => break,
             Some(Err(error)) if code(&error) == Code::AutoOffsetReset => break,
             // It connects again by itself; and nobody needs the group that it may not ask about.
-            Some(Err(error)) => tracing::debug!(%error, "reading goes on"),
+            Some(Err(error)) => tracing::debug!(%error, "read error; continuing"),
             None => {}
         }
         if records.is_empty() && began.elapsed() > PATIENCE {
-            let text = format!("it gives nothing for {PATIENCE:?}");
+            let text = format!("the read returned no records for {PATIENCE:?}");
             return Err(SourceError::Outage(text));
         }
     }

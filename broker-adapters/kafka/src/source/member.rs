@@ -153,7 +153,7 @@ fn serve(client: &Client, shared: &Shared) {
     }
     drop(assigned);
     if resumed.count() > 0 && client.resume(&resumed).is_err() {
-        tracing::debug!("partitions to resume have gone");
+        tracing::debug!("cannot resume partitions that are no longer assigned");
     }
     for (of, offset) in seeks {
         let reading = seek(client, &of, offset);
@@ -167,7 +167,10 @@ fn serve(client: &Client, shared: &Shared) {
                 shared.tell();
             }
             (Some(_), Err(error)) => {
-                tracing::debug!(%error, topic = &*of.topic, of.partition, offset, "not read yet");
+                tracing::debug!(
+                    %error, topic = &*of.topic, of.partition, offset,
+                    "cannot seek yet"
+                );
                 assigned.has_wishes = true;
             }
             _ => {}

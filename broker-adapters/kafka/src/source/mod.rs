@@ -82,7 +82,7 @@ impl KafkaSource {
         let client = lock(&self.member).as_ref().map(Member::client);
         let Some(client) = client else {
             return Err(SourceError::Permanent(
-                "no partition was asked for yet".to_owned(),
+                "no partitions have been requested yet".to_owned(),
             ));
         };
         let answer = tokio::task::spawn_blocking(move || question(&client)).await;
@@ -110,7 +110,8 @@ impl Source for KafkaSource {
             .is_err()
         {
             let problem = self.shared.assigned().problem.clone();
-            let problem = problem.unwrap_or_else(|| "the group gives no partitions".to_owned());
+            let problem = problem
+                .unwrap_or_else(|| "the consumer group has not assigned partitions".to_owned());
             return Err(SourceError::Outage(problem));
         }
         let mut told = lock(&self.told);

@@ -33,7 +33,9 @@ impl Topology {
                 Err(error) => found = found.map_err(|_| format!("{address}: {error}")),
             }
         }
-        found.map_err(|problem| format!("no server tells who is in the cluster: {problem}"))
+        found.map_err(|problem| {
+            format!("cannot get the cluster topology from any server: {problem}")
+        })
     }
 
     /// Also returns whether the server reports its cluster as down.
@@ -50,9 +52,9 @@ impl Topology {
     /// Parses `CLUSTER SLOTS`: each range has its first and last slot, its master and its replicas.
     pub fn parse(response: &Value, asked: &str) -> Result<Self, String> {
         let Value::Array(ranges) = response else {
-            return Err(format!("it is in no cluster: {response:?}"));
+            return Err(format!("the server is not part of a cluster: {response:?}"));
         };
-        let unexpected = || format!("it answers {response:?}");
+        let unexpected = || format!("unexpected response {response:?}");
         let (mut shards, mut slots) = (Vec::<Shard>::new(), Vec::new());
         for range in ranges {
             let Some([_, Value::Int(last), master, replicas @ ..]) = range.as_sequence() else {
@@ -73,7 +75,7 @@ impl Topology {
         }
         slots.sort_unstable();
         match shards.is_empty() {
-            true => Err("no server of the cluster has any slots".to_owned()),
+            true => Err("no server in the cluster has slots assigned".to_owned()),
             false => Ok(Self { shards, slots }),
         }
     }

@@ -257,7 +257,7 @@ fn replica(options: &Options, address: &str) -> Witness {
 }
 
 fn replacing(name: &str) -> String {
-    format!("the sentinels are replacing the master {name:?}")
+    format!("Sentinel is failing over the master {name:?}")
 }
 
 fn with_port(host: &str, port: u16) -> String {

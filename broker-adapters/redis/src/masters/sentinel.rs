@@ -44,7 +44,7 @@ pub(super) async fn master(sentinels: &[Witness], name: &str) -> Result<Option<S
         }
     }
     let master = newest.map(|(_, master)| master);
-    master.ok_or_else(|| format!("no sentinel names the master: {problem}"))
+    master.ok_or_else(|| format!("no sentinel returned the master's address: {problem}"))
 }
 
 /// The epoch of one sentinel, and its master unless that is down or being replaced.
@@ -54,7 +54,7 @@ fn decision(answer: Value) -> Result<(u64, Option<String>), String> {
     let value = |name: &str| master.get(name).map_or("", String::as_str);
     let (epoch, port) = (value("config-epoch").parse(), value("port").parse());
     let (Ok(epoch), Ok(port)) = (epoch, port) else {
-        return Err(format!("it answers {master:?}"));
+        return Err(format!("unexpected response {master:?}"));
     };
     // One that is replacing it has the next decision.
     match ["o_down", "failover_in_progress"]

@@ -141,8 +141,16 @@ impl Task {
         if let Some(member) = member {
             match timeout(LEAVE_MAX, self.client.leave(&member)).await {
                 Ok(Ok(())) => tracing::debug!(group = self.group, "left the group"),
-                Ok(Err(error)) => tracing::debug!(group = self.group, %error, "left silently"),
-                Err(_) => tracing::debug!(group = self.group, "left silently"),
+                Ok(Err(error)) => {
+                    tracing::debug!(
+                        group = self.group, %error,
+                        "left the group without notifying the broker"
+                    )
+                }
+                Err(_) => tracing::debug!(
+                    group = self.group,
+                    "left the group without notifying the broker"
+                ),
             }
         }
     }
@@ -170,7 +178,7 @@ impl Task {
     }
 
     fn failed(&self, error: &ClientError) {
-        tracing::debug!(group = self.group, %error, "the group cannot be joined now");
+        tracing::debug!(group = self.group, %error, "cannot join the group");
         self.standing
             .send_modify(|s| s.problem = Some(error.to_string()));
     }

@@ -64,7 +64,7 @@ impl Source for Onlooker {
         _next: &[(TopicPartition, i64)],
     ) -> Result<(), SourceError> {
         Err(SourceError::Permanent(
-            "who only looks commits nothing".to_owned(),
+            "a read-only source cannot commit offsets".to_owned(),
         ))
     }
 }

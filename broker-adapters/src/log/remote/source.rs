@@ -300,7 +300,7 @@ impl Source for RemoteLogSource {
     ) -> Result<(), SourceError> {
         let Some(membership) = self.membership.get() else {
             return Err(SourceError::Permanent(
-                "no partition was asked for yet".to_owned(),
+                "no partitions have been requested yet".to_owned(),
             ));
         };
         let mut standing = membership.watch();
@@ -433,7 +433,7 @@ pub(super) fn outage(error: &ClientError) -> SourceError {
 
 fn gone(of: &TopicPartition) -> SourceError {
     let text = format!(
-        "there is no partition {} of topic {:?}",
+        "partition {} of topic {:?} does not exist",
         of.partition, of.topic
     );
     SourceError::Permanent(text)

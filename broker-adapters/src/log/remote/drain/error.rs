@@ -12,7 +12,7 @@ pub enum DrainError {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The wide topic does not take the records.
-    #[error("move records to topic {to_topic}: {refusal}")]
+    #[error("cannot move records to topic {to_topic}: {refusal}")]
     Publish {
         /// The wide topic.
         to_topic: String,
@@ -21,7 +21,7 @@ pub enum DrainError {
         refusal: PublishRefusal,
     },
     /// Some record batch cannot be read.
-    #[error("read topic {topic}: {problem}")]
+    #[error("cannot read topic {topic}: {problem}")]
     Unreadable {
         /// The narrow topic.
         topic: String,
@@ -30,7 +30,8 @@ pub enum DrainError {
     },
     /// A topic cannot be drained into itself.
     #[error(
-        "drain topic {topic} into itself. Cure: name another topic, which is made if it is not there"
+        "cannot drain topic {topic} into itself. Hint: choose another target topic; it is created \
+         if it does not exist"
     )]
     SameTopic {
         /// The topic.
@@ -38,8 +39,9 @@ pub enum DrainError {
     },
     /// The narrow topic was deleted on the way.
     #[error(
-        "drain topic {topic}: it was deleted meanwhile, and what is there under its name now is another one. Cure: to drain that, \
-         run `outbox publisher forget {publisher}`, then this again"
+        "cannot drain topic {topic}: it was deleted and re-created during the drain. Hint: to \
+         drain the new topic, run `outbox publisher forget {publisher}`, then run this command \
+         again"
     )]
     Deleted {
         /// The narrow topic.
@@ -49,8 +51,9 @@ pub enum DrainError {
     },
     /// An earlier drain is not over.
     #[error(
-        "drain group {group:?}: what it had not read of topic {topic} was moved to topic {to_topic}, and is not read there \
-         yet. Cure: drain into {to_topic}; if that is gone, put the group back to where it had read: `outbox group \
+        "cannot drain group {group:?}: its unread records of topic {topic} were already moved to \
+         topic {to_topic}, and have not been read there yet. Hint: drain into {to_topic}; if that \
+         topic was deleted, rewind the group to its last read position with `outbox group \
          reset-offsets {group} --topic {topic}`"
     )]
     Elsewhere {
@@ -63,8 +66,8 @@ pub enum DrainError {
     },
     /// The wide topic takes no batches of this size.
     #[error(
-        "move a record to topic {to_topic}: it takes batches of {limit} bytes at most. Cure: `outbox topic alter \
-         {to_topic} --set max.message.bytes={}`",
+        "cannot move a record to topic {to_topic}: its batch size limit is {limit} bytes. Hint: \
+         run `outbox topic alter {to_topic} --set max.message.bytes={}`",
         limits::BATCH_BYTES_MAX
     )]
     TooLarge {
@@ -75,8 +78,9 @@ pub enum DrainError {
     },
     /// A compressed record is larger than any topic takes it uncompressed.
     #[error(
-        "move the record at offset {offset} of partition {partition} of topic {topic}: uncompressed it takes {bytes} bytes, \
-         and a topic takes {} at most. Cure: let the group read it where it is, then run this again",
+        "cannot move the record at offset {offset} of partition {partition} of topic {topic}: it \
+         is {bytes} bytes uncompressed, and no topic accepts more than {}. Hint: let the group \
+         consume it from the original topic, then run this command again",
         limits::BATCH_BYTES_MAX
     )]
     Unmovable {
@@ -90,15 +94,16 @@ pub enum DrainError {
         bytes: usize,
     },
     /// Another drain of the same group goes on.
-    #[error("drain group {group:?}: another drain of it was started, and goes on")]
+    #[error("stopped draining group {group:?}: another drain of this group has taken over")]
     Replaced {
         /// The group.
         group: String,
     },
     /// Consumers would read the narrow topic beside the mover: a key's records would come to them out of order.
     #[error(
-        "drain group {group:?}: other members of it read topic {topic} ({theirs} of {partitions} partitions). Cure: let all \
-         its consumers read {to_topic} instead, then run this again"
+        "cannot drain group {group:?}: other members are reading topic {topic} ({theirs} of \
+         {partitions} partitions). Hint: switch all its consumers to {to_topic}, then run this \
+         command again"
     )]
     Shared {
         /// The group.
@@ -114,7 +119,8 @@ pub enum DrainError {
     },
     /// The wide topic is there, and not as it was asked for.
     #[error(
-        "drain into topic {to_topic}: it has {partitions} partitions already. Cure: name that number, or another topic"
+        "cannot drain into topic {to_topic}: it already has {partitions} partitions. Hint: pass \
+         that partition count, or choose another topic"
     )]
     OtherWidth {
         /// The wide topic.

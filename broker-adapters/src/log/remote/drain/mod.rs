@@ -176,7 +176,7 @@ impl Drain {
     pub async fn step(&mut self) -> Result<DrainStep, DrainError> {
         match self.try_step().await {
             Err(error) if error.is_outage() => {
-                tracing::debug!(%error, "the broker is away");
+                tracing::debug!(%error, "the broker is unavailable");
                 sleep(PAUSE).await;
                 Ok(DrainStep::Away)
             }
@@ -355,7 +355,7 @@ impl Drain {
                     topic = &*place.0,
                     partition = place.1,
                     first,
-                    "records have expired unread"
+                    "records expired before they were read"
                 );
                 self.next.insert(place, first);
                 expired = true;
