@@ -92,7 +92,7 @@ fn a_value_of_the_broker_out_of_bounds_is_named_with_the_bounds() {
         ),
         (
             "advertise = \"http://localhost:9092\"",
-            "2:13: broker.advertise: \"http://localhost:9092\" is not a host and a port",
+            "2:13: broker.advertise: \"http://localhost:9092\" is not a host and port",
         ),
         (
             "expire = \"soon\"",
@@ -307,7 +307,7 @@ fn what_a_broker_would_refuse_is_refused_before_it_is_started() {
     let rule =
         "[[broker.allow]]\nusers = [\"shop\"]\noperations = [\"write\"]\ntopics = [\"orders.*\"]\n";
     for (file, problem) in [
-        (rule.to_owned(), "nobody could prove"),
+        (rule.to_owned(), "no client can authenticate"),
         (format!("{user}{user}"), "two users named \"shop\""),
         (
             format!("{user}[broker.tls]\ncertificate = \"a.pem\"\nkey = \"a.key\"\n"),

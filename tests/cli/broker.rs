@@ -311,7 +311,7 @@ fn a_new_topic_is_as_the_broker_is_configured_unless_its_creator_says_otherwise(
     served
         .run(&wrong)
         .ended_with(7)
-        .complained("expire is \\\"soon\\\", it must be true or false");
+        .complained("expire is \\\"soon\\\", but must be true or false");
 }
 
 /// What a group has committed for each partition, and how far it is behind.
@@ -458,7 +458,7 @@ fn users_are_taken_over_from_the_configuration_without_a_restart() {
     let partitions = "[broker]\npartitions = 3\n".to_owned();
     place.write("outbox.toml", partitions + &user("ada") + &user("grace"));
     served.broker.signal(rustix::process::Signal::HUP);
-    logged(&place, "took over users, rules and ");
+    logged(&place, "reloaded users, rules and ");
     let told = logged(&place, "only a restart takes it over ");
     assert_eq!(told, "setting=\"broker.partitions\"");
     list("grace").ended_with(0);

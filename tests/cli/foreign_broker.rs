@@ -62,7 +62,7 @@ fn a_foreign_broker_is_a_mistake_in_the_configuration() {
             .ended_with(3)
             .complained("destination \"orders\"")
             .complained("it is not the bundled log broker")
-            .complained("Cure: ");
+            .complained("Hint: ");
     }
 }
 

@@ -153,7 +153,7 @@ fn verify_tells_whether_the_folder_is_whole() {
     nowhere.ended_with(8).complained("nowhere");
     for command in ["verify", "repair"] {
         let above = place.run(&["log", command, "--dir", "outbox-data"]);
-        above.ended_with(8).complained("there is no log");
+        above.ended_with(8).complained("contains no broker log");
     }
 }
 

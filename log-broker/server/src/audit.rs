@@ -282,7 +282,7 @@ impl Drop for Lines {
         if let Some(thread) = self.thread.take()
             && thread.join().is_err()
         {
-            tracing::error!("the thread of the audit log panicked");
+            tracing::error!("the audit log thread panicked");
         }
     }
 }
@@ -309,7 +309,11 @@ impl Writer {
         while let Ok(first) = lines.recv() {
             let written = self.write(&first, lines);
             if let (Err(error), false) = (&written, failed) {
-                tracing::error!(%error, path = %self.path.display(), "the audit log is not written");
+                tracing::error!(
+                    %error,
+                    path = %self.path.display(),
+                    "failed to write the audit log"
+                );
             }
             failed = written.is_err();
         }

@@ -146,7 +146,7 @@ impl Broker {
         let changes = reloaded?;
         forget_replaced(&self.shared.log, &users).await;
         for (event, on) in &changes {
-            tracing::info!(event, on, "changed by the configuration");
+            tracing::info!(event, on, "applied a configuration change");
             self.shared.audit.note(&Event {
                 user: "",
                 peer: self.local_addr,
@@ -157,7 +157,7 @@ impl Broker {
         }
         tracing::info!(
             changes = changes.len(),
-            "took over users, rules and certificates; whatever else has changed waits for a restart"
+            "reloaded users, rules and certificates; other changes require a restart"
         );
         Ok(())
     }
@@ -171,7 +171,10 @@ impl Broker {
         let ended = tokio::time::timeout(STOP_TIME_MAX, self.connections.wait()).await;
         if ended.is_err() {
             let left = self.connections.len();
-            tracing::warn!(left, "stopped without waiting for the last connections");
+            tracing::warn!(
+                left,
+                "stopped without waiting for the remaining connections"
+            );
         }
         let log = self.shared.log.clone();
         drop(self);
@@ -187,10 +190,16 @@ fn warn_of_risks(options: &BrokerOptions) {
         return;
     }
     if security.tls.is_none() {
-        tracing::warn!(%addr, "connections are not encrypted: whoever sees them reads all records. Cure: [broker.tls]");
+        tracing::warn!(
+            %addr,
+            "connections are not encrypted, so records can be read on the network. Hint: \
+             configure [broker.tls]"
+        );
     }
     if !security.users.is_empty() && security.rules.is_empty() {
-        tracing::warn!("every user may read, change and delete everything. Cure: [[broker.allow]]");
+        tracing::warn!(
+            "every user may read, change and delete everything. Hint: add [[broker.allow]] rules"
+        );
     }
 }
 

@@ -27,8 +27,8 @@ impl Descriptors {
                 connections = shared.connections,
                 wanted,
                 open_files = allowed,
-                "fewer connections than configured: the process may not open more files. Cure: raise its \
-                 limit (ulimit -n, or LimitNOFILE of its service)"
+                "allowing fewer connections than configured, because of the open-file limit. \
+                 Hint: raise the limit (ulimit -n, or LimitNOFILE in the systemd unit)"
             );
         }
         shared

@@ -12,10 +12,10 @@ use outbox_log_broker::OpenError;
 pub enum StartError {
     /// The address can be reached from outside, and nobody is asked who they are.
     #[error(
-        "start the broker: {addr} can be reached from other machines, and clients are not \
-         authenticated: anybody could read, write and delete every topic. Cure: listen at \
-         127.0.0.1, or name users who must log in, or a client_ca whose certificates clients must \
-         have, or set allow_anonymous_network = true if the network itself is closed"
+        "start the broker: {addr} is reachable from other machines and clients are not \
+         authenticated, so anyone could read, write and delete every topic. Hint: listen on \
+         127.0.0.1, configure users, or require client certificates with client_ca. If the \
+         network itself is private, set allow_anonymous_network = true"
     )]
     Anonymous {
         /// The address.
@@ -26,15 +26,15 @@ pub enum StartError {
     Security(#[from] crate::security::options::SecurityError),
     /// Clients cannot be told where to connect.
     #[error(
-        "start the broker: {addr} stands for every address of this machine, and clients must be \
-         told one. Cure: set advertise to the host and port that clients reach"
+        "start the broker: {addr} is a wildcard address, which cannot be advertised to clients. \
+         Hint: set advertise to the host and port that clients connect to"
     )]
     NotAdvertised {
         /// The address.
         addr: SocketAddr,
     },
     /// An option is out of bounds.
-    #[error("start the broker: {option} is {value}, it must be {min} to {max}")]
+    #[error("start the broker: {option} is {value}, but must be {min} to {max}")]
     Option {
         /// The option.
         option: &'static str,
@@ -49,7 +49,7 @@ pub enum StartError {
     #[error("start the broker: {0}")]
     Log(#[from] OpenError),
     /// The audit log could not be opened.
-    #[error("start the broker: the audit log {path}: {source}")]
+    #[error("start the broker: open the audit log {path}: {source}")]
     Audit {
         /// The file.
         path: std::path::PathBuf,
@@ -58,7 +58,7 @@ pub enum StartError {
         source: io::Error,
     },
     /// The address could not be listened at.
-    #[error("start the broker: listen at {addr}: {source}")]
+    #[error("start the broker: listen on {addr}: {source}")]
     Listen {
         /// The address.
         addr: SocketAddr,
@@ -75,10 +75,10 @@ pub(crate) enum ConnectionError {
     #[error(transparent)]
     Codec(#[from] crate::codec::CodecError),
     /// The request is not served.
-    #[error("the request has API key {key}, which is not served")]
+    #[error("the request has API key {key}, which is not supported")]
     UnknownApi { key: i16 },
     /// The request is served in other versions.
-    #[error("{api} is served in versions {min} to {max}, the request has version {version}")]
+    #[error("{api} is supported in versions {min} to {max}, but the request has version {version}")]
     UnknownVersion {
         api: &'static str,
         version: i16,
@@ -87,12 +87,12 @@ pub(crate) enum ConnectionError {
     },
     /// The client must say who it is first.
     #[error(
-        "the client asked for {api} before it logged in. Cure, in the client: security.protocol = \
+        "the client sent {api} before it logged in. Hint: in the client, set security.protocol = \
          SASL_SSL (or SASL_PLAINTEXT) with a mechanism, user and password"
     )]
     NotLoggedIn { api: &'static str },
     /// The user was removed, users were configured since, or an authority is no longer trusted.
-    #[error("the client is no longer who it was when it connected: it has to log in anew")]
+    #[error("the client's authentication is no longer valid: it must log in again")]
     NoLongerKnown,
     /// A request without an answer failed: this is the only way to say so.
     #[error("a Produce request with acks=0 failed: {0}")]
@@ -107,38 +107,37 @@ pub(crate) enum ConnectionError {
     #[error("this user has {0} connections, which is the most that one may have")]
     TooMany(usize),
     /// The client has not said who it is in time.
-    #[error("the client had not logged in after {0:?}")]
+    #[error("the client did not log in within {0:?}")]
     LoginStalled(Duration),
     /// The client asks and asks, and does not say who it is.
-    #[error("the client had not logged in after {0} requests")]
+    #[error("the client did not log in within {0} requests")]
     NoLogin(usize),
     /// It has asked for nothing so far, and somebody else needs its connection.
-    #[error("another client needed the connection, and this one had not begun")]
+    #[error("this unauthenticated or unused connection was evicted to admit another client")]
     GaveWay,
     /// The broker stops while a request arrives that it would not take.
-    #[error("the broker stops")]
+    #[error("the broker is shutting down")]
     Stopping,
     /// The client did not wait for its user's quota.
     #[error(
-        "the client went away while its records waited for its user's producer_byte_rate: they are not stored. Cure: \
-         write less, or raise the quota"
+        "the client disconnected while throttled by its user's producer_byte_rate, so its records \
+         were not stored. Hint: write less, or raise the quota"
     )]
     GaveUpOnQuota,
     /// The client did not wait to be refused.
     #[error(
-        "the client went away while it waited behind other requests of its user, who has no rights"
+        "the client disconnected while queued after other requests of its user, which has no \
+         permissions"
     )]
     LeftLine,
     /// The request did not arrive in time.
-    #[error("a request was not whole after {0:?}")]
+    #[error("a request was still incomplete after {0:?}")]
     ReceiveStalled(Duration),
     /// The answer was not taken.
-    #[error("an answer was not taken within {0:?}")]
+    #[error("the client did not read a response within {0:?}")]
     SendStalled(Duration),
     /// The client asks for much, and does not read it.
-    #[error(
-        "this user has more than {0} bytes of answers that are not read, which is the most that one may have"
-    )]
+    #[error("this user exceeded the per-user limit of {0} bytes of unread responses")]
     Unread(usize),
     /// The network said no.
     #[error("{0}")]

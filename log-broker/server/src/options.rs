@@ -144,7 +144,9 @@ impl std::str::FromStr for Advertised {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let bad = || format!("{text:?} is not a host and a port: write broker.example.com:9092");
+        let bad = || {
+            format!("{text:?} is not a host and port. Hint: use the form broker.example.com:9092")
+        };
         let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;
         let port = port.parse().map_err(|_| bad())?;
         let host = host.trim_start_matches('[').trim_end_matches(']');

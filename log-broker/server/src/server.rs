@@ -34,10 +34,11 @@ const TLS_HANDSHAKE: u8 = 0x16;
 /// Why a connection is closed as it comes.
 #[derive(Debug, thiserror::Error)]
 enum Closed {
-    #[error("there are too many in all, or from one address: the limit is {}", .0.limit)]
+    #[error("too many connections, in total or from one address: the limit is {}", .0.limit)]
     Full(Full),
     #[error(
-        "more than one in {FLOOD_PACE:?} comes to nothing. Cure: keep those who make them away by a firewall"
+        "connection flood: more than one connection per {FLOOD_PACE:?} fails or stays unused. \
+         Hint: block the source with a firewall"
     )]
     Flood,
 }
@@ -90,7 +91,7 @@ async fn accept_all(
                 }
             }
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be accepted");
+                tracing::warn!(%error, "failed to accept a connection");
                 sleep(ACCEPT_PAUSE).await;
             }
         }
@@ -108,7 +109,11 @@ async fn filter_floods(shared: &Shared, listener: &TcpListener, flooded: &Notify
                 && let Err(error) = filter.attach(listener.into())
                 && is_due(&mut said)
             {
-                tracing::warn!(%error, "the system does not drop a flood: its connections are accepted and closed");
+                tracing::warn!(
+                    %error,
+                    "cannot drop a connection flood in the kernel; accepting and closing its \
+                     connections instead"
+                );
             }
             attached = Some(filter);
             if timeout_at(until, flooded.notified()).await.is_err() {

@@ -29,18 +29,18 @@ macro_rules! metrics_table {
 }
 
 metrics_table! {
-    CONNECTIONS = "outbox_broker_connections", "gauge", &[], "Connections that are open.";
-    ACCEPTED = "outbox_broker_accepted_total", "counter", &[], "Connections taken.";
-    REFUSED = "outbox_broker_refused_total", "counter", &[], "Connections closed at once because there were too many, or a flood.";
-    MISBEHAVED = "outbox_broker_misbehaved_total", "counter", &[], "Connections closed because of what the client sent, or did not take.";
-    FAILED_LOGINS = "outbox_broker_failed_logins_total", "counter", &[], "Log-ins that came to nothing.";
-    THROTTLED = "outbox_broker_throttled_total", "counter", &[], "Requests after which a user had to be silent, for he had taken more than his quota.";
-    REQUESTS = "outbox_broker_requests_total", "counter", &["api"], "Requests, by their name in Kafka's protocol.";
-    PRODUCED_BYTES = "outbox_broker_produced_bytes_total", "counter", &[], "Bytes of record batches handed to the log.";
+    CONNECTIONS = "outbox_broker_connections", "gauge", &[], "Open connections.";
+    ACCEPTED = "outbox_broker_accepted_total", "counter", &[], "Connections accepted.";
+    REFUSED = "outbox_broker_refused_total", "counter", &[], "Connections closed immediately because of the connection limit or a flood.";
+    MISBEHAVED = "outbox_broker_misbehaved_total", "counter", &[], "Connections closed because the client sent an invalid request or did not read its responses.";
+    FAILED_LOGINS = "outbox_broker_failed_logins_total", "counter", &[], "Failed logins.";
+    THROTTLED = "outbox_broker_throttled_total", "counter", &[], "Requests after which the user was throttled for exceeding a quota.";
+    REQUESTS = "outbox_broker_requests_total", "counter", &["api"], "Requests, by Kafka API name.";
+    PRODUCED_BYTES = "outbox_broker_produced_bytes_total", "counter", &[], "Bytes of record batches passed to the broker log.";
     PRODUCE_ERRORS = "outbox_broker_produce_errors_total", "counter", &[], "Record batches that were not stored.";
-    PRODUCE = "outbox_broker_produce_seconds", "histogram", &[], "Seconds from a Produce request until its records were durable.";
-    FETCHED_BYTES = "outbox_broker_fetched_bytes_total", "counter", &[], "Bytes of record batches handed to readers.";
-    FETCH_ERRORS = "outbox_broker_fetch_errors_total", "counter", &[], "Reads that failed because records are damaged or the disk does not answer: the broker's log says where.";
+    PRODUCE = "outbox_broker_produce_seconds", "histogram", &[], "Latency from receiving a Produce request until its records are durable, in seconds.";
+    FETCHED_BYTES = "outbox_broker_fetched_bytes_total", "counter", &[], "Bytes of record batches returned to consumers.";
+    FETCH_ERRORS = "outbox_broker_fetch_errors_total", "counter", &[], "Reads that failed because of corrupt records or a disk error. The broker's log output has the location.";
 }
 
 /// Tells the recorder what each metric means. Harmless to repeat.

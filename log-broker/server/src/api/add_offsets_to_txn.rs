@@ -25,7 +25,7 @@ async fn add(call: &Call<'_>, request: &AddOffsetsToTxnRequest) -> Result<(), Er
     let producer = producer(request.producer_id, request.producer_epoch);
     let added = call.shared.log.transaction_add_group(id, producer, group);
     added.await.map_err(|error| {
-        tracing::warn!(%error, "a transaction did not get its group");
+        tracing::warn!(%error, "failed to add a group to a transaction");
         transaction_error(&error, fenced(call.version, FENCED_FROM))
     })
 }

@@ -74,7 +74,7 @@ async fn add(call: &Call<'_>, request: &AddPartitionsToTxnRequest) -> Result<(),
     let log = &call.shared.log;
     let added = log.transaction_add_partitions(id, producer, &partitions);
     added.await.map_err(|error| {
-        tracing::warn!(%error, "a transaction did not get its partitions");
+        tracing::warn!(%error, "failed to add partitions to a transaction");
         transaction_error(&error, fenced(call.version, FENCED_FROM))
     })
 }

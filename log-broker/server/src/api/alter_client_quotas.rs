@@ -72,10 +72,10 @@ fn user(entity: &[EntityData]) -> Result<Option<Arc<str>>, Refusal> {
     let refuse = |text: &str| Err((ErrorCode::InvalidRequest, text.to_owned()));
     match entity {
         [one] if &*one.entity_type == USER => match one.entity_name.as_deref() {
-            Some("") => refuse("the user has no name"),
+            Some("") => refuse("the user name is empty"),
             name => Ok(name.map(Arc::from)),
         },
-        _ => refuse("quotas are for users: not for client ids, addresses, or both together"),
+        _ => refuse("only user quotas are supported, not client id, IP address or combined quotas"),
     }
 }
 
@@ -85,11 +85,14 @@ fn change(quota: &mut Quota, ops: &[OpData]) -> Result<(), Refusal> {
         let part = PARTS.iter().find(|(name, _)| *name == &*op.key);
         let Some((name, part)) = part else {
             let names = PARTS.map(|(name, _)| name).join(", ");
-            return refuse(format!("there is no quota {:?}: use {names}", &*op.key));
+            return refuse(format!("unknown quota {:?}. Hint: use {names}", &*op.key));
         };
         let is_rate = op.value > 0.0 && op.value.is_finite();
         if !(op.remove || is_rate) {
-            return refuse(format!("{name} is {}, it must be more than 0", op.value));
+            return refuse(format!(
+                "{name} is {}, but must be greater than 0",
+                op.value
+            ));
         }
         *part(quota) = (!op.remove).then_some(op.value);
     }

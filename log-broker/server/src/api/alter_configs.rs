@@ -37,7 +37,7 @@ pub(super) async fn handle(call: &Call<'_>, request: AlterConfigsRequest) -> Alt
             1 => alter(call, resource.resource_type, name, validate_only, change).await,
             _ => Err((
                 ErrorCode::InvalidRequest,
-                "the resource is named twice".to_owned(),
+                "the request lists this resource more than once".to_owned(),
             )),
         };
         let (code, text) = outcome(altered);
@@ -72,7 +72,7 @@ pub(super) async fn alter(
         TOPIC if call.authorize(Operation::AlterConfigs, Resource::Topic(name)) => {}
         TOPIC => {
             let text = no_right(
-                "change how this topic is configured",
+                "change this topic's configuration",
                 Operation::AlterConfigs,
                 "topic",
             );
@@ -80,11 +80,14 @@ pub(super) async fn alter(
         }
         BROKER => {
             check_node(call, name)?;
-            let text = "the broker is configured where it is started, not by clients".to_owned();
+            let text =
+                "clients cannot change the broker's configuration. Hint: edit its configuration \
+                 file and restart it"
+                    .to_owned();
             return Err((ErrorCode::PolicyViolation, text));
         }
         other => {
-            let text = format!("resources of type {other} have no configuration here");
+            let text = format!("resource type {other} has no configuration on this broker");
             return Err((ErrorCode::InvalidRequest, text));
         }
     }
@@ -125,7 +128,7 @@ pub(super) async fn alter(
     if changes.is_empty() {
         return Ok(());
     }
-    tracing::info!(topic = name, changes, "changed how a topic is configured");
+    tracing::info!(topic = name, changes, "changed a topic's configuration");
     call.note("topic_altered", name, &changes);
     Ok(())
 }

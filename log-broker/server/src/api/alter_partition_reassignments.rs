@@ -51,10 +51,10 @@ fn refused(
         return Some((ErrorCode::UnknownTopicOrPartition, "no such partition"));
     }
     let Some(replicas) = &partition.replicas else {
-        let text = "nothing is being moved that could be cancelled";
+        let text = "no reassignment is in progress";
         return Some((ErrorCode::NoReassignmentInProgress, text));
     };
     let here = matches!(replicas.as_slice(), [id] if id.0 == call.shared.options.node_id);
-    let text = "there is one broker: each partition has one replica, on this one";
+    let text = "this is a single-node broker: each partition must have one replica, on this broker";
     (!here).then_some((ErrorCode::InvalidReplicaAssignment, text))
 }

@@ -37,7 +37,7 @@ pub(super) async fn handle(
         };
         let refusal = match change {
             Ok((hash, _)) if changes.iter().any(|(other, _)| *other == hash) => {
-                let text = "the user is named twice with one mechanism".to_owned();
+                let text = "the request lists this user twice for the same mechanism".to_owned();
                 (ErrorCode::DuplicateResource, text)
             }
             Ok(change) => {
@@ -72,8 +72,10 @@ async fn alter(call: &Call<'_>, name: &str, changes: Changes) -> Result<(), Refu
     check(call, Operation::Alter)?;
     let rules = call.shared.security.rules();
     let refused = match rules.users.is_configured(name) {
-        true => Some("the user is configured where the broker is started: change him there"),
-        false => name.is_empty().then_some("the user has no name"),
+        true => Some(
+            "the user is defined in the broker's configuration file. Hint: change the user there",
+        ),
+        false => name.is_empty().then_some("the user name is empty"),
     };
     if let Some(text) = refused {
         return Err((ErrorCode::UnacceptableCredential, text.to_owned()));
@@ -84,7 +86,7 @@ async fn alter(call: &Call<'_>, name: &str, changes: Changes) -> Result<(), Refu
         .iter()
         .any(|(hash, new)| new.is_none() && !has(*hash))
     {
-        let text = "the user does not log in so".to_owned();
+        let text = "the user has no credential for this mechanism".to_owned();
         return Err((ErrorCode::ResourceNotFound, text));
     }
     let notes = changes.into_iter().map(|(hash, new)| {
@@ -98,7 +100,7 @@ async fn alter(call: &Call<'_>, name: &str, changes: Changes) -> Result<(), Refu
         (true, true) => "user_altered",
         (true, false) => "user_removed",
     };
-    tracing::info!(user = name, event, "changed how a user logs in");
+    tracing::info!(user = name, event, "changed a user's credentials");
     call.note(event, name, "");
     Ok(())
 }
@@ -106,16 +108,18 @@ async fn alter(call: &Call<'_>, name: &str, changes: Changes) -> Result<(), Refu
 /// Whether this client may see, or change, users; and whether there can be any.
 pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal> {
     if !call.authorize(operation, Resource::Cluster) {
-        let text = no_right("the users of this broker", operation, "cluster");
+        let text = no_right("access this broker's users", operation, "cluster");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     if call.shared.security.rules().users.is_empty() {
         let text = match call.shared.security.newcomer() {
             None => {
-                "users are named by their certificates here (common_name_is_user): none logs in with a password"
+                "this broker identifies users by certificate (common_name_is_user), so users have \
+                 no passwords"
             }
             Some(_) => {
-                "nobody is asked to log in here. Cure: name a first [[broker.user]] where the broker is started"
+                "password authentication is disabled on this broker. Hint: add the first \
+                 [[broker.user]] to its configuration file"
             }
         };
         return Err((ErrorCode::SecurityDisabled, text.to_owned()));
@@ -135,7 +139,7 @@ fn hash(number: i8) -> Result<Hash, Refusal> {
     let hashes = [Hash::Sha256, Hash::Sha512].into_iter();
     let found = hashes.into_iter().find(|hash| mechanism(*hash) == number);
     found.ok_or_else(|| {
-        let text = format!("there is no mechanism {number}: use SCRAM-SHA-256 or SCRAM-SHA-512");
+        let text = format!("unknown mechanism {number}. Hint: use SCRAM-SHA-256 or SCRAM-SHA-512");
         (ErrorCode::UnsupportedSaslMechanism, text)
     })
 }
@@ -146,10 +150,10 @@ fn verifier(made: &ScramCredentialUpsertion) -> Result<Verifier, Refusal> {
     let iterations = u32::try_from(made.iterations)
         .ok()
         .and_then(NonZeroU32::new);
-    let iterations = iterations.ok_or_else(|| refuse("there must be iterations"))?;
+    let iterations = iterations.ok_or_else(|| refuse("the iteration count must be at least 1"))?;
     if made.salted_password.len() != hash.len() {
         return Err(refuse(
-            "the salted password has another length than the hash",
+            "the salted password's length does not match the mechanism's hash length",
         ));
     }
     let verifier = Verifier::of_salted(hash, &made.salted_password, &made.salt, iterations);

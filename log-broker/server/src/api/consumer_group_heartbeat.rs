@@ -157,17 +157,17 @@ fn check(call: &Call<'_>, request: &ConsumerGroupHeartbeatRequest) -> Result<(),
         request.subscribed_topic_regex.as_ref(),
     ];
     let problem = if request.member_epoch < PAUSES {
-        "there is no such member epoch"
+        "invalid member epoch"
     } else if request.member_id.is_empty() && (!joins || call.version >= OWN_ID) {
-        "a member id is needed"
+        "a member id is required"
     } else if joins && request.rebalance_timeout_ms < 0 {
-        "who joins must say how long it takes to give up partitions"
+        "a joining member must set a rebalance timeout"
     } else if joins && !owns_nothing {
-        "who joins has no partitions"
+        "a joining member must not own partitions"
     } else if joins && !reads {
-        "who joins must say which topics it reads"
+        "a joining member must subscribe to topics"
     } else if request.member_epoch == PAUSES && request.instance_id.is_none() {
-        "only who has an instance id can leave for a while"
+        "only a static member (with an instance id) can leave temporarily"
     } else if names
         .into_iter()
         .flatten()
@@ -184,7 +184,7 @@ fn assignor(wanted: &str) -> Result<Assignor, Refusal> {
     let known = Assignor::ALL.into_iter().find(|one| one.name() == wanted);
     known.ok_or_else(|| {
         let known = Assignor::ALL.map(Assignor::name).join(", ");
-        let text = format!("there is no assignor {wanted:?}; there are: {known}");
+        let text = format!("unknown assignor {wanted:?}. Hint: use one of: {known}");
         (ErrorCode::UnsupportedAssignor, text)
     })
 }
@@ -218,7 +218,8 @@ fn matched(
     for names in seen.chunks(NAMES_AT_ONCE) {
         if thread_time().saturating_sub(began) > patience {
             let text = format!(
-                "the pattern takes more than {patience:?} for {} topics: write one with fewer repetitions",
+                "matching the pattern against {} topics takes more than {patience:?}. Hint: use a \
+                 pattern with fewer repetitions",
                 seen.len()
             );
             return Err((ErrorCode::InvalidRegularExpression, text));

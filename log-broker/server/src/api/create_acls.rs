@@ -48,7 +48,7 @@ async fn create(call: &Call<'_>, wanted: &[AclCreation]) -> Result<(), Refusal> 
     let notes = acls.iter().map(|acl| (acl.key(), Some("".into())));
     note(call, notes.collect()).await?;
     for acl in &acls {
-        tracing::info!(rule = %describe(acl), "made a rule");
+        tracing::info!(rule = %describe(acl), "created an ACL");
         call.note("rule_created", &describe(acl), "");
     }
     Ok(())
@@ -57,12 +57,13 @@ async fn create(call: &Call<'_>, wanted: &[AclCreation]) -> Result<(), Refusal> 
 /// Whether this client may see, or change, the rules; and whether there can be any.
 pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal> {
     if !call.authorize(operation, Resource::Cluster) {
-        let text = no_right("the rules of this broker", operation, "cluster");
+        let text = no_right("access this broker's ACLs", operation, "cluster");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     if call.shared.security.rules().access.open {
-        let text = "everybody may do everything here. Cure: say by a first [[broker.allow]], where the broker is started, \
-                    who administers it";
+        let text = "authorization is disabled on this broker, so every user has all permissions. \
+                    Hint: add a [[broker.allow]] rule for an administrator to its configuration \
+                    file";
         return Err((ErrorCode::SecurityDisabled, text.to_owned()));
     }
     Ok(())
@@ -134,23 +135,24 @@ fn read(wanted: &AclCreation) -> Result<Acl, Refusal> {
     let refuse = |text: &str| Err((ErrorCode::InvalidRequest, text.to_owned()));
     let (kind, name) = (wanted.resource_type, &*wanted.resource_name);
     if !(TOPIC..=TRANSACTIONAL_ID).contains(&kind) {
-        return refuse("rules are about topics, groups, transactional ids, or the cluster");
+        return refuse("the resource type must be topic, group, transactional id or cluster");
     }
     if name.is_empty() || (kind == CLUSTER && ![CLUSTER_NAME, EVERY].contains(&name)) {
-        return refuse("the resource has no name, or is a cluster other than kafka-cluster");
+        return refuse("the resource name is empty, or names a cluster other than kafka-cluster");
     }
     // It would be about no topic, and deny nothing.
     if kind == TOPIC && name != EVERY && name.contains('*') {
         return refuse(
-            "no topic has * in its name: for a beginning, leave it out and make the pattern prefixed",
+            "a topic name cannot contain *. Hint: to match a prefix, omit the * and use the \
+             pattern type prefixed",
         );
     }
     if !matches!(wanted.resource_pattern_type, LITERAL | PREFIXED) {
-        return refuse("the pattern must be literal or prefixed");
+        return refuse("the pattern type must be literal or prefixed");
     }
     if !matches!(wanted.permission_type, DENY | ALLOW) || !(ALL..=LAST).contains(&wanted.operation)
     {
-        return refuse("one operation, or all, must be allowed or denied");
+        return refuse("an ACL must allow or deny one specific operation, or all");
     }
     let user = wanted
         .principal
@@ -161,7 +163,7 @@ fn read(wanted: &AclCreation) -> Result<Acl, Refusal> {
     };
     let host = &*wanted.host;
     if host != EVERY && host.parse::<std::net::IpAddr>().is_err() {
-        return refuse("the host must be an address, or *");
+        return refuse("the host must be an IP address or *");
     }
     Ok(Acl {
         kind,

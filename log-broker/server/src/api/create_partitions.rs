@@ -24,7 +24,7 @@ pub(super) async fn handle(
             Some(1) => grow(call, &topic, request.validate_only).await,
             Some(_) => Err((
                 ErrorCode::InvalidRequest,
-                "the topic is named twice".to_owned(),
+                "the request lists this topic more than once".to_owned(),
             )),
         };
         let (code, text) = match grown {
@@ -70,7 +70,7 @@ async fn grow(
         let here = [BrokerId(call.shared.options.node_id)];
         let well = assignments.iter().all(|a| a.broker_ids == here);
         if !well || assignments.len() != (wanted - held.partitions) as usize {
-            let text = "each new partition must be assigned to this broker alone".to_owned();
+            let text = "each new partition must be assigned to this broker only".to_owned();
             return Err((ErrorCode::InvalidReplicaAssignment, text));
         }
     }
@@ -91,7 +91,7 @@ async fn grow(
     tracing::info!(
         topic = &***name,
         partitions = wanted,
-        "gave a topic more partitions"
+        "added partitions to a topic"
     );
     call.note("topic_altered", name, &format!("{wanted} partitions"));
     Ok(())

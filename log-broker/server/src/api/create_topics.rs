@@ -30,7 +30,7 @@ pub(super) async fn handle(call: &Call<'_>, request: CreateTopicsRequest) -> Cre
             Some(1) => create(call, topic, made_for.clone(), request.validate_only).await,
             Some(_) => Err((
                 ErrorCode::InvalidRequest,
-                "the topic is named twice".to_owned(),
+                "the request lists this topic more than once".to_owned(),
             )),
         };
         results.push(match result {
@@ -62,7 +62,7 @@ async fn create(
     };
     options.check().map_err(refuse)?;
     if call.shared.log.topic(name).is_some() {
-        let text = "there is a topic of this name".to_owned();
+        let text = "the topic already exists".to_owned();
         return Err((ErrorCode::TopicAlreadyExists, text));
     }
     let mut result = created(call, topic, &options);
@@ -101,7 +101,7 @@ fn partitions(call: &Call<'_>, topic: &CreatableTopic) -> Result<Option<u32>, Re
     let refuse = |code, text: &str| Err((code, text.to_owned()));
     if topic.assignments.is_empty() {
         if !matches!(topic.replication_factor, -1 | 1) {
-            let text = "there is one broker: the replication factor must be 1 or -1";
+            let text = "this is a single-node broker: the replication factor must be 1 or -1";
             return refuse(ErrorCode::InvalidReplicationFactor, text);
         }
         return match topic.num_partitions {
@@ -114,7 +114,8 @@ fn partitions(call: &Call<'_>, topic: &CreatableTopic) -> Result<Option<u32>, Re
         };
     }
     if topic.num_partitions != -1 || topic.replication_factor != -1 {
-        let text = "with assignments, the number of partitions and replicas must be -1";
+        let text =
+            "with explicit assignments, the partition count and the replication factor must be -1";
         return refuse(ErrorCode::InvalidRequest, text);
     }
     let mut indexes: Vec<i32> = topic
@@ -126,7 +127,7 @@ fn partitions(call: &Call<'_>, topic: &CreatableTopic) -> Result<Option<u32>, Re
     let here = |ids: &[crate::codec::messages::BrokerId]| matches!(ids, [id] if id.0 == call.shared.options.node_id);
     let whole = indexes.iter().zip(0..).all(|(index, due)| *index == due);
     if !whole || !topic.assignments.iter().all(|a| here(&a.broker_ids)) {
-        let text = "assignments must be of partitions 0 to n, each to this broker alone";
+        let text = "assignments must cover partitions 0 to n and assign each to this broker only";
         return refuse(ErrorCode::InvalidReplicaAssignment, text);
     }
     Ok(Some(indexes.len() as u32))

@@ -41,7 +41,7 @@ async fn delete(call: &Call<'_>, filter: &DeleteAclsFilter) -> Result<Vec<Acl>, 
     let found: Vec<Acl> = found.cloned().collect();
     note(call, found.iter().map(|acl| (acl.key(), None)).collect()).await?;
     for acl in &found {
-        tracing::info!(rule = %describe(acl), "removed a rule");
+        tracing::info!(rule = %describe(acl), "deleted an ACL");
         call.note("rule_deleted", &describe(acl), "");
     }
     Ok(found)

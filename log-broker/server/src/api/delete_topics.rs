@@ -30,7 +30,7 @@ async fn delete(call: &Call<'_>, topic: DeleteTopicState) -> DeletableTopicResul
     let log = &call.shared.log;
     let result = DeletableTopicResult::default().with_topic_id(topic.topic_id);
     if topic.name.is_some() && !topic.topic_id.is_nil() {
-        let text = StrBytes::from_static_str("a topic is named by its name or its id, not by both");
+        let text = StrBytes::from_static_str("specify a topic by name or by id, not both");
         return result
             .with_name(topic.name)
             .with_error_code(ErrorCode::InvalidRequest.code())

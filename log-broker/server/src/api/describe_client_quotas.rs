@@ -38,7 +38,7 @@ pub(super) async fn handle(
 ) -> DescribeClientQuotasResponse {
     let response = DescribeClientQuotasResponse::default();
     if !call.authorize(Operation::DescribeConfigs, Resource::Cluster) {
-        let text = no_right("see quotas", Operation::DescribeConfigs, "cluster");
+        let text = no_right("describe quotas", Operation::DescribeConfigs, "cluster");
         return response
             .with_error_code(ErrorCode::ClusterAuthorizationFailed.code())
             .with_error_message(Some(StrBytes::from_string(text)))

@@ -68,7 +68,7 @@ pub(super) async fn handle(
 }
 
 fn too_many() -> Refusal {
-    let text = format!("ask for at most {DESCRIBED_CONFIGS_MAX} resources in one request");
+    let text = format!("a request can describe at most {DESCRIBED_CONFIGS_MAX} resources");
     (ErrorCode::PolicyViolation, text)
 }
 
@@ -81,7 +81,7 @@ fn describe(
         TOPIC => {
             if !call.authorize(Operation::DescribeConfigs, Resource::Topic(name)) {
                 let text = no_right(
-                    "see how this topic is configured",
+                    "describe this topic's configuration",
                     Operation::DescribeConfigs,
                     "topic",
                 );
@@ -99,7 +99,7 @@ fn describe(
         BROKER => {
             if !call.authorize(Operation::DescribeConfigs, Resource::Cluster) {
                 let text = no_right(
-                    "see how this broker is configured",
+                    "describe this broker's configuration",
                     Operation::DescribeConfigs,
                     "cluster",
                 );
@@ -109,7 +109,7 @@ fn describe(
             Ok(broker(call))
         }
         other => {
-            let text = format!("resources of type {other} have no configuration here");
+            let text = format!("resource type {other} has no configuration on this broker");
             Err((ErrorCode::InvalidRequest, text))
         }
     }
@@ -121,7 +121,7 @@ pub(super) fn check_node(call: &Call<'_>, name: &str) -> Result<(), Refusal> {
     match name.is_empty() || name == node {
         true => Ok(()),
         false => {
-            let text = format!("there is no broker {name:?}, this is {node}");
+            let text = format!("unknown broker {name:?}: this broker's id is {node}");
             Err((ErrorCode::InvalidRequest, text))
         }
     }
@@ -171,7 +171,7 @@ fn broker(call: &Call<'_>) -> Vec<Described> {
         kind,
         source: OF_BROKER,
         read_only: true,
-        documentation: "Set where the broker is started.",
+        documentation: "Read-only. Set when the broker starts.",
     };
     let topic = &options.topic;
     vec![

@@ -22,7 +22,7 @@ async fn end(call: &Call<'_>, request: &EndTxnRequest) -> Result<(), ErrorCode> 
     let log = &call.shared.log;
     let ended = log.transaction_end(id, producer, request.committed);
     ended.await.map_err(|error| {
-        tracing::warn!(%error, "a transaction was not ended");
+        tracing::warn!(%error, "failed to end a transaction");
         transaction_error(&error, fenced(call.version, FENCED_FROM))
     })
 }

@@ -12,7 +12,9 @@ pub(crate) type Refusal = (ErrorCode, String);
 /// What a client is told who may not do `what`, for which he needs an operation `on` something.
 pub(crate) fn no_right(what: &str, needs: Operation, on: &str) -> String {
     let needs = needs.name();
-    format!("no right to {what}. Cure: a rule that allows this user \"{needs}\" on the {on}")
+    format!(
+        "no permission to {what}. Hint: add a rule that allows this user \"{needs}\" on the {on}"
+    )
 }
 
 /// Why records were not stored, or a change not made.
@@ -54,17 +56,19 @@ pub(crate) fn append_error(error: &AppendError) -> ErrorCode {
 /// and these may be others'.
 pub(crate) fn append_text(error: &AppendError) -> String {
     let text = match error {
-        AppendError::Full(_) => "no room on its disk. Cure: make room, or shorten the retention",
+        AppendError::Full(_) => "its disk is full. Hint: free disk space, or shorten the retention",
         AppendError::OutOfFiles(_) => {
-            "it has too many open files, of this user or in all. Cure: write to fewer partitions at a time, or raise the limit \
-             of its process"
+            "it has too many open files, for this user or in total. Hint: write to fewer \
+             partitions at a time, or raise the broker's open-file limit"
         }
-        AppendError::Checkpoint(_) => "its log has grown too large to go on",
-        AppendError::ReadOnly(_) => "its log is damaged, and read-only",
-        AppendError::Failed(_) => "its disk has failed. Cure: mend the disk, and restart it",
+        AppendError::Checkpoint(_) => "its log's metadata is too large to checkpoint",
+        AppendError::ReadOnly(_) => "its log is corrupt and read-only",
+        AppendError::Failed(_) => {
+            "its disk has failed. Hint: repair the disk and restart the broker"
+        }
         error => return error.to_string(),
     };
-    format!("append: the broker takes nothing now: {text}")
+    format!("append: the broker is rejecting writes: {text}")
 }
 
 /// Why bytes are no record batch.

@@ -338,7 +338,7 @@ impl<'a> Look<'a> {
                         return answer;
                     }
                     Err(error) => {
-                        tracing::error!(topic, index, %error, "a segment could not be read");
+                        tracing::error!(topic, index, %error, "failed to read a segment");
                         self.call.shared.meters.fetch_errors.increment(1);
                         return self.failed(wanted, ErrorCode::KafkaStorageError);
                     }

@@ -41,7 +41,7 @@ pub(super) async fn handle(
             1 => alter(call, resource.resource_type, name, validate_only, change).await,
             _ => Err((
                 ErrorCode::InvalidRequest,
-                "the resource is named twice".to_owned(),
+                "the request lists this resource more than once".to_owned(),
             )),
         };
         let (code, text) = outcome(altered);
@@ -69,6 +69,6 @@ fn apply(
         operation @ (APPEND | SUBTRACT) => {
             topic_config::amend(options, name, given()?, operation == APPEND)
         }
-        other => Err(format!("{name}: there is no operation {other}")),
+        other => Err(format!("{name}: unknown operation {other}")),
     }
 }

@@ -46,7 +46,7 @@ async fn init(call: &Call<'_>, request: &InitProducerIdRequest) -> Result<Produc
     log.init_producer_as(call.user(), id.map(|id| &**id), timeout_ms, current)
         .await
         .map_err(|error| {
-            tracing::warn!(%error, "no id for a producer");
+            tracing::warn!(%error, "failed to assign a producer id");
             transaction_error(&error, fenced(call.version, FENCED_FROM))
         })
 }

@@ -206,10 +206,10 @@ async fn create(call: &Call<'_>, name: &TopicName) -> Result<(), ErrorCode> {
     let _turn = call.turn_to_change().await;
     let created = call.shared.log.create_topic(name, wanted).await;
     created.map_err(|error| {
-        tracing::warn!(%error, "a topic that a client asked for was not created");
+        tracing::warn!(%error, "failed to auto-create a topic");
         hopeless(&error)
     })?;
-    tracing::info!(topic = &***name, "created a topic that a client asked for");
+    tracing::info!(topic = &***name, "auto-created a topic");
     call.note("topic_created", name, "named by a client");
     Ok(())
 }

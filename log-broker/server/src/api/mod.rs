@@ -300,7 +300,8 @@ impl<'a> Call<'a> {
 fn too_many_mutations(wait: Duration) -> Refusal {
     let wait = wait.as_secs() + 1;
     let text = format!(
-        "more partitions were made and deleted than the quota controller_mutation_rate lets this user: again in {wait} s"
+        "this user exceeded the controller_mutation_rate quota for creating and deleting \
+         partitions. Hint: retry in {wait} s"
     );
     (ErrorCode::ThrottlingQuotaExceeded, text)
 }

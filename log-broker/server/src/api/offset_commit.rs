@@ -107,7 +107,7 @@ async fn store(
     }
     let stored = log.commit_as(turn, &request.group_id, commits);
     stored.await.map_err(|error| {
-        tracing::warn!(group = &**request.group_id, %error, "a group's offsets were not stored");
+        tracing::warn!(group = &**request.group_id, %error, "failed to store a group's offsets");
         offsets_error(&error)
     })?;
     if request.member_id.is_empty() {

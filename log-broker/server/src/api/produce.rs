@@ -116,11 +116,13 @@ pub(super) fn outcome(partition: &PartitionRecords) -> PartitionOutcome {
 /// What is wrong with the whole request.
 fn refused(version: i16, acks: i16) -> Option<Refusal> {
     if version < SERVED_FROM {
-        let text = format!("Produce version {version} is not served: use {SERVED_FROM} to 9");
+        let text = format!(
+            "Produce version {version} is not supported. Hint: use version {SERVED_FROM} to 9"
+        );
         return Some((ErrorCode::UnsupportedVersion, text));
     }
     if !(-1..=1).contains(&acks) {
-        let text = format!("acks is {acks}, it must be -1, 0 or 1");
+        let text = format!("acks is {acks}, but must be -1, 0 or 1");
         return Some((ErrorCode::InvalidRequiredAcks, text));
     }
     None
@@ -145,7 +147,7 @@ impl Topics {
             }
         }
         if partition.partition < 0 {
-            let text = format!("there is no partition {}", partition.partition);
+            let text = format!("partition {} does not exist", partition.partition);
             return Err((ErrorCode::UnknownTopicOrPartition, text));
         }
         Ok(())
@@ -155,11 +157,11 @@ impl Topics {
 fn may_write(call: &Call<'_>, topic: &str) -> Result<(), Refusal> {
     // It would be in the answer for each partition.
     if topic.len() > TOPIC_BYTES_MAX {
-        let text = format!("a topic's name has at most {TOPIC_BYTES_MAX} bytes");
+        let text = format!("a topic name can have at most {TOPIC_BYTES_MAX} bytes");
         return Err((ErrorCode::InvalidTopicException, text));
     }
     if !call.authorize(Operation::Write, Resource::Topic(topic)) {
-        let text = format!("no right to write to topic {topic}");
+        let text = format!("no permission to write to topic {topic}");
         return Err((ErrorCode::TopicAuthorizationFailed, text));
     }
     Ok(())
@@ -175,11 +177,13 @@ fn check(
     let records = &partition.records;
     let invalid = |text: &str| Err((ErrorCode::InvalidRecord, text.to_owned()));
     if records.is_empty() {
-        return invalid("there is no record batch: send one for each partition");
+        return invalid("the partition has no record batch. Hint: send exactly one per partition");
     }
     let header = BatchHeader::parse(records).map_err(|e| (batch_error(&e), e.to_string()))?;
     if header.bytes < records.len() {
-        return invalid("there is more than one record batch: send one for each partition");
+        return invalid(
+            "the partition has more than one record batch. Hint: send exactly one per partition",
+        );
     }
     if header.is_control() {
         return invalid("a client may not write control records");
@@ -189,13 +193,14 @@ fn check(
     }
     check_producer(call, header.producer_id)?;
     if header.is_append_time() {
-        let text = "a client may not say that the log stamped the time".to_owned();
+        let text = "a client may not set the timestamp type LogAppendTime".to_owned();
         return Err((ErrorCode::InvalidTimestamp, text));
     }
     match header.attributes & COMPRESSION_MASK {
         codec if codec > ZSTD || (codec == ZSTD && call.version < ZSTD_FROM) => {
             let version = call.version;
-            let text = format!("compression {codec} is not known to Produce version {version}");
+            let text =
+                format!("Produce version {version} does not support compression codec {codec}");
             Err((ErrorCode::UnsupportedCompressionType, text))
         }
         _ => Ok(()),
@@ -216,12 +221,12 @@ fn check_producer(call: &Call<'_>, id: i64) -> Result<(), Refusal> {
         (Some(true), _) | (None, true) => Ok(()),
         (Some(false), true) => Err((
             ErrorCode::TransactionalIdAuthorizationFailed,
-            format!("no right to write as producer {id}, which has a transactional id"),
+            format!("no permission to write as producer {id}, which has a transactional id"),
         )),
         // The same of both: ids are easy to guess, and nobody is to learn which of them have transactions.
         (Some(false) | None, false) => Err((
             ErrorCode::InvalidProducerIdMapping,
-            format!("producer {id} is another user's: begin with an id of your own"),
+            format!("producer id {id} belongs to another user. Hint: request a new producer id"),
         )),
     }
 }

@@ -177,7 +177,7 @@ fn check(
             let text = no_right("any publisher");
             return Err((ErrorCode::ClusterAuthorizationFailed, text));
         }
-        let text = format!("acks is {acks}, with a publication it must be -1");
+        let text = format!("acks is {acks}, but a relay's publication requires -1");
         return Err((ErrorCode::InvalidRequiredAcks, text));
     }
     // Also when nothing is written: a publication alone says what is done, and fences.
@@ -202,8 +202,9 @@ fn forbidden<'a>(call: &Call<'_>, partitions: &'a [PartitionRecords]) -> &'a str
 
 fn no_right(publisher: &str) -> String {
     format!(
-        "no right to publish as {publisher}. Cure: in the broker's configuration, an entry of \
-         [[broker.allow]] with operations = [\"write\"] and publishers = [\"*\"] for this user"
+        "no permission to publish as {publisher}. Hint: in the broker's configuration, add a \
+         [[broker.allow]] rule for this user with operations = [\"write\"] and publishers = \
+         [\"*\"]"
     )
 }
 
@@ -211,7 +212,8 @@ fn no_right(publisher: &str) -> String {
 fn check_batches(mut records: &[u8]) -> Result<(), Refusal> {
     while let Ok(header) = BatchHeader::parse(records) {
         if header.is_control() || header.producer_id >= 0 {
-            let text = "a publication has no control batches and no producer ids".to_owned();
+            let text =
+                "a relay's publication must not contain control batches or producer ids".to_owned();
             return Err((ErrorCode::InvalidRecord, text));
         }
         records = records.get(header.bytes..).unwrap_or_default();

@@ -51,17 +51,17 @@ async fn change(
     done: impl Future<Output = Result<bool, AppendError>>,
 ) -> Result<Vec<PublisherListed>, Refusal> {
     if !call.authorize(operation, Resource::Publisher(publisher)) {
-        let text = format!("no right to change the publisher {publisher:?}");
+        let text = format!("no permission to change publisher {publisher:?}");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     match done.await {
         Ok(true) => {
-            tracing::info!(publisher, ?operation, "gave up a publisher");
+            tracing::info!(publisher, ?operation, "released or deleted a publisher");
             call.note("publisher_given_up", publisher, "");
             Ok(Vec::new())
         }
         Ok(false) => {
-            let text = format!("there is no publisher {publisher:?}");
+            let text = format!("publisher {publisher:?} does not exist");
             Err((ErrorCode::ResourceNotFound, text))
         }
         Err(error) => Err((append_error(&error), append_text(&error))),

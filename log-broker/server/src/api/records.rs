@@ -54,8 +54,8 @@ impl RequestRecords {
             return Ok(found.max_timestamp);
         };
         let text = format!(
-            "topic {topic} is compacted, where each record needs a key: {} of the batch for partition {} have \
-             none, the first of them record {first}",
+            "topic {topic} is compacted and requires a key on every record, but the key is \
+             missing from {} of the records for partition {}, starting with record {first}",
             found.keyless.len(),
             partition.partition
         );
@@ -78,8 +78,8 @@ impl RequestRecords {
         }
         if self.left == 0 {
             let text = format!(
-                "the compressed batches of one request may open to {OPENED_REQUEST_BYTES_MAX} bytes: send fewer of them \
-                 at a time"
+                "the compressed batches of one request may decompress to at most \
+                 {OPENED_REQUEST_BYTES_MAX} bytes. Hint: send fewer batches per request"
             );
             return Err((ErrorCode::MessageTooLarge, text));
         }

@@ -61,7 +61,7 @@ fn refused(call: &Call<'_>, error: &LoginError) -> SaslAuthenticateResponse {
         _ => "",
     };
     let user = (!known.is_empty()).then_some(known);
-    tracing::warn!(peer = %call.session.peer, user, error = detail, "a log-in failed");
+    tracing::warn!(peer = %call.session.peer, user, error = detail, "login failed");
     call.shared.audit.note_repeated(&Event {
         user: known,
         peer: call.session.peer,
@@ -76,6 +76,6 @@ fn refused(call: &Call<'_>, error: &LoginError) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse::default()
         .with_error_code(code.code())
         .with_error_message(Some(StrBytes::from_string(format!(
-            "log-in failed: {error}"
+            "login failed: {error}"
         ))))
 }

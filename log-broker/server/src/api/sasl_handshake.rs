@@ -25,7 +25,7 @@ pub(super) async fn handle(
         Some(mechanism) => choose(call, *mechanism),
     };
     if let Err(error) = outcome {
-        tracing::warn!(peer = %call.session.peer, %error, "a client cannot log in as it wants");
+        tracing::warn!(peer = %call.session.peer, %error, "rejected a client's SASL handshake");
     }
     let names = offered.iter().map(|m| StrBytes::from_static_str(m.name()));
     SaslHandshakeResponse::default()

@@ -81,7 +81,7 @@ async fn store(
     let producer = producer(request.producer_id, request.producer_epoch);
     let stored = log.transaction_commit_offsets_as(turn, id, producer, group, commits);
     stored.await.map_err(|error| {
-        tracing::warn!(%error, "a transaction did not get its offsets");
+        tracing::warn!(%error, "failed to add offsets to a transaction");
         // No version of this request has another word for a producer that is shut out.
         transaction_error(&error, ErrorCode::InvalidProducerEpoch)
     })?;

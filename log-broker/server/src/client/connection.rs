@@ -30,8 +30,9 @@ use crate::security::tls_told;
 const CLIENT_ID: &str = "outbox";
 
 /// What a broker does to whoever does not log in, or does not encrypt, where that is asked for.
-const HUNG_UP: &str = "it closed the connection without an answer. It may want a user and a password (--user, or in a \
-                       destination's address), or TLS: its own log says which";
+const HUNG_UP: &str = "the broker closed the connection without a response. It may require a user \
+                       and password (--user, or in the destination's URL), or TLS. Hint: check \
+                       the broker's log output";
 
 /// A stream to a broker, encrypted or not.
 trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
@@ -126,7 +127,9 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         if !self.serves::<R>(version) {
             let key = R::KEY;
-            return Err(self.confused(format!("it does not serve API {key} version {version}")));
+            return Err(self.confused(format!(
+                "the broker does not support API {key} version {version}"
+            )));
         }
         self.exchange(version, request, self.timeout + wait).await
     }
@@ -155,12 +158,12 @@ impl Connection {
         let mut answer = in_time(&address, time, talk).await?;
         let mut read = || -> Result<R::Response, String> {
             if answer.remaining() < 4 || answer.get_i32() != id {
-                return Err("an answer is not that of the request".to_owned());
+                return Err("the response's correlation id does not match the request".to_owned());
             }
             if R::Response::header_version(version) >= 1 {
                 // Tagged fields of the head: none are known.
                 if !answer.has_remaining() || answer.get_u8() != 0 {
-                    return Err("an answer has a head that cannot be read".to_owned());
+                    return Err("the response header is malformed".to_owned());
                 }
             }
             R::Response::decode(&mut answer, version).map_err(|error| error.to_string())
@@ -212,17 +215,20 @@ async fn talk(stream: &mut Box<dyn Stream>, frame: &[u8]) -> io::Result<Bytes> {
     let length = stream.read_i32().await?;
     if length.to_be_bytes().starts_with(TLS_ALERT) {
         return Err(io::Error::other(
-            "it speaks TLS there: connect by TLS (--tls and --ca FILE, or a destination's options tls and ca)",
+            "the port expects TLS. Hint: connect with TLS (--tls and --ca FILE, or the \
+             destination options tls and ca)",
         ));
     }
     if length.to_be_bytes() == *b"HTTP" {
         return Err(io::Error::other(
-            "it speaks HTTP there (the broker's http_listen?): name the address in broker.listen",
+            "the port serves HTTP, so it may be the broker's http_listen. Hint: use the address \
+             in broker.listen",
         ));
     }
     let length = usize::try_from(length).unwrap_or(usize::MAX);
     if length > CLIENT_ANSWER_BYTES_MAX {
-        let text = format!("an answer of {length} bytes, the limit is {CLIENT_ANSWER_BYTES_MAX}");
+        let text =
+            format!("a response of {length} bytes exceeds the limit of {CLIENT_ANSWER_BYTES_MAX}");
         return Err(io::Error::other(text));
     }
     let mut answer = vec![0; length];
@@ -301,7 +307,7 @@ fn roots(ca: Option<&Path>) -> Result<RootCertStore, String> {
         roots.add(certificate).map_err(|e| wrong(&e))?;
     }
     if roots.is_empty() {
-        return Err(wrong(&"it has no certificate in PEM"));
+        return Err(wrong(&"it contains no PEM certificate"));
     }
     Ok(roots)
 }

@@ -19,7 +19,7 @@ pub enum ClientError {
         source: io::Error,
     },
     /// No answer in time: it is not known whether the request was done.
-    #[error("hear from the broker at {address}: no answer within {time:?}")]
+    #[error("get a response from the broker at {address}: timed out after {time:?}")]
     Silent {
         /// Where.
         address: String,
@@ -63,7 +63,7 @@ pub enum ClientError {
         reason: String,
     },
     /// There is no such topic, partition or group.
-    #[error("{what}: there is none of this name")]
+    #[error("{what}: it does not exist")]
     NotFound {
         /// What was asked for.
         what: String,
@@ -77,7 +77,7 @@ impl ClientError {
         refused.unwrap_or_else(|| Self::Refused {
             what: what.to_owned(),
             code,
-            reason: "it does not say why".to_owned(),
+            reason: "the broker gave no reason".to_owned(),
         })
     }
 
@@ -104,8 +104,14 @@ impl ClientError {
                         ErrorCode::TopicAuthorizationFailed
                         | ErrorCode::GroupAuthorizationFailed
                         | ErrorCode::ClusterAuthorizationFailed,
-                    ) => "this user has no right to it. Cure: a rule in [[broker.allow]], or an ACL of Kafka's tools".to_owned(),
-                    Some(ErrorCode::NonEmptyGroup) => "it has members: stop them first".to_owned(),
+                    ) => {
+                        "this user lacks the permission. Hint: add a [[broker.allow]] rule, or an \
+                         ACL with Kafka's tools"
+                            .to_owned()
+                    }
+                    Some(ErrorCode::NonEmptyGroup) => {
+                        "it has active members. Hint: stop them first".to_owned()
+                    }
                     Some(error) => error.to_string(),
                     None => format!("error {code}"),
                 });

@@ -230,7 +230,8 @@ impl Admin {
             Ok(found) if found.members.is_empty() => found.offsets,
             Ok(found) => {
                 let reason = format!(
-                    "it has {} members, which would go on as they are: stop them first",
+                    "it has {} active members, which would ignore the new offsets. Hint: stop \
+                     them first",
                     found.members.len()
                 );
                 let code = crate::codec::ErrorCode::NonEmptyGroup.code();
@@ -301,7 +302,9 @@ impl Admin {
         }
         match said == resets.len() {
             true => Ok(()),
-            false => Err((self.connection).confused(format!("{what}: it speaks of {said} alone"))),
+            false => Err((self.connection).confused(format!(
+                "{what}: the response covers only {said} partitions"
+            ))),
         }
     }
 

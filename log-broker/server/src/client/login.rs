@@ -13,8 +13,8 @@ use crate::codec::{NO_ERROR, StrBytes};
 use crate::security::limits::{ITERATIONS_MAX, ITERATIONS_MIN};
 use crate::security::{Hash, is_same, nonce};
 
-const NO_PASSWORDS: &str = "it has no users with passwords: it asks nobody, or knows clients by their certificates. Cure: \
-                            connect without a user";
+const NO_PASSWORDS: &str = "the broker has no users with passwords: it requires no login, or \
+                            identifies clients by certificate. Hint: connect without a user";
 
 pub(super) async fn log_in(
     connection: &mut Connection,
@@ -33,7 +33,7 @@ pub(super) async fn log_in(
     if shaken.error_code != NO_ERROR {
         return Err(refused(match shaken.mechanisms.is_empty() {
             true => NO_PASSWORDS.to_owned(),
-            false => format!("it does not offer {}", hash.mechanism()),
+            false => format!("the broker does not offer {}", hash.mechanism()),
         }));
     }
     let nonce = nonce().map_err(|error| refused(error.to_string()))?;
@@ -46,7 +46,7 @@ pub(super) async fn log_in(
     match is_same(answer.as_bytes(), expected.as_bytes()) {
         true => Ok(()),
         false => Err(refused(
-            "the broker cannot prove that it knows the password".to_owned(),
+            "the broker failed to prove that it knows the password".to_owned(),
         )),
     }
 }
@@ -63,7 +63,7 @@ async fn send(
         return Err(refused(said.to_owned()));
     }
     String::from_utf8(answer.auth_bytes.to_vec())
-        .map_err(|_| refused("the broker's message is not text".to_owned()))
+        .map_err(|_| refused("the broker's SASL message is not valid UTF-8".to_owned()))
 }
 
 /// The final message, and what the broker must answer to it.
@@ -74,21 +74,19 @@ fn prove(
     bare: &str,
     challenge: &str,
 ) -> Result<(String, String), &'static str> {
-    const ODD: &str = "the broker's challenge cannot be read";
+    const ODD: &str = "the broker's challenge is malformed";
     let mut fields = challenge.split(',');
     let mut field = |name: &str| fields.next().and_then(|f| f.strip_prefix(name)).ok_or(ODD);
     let (both, salt, iterations) = (field("r=")?, field("s=")?, field("i=")?);
     if !both.starts_with(nonce) || both.len() == nonce.len() {
-        return Err("the broker's challenge is not the answer to this client's message");
+        return Err("the broker's challenge does not match this client's nonce");
     }
     let salt = STANDARD.decode(salt).map_err(|_| ODD)?;
     let iterations: NonZeroU32 = iterations.parse().map_err(|_| ODD)?;
     // Whoever answers in the broker's place could otherwise guess the password from a proof that is cheap to check,
     // or keep this client busy.
     if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
-        return Err(
-            "the broker wants the password hashed less than 4096 or more than 1000000 times",
-        );
+        return Err("the broker requires fewer than 4096 or more than 1000000 hash iterations");
     }
     let salted = hash.salted(password.as_bytes(), &salt, iterations);
     let client_key = hash.hmac(&salted, b"Client Key");

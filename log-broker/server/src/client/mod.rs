@@ -53,7 +53,10 @@ impl Admin {
     /// What the broker says of the one thing that it was asked for. That it says nothing does not mean
     /// that it was done.
     fn said<T>(&self, what: &str, answers: Vec<T>) -> Result<T, ClientError> {
-        let nothing = || self.connection.confused(format!("{what}: it says nothing"));
+        let nothing = || {
+            self.connection
+                .confused(format!("{what}: the response is empty"))
+        };
         answers.into_iter().next().ok_or_else(nothing)
     }
 }

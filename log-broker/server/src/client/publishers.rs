@@ -62,7 +62,8 @@ impl Admin {
             .with_unknown_tagged_field(PUBLISHERS, question.write());
         let mut answer = self.connection.call(0, &request).await?;
         let Some(field) = answer.unknown_tagged_fields.remove(&PUBLISHERS) else {
-            let reason = "it knows no publishers: it is not the bundled log broker".to_owned();
+            let reason =
+                "it does not support publishers, so it is not the bundled log broker".to_owned();
             return Err(self.connection.confused(reason));
         };
         let answer = PublishersAnswer::read(field);

@@ -275,7 +275,7 @@ impl Admin {
             found.insert(partition.partition_index, partition.offset);
         }
         if let Some(silent) = partitions.iter().find(|p| !found.contains_key(p)) {
-            let reason = format!("{what}: it says nothing of partition {silent}");
+            let reason = format!("{what}: the response omits partition {silent}");
             return Err(self.connection.confused(reason));
         }
         found.retain(|_, offset| *offset >= 0);

@@ -121,8 +121,8 @@ impl FrameReader {
     ) -> Result<Skimmed, ConnectionError> {
         let length = self.head().map_or(0, |(length, _)| length as usize);
         let text = format!(
-            "a request of {length} bytes, the limit is {}: lower max.request.size of the producer (message.max.bytes \
-             of librdkafka), or raise broker.request_bytes_max",
+            "a request of {length} bytes exceeds the limit of {}. Hint: lower the producer's \
+             max.request.size (message.max.bytes in librdkafka), or raise broker.request_bytes_max",
             self.request_bytes_max
         );
         take(&mut self.taken.own, &self.room.own, KEPT_BYTES_MAX).await?;
@@ -267,7 +267,7 @@ fn bytes_max(key: i16) -> Option<usize> {
 /// What the client probably takes this server for.
 pub(super) fn likely(length: i32) -> &'static str {
     match length.to_be_bytes() {
-        [0x16, 3, ..] => "; it looks like the beginning of TLS",
+        [0x16, 3, ..] => "; it looks like a TLS handshake",
         [b'G', b'E', b'T', b' '] | [b'P', b'O', b'S', b'T'] | [b'H', b'E', b'A', b'D'] => {
             "; it looks like HTTP"
         }

@@ -34,7 +34,7 @@ pub(super) fn check(api: ApiKey, body: &Bytes, version: i16) -> Result<(), Codec
         fields.text("member")?;
     }
     let mut held = 0;
-    for _ in 0..fields.count(3, "parts of members")? {
+    for _ in 0..fields.count(3, "number of member entries")? {
         fields.text("name")?;
         held += fields.bytes("part")?.map_or(0, |part| part.len());
         fields.tags()?;
@@ -48,7 +48,7 @@ fn check_others(bytes: usize) -> Result<(), CodecError> {
     match bytes <= CONTROL_BYTES_MAX {
         true => Ok(()),
         false => Err(CodecError::Field {
-            field: "bytes beside what members hold",
+            field: "size without member metadata",
             value: bytes as i64,
         }),
     }

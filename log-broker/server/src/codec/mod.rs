@@ -61,19 +61,19 @@ pub(crate) const NO_ERROR: i16 = 0;
 pub(crate) enum CodecError {
     /// The length of a frame cannot be.
     #[error(
-        "a frame announces {length} bytes, it must be {} to {limit}{}",
+        "a frame declares {length} bytes, but must have {} to {limit}{}",
         frame::FRAME_BYTES_MIN,
         frame::likely(*length)
     )]
     Length { length: i32, limit: usize },
     /// A frame ends before its request does.
-    #[error("a request ends inside its {field}")]
+    #[error("a request is truncated in its {field}")]
     Short { field: &'static str },
     /// A field cannot be.
-    #[error("a request has {value} as its {field}")]
+    #[error("a request has an invalid {field}: {value}")]
     Field { field: &'static str, value: i64 },
     /// The codec says no.
-    #[error("a request of API {api:?} version {version} cannot be read: {source}")]
+    #[error("a request for API {api:?} version {version} cannot be decoded: {source}")]
     Decode {
         api: ApiKey,
         version: i16,
@@ -81,7 +81,7 @@ pub(crate) enum CodecError {
         source: proto_kafka::ProtoError,
     },
     /// An answer could not be written: an error in this program.
-    #[error("an answer could not be written: {0}")]
+    #[error("a response cannot be encoded: {0}")]
     Encode(#[source] proto_kafka::ProtoError),
 }
 

@@ -109,7 +109,7 @@ pub(crate) fn read_publication(
     let version = match u8_of(rest, FIELD)? {
         1 => PublicationVersion::V1,
         2 => PublicationVersion::V2,
-        other => return Err(bad("version of the publication", i64::from(other))),
+        other => return Err(bad("publication version", i64::from(other))),
     };
     let publisher = text_of(rest, "publisher")?.into();
     let epoch = i64_of(rest, FIELD)?;
@@ -132,7 +132,7 @@ fn take_rest(rest: &mut Bytes) -> Result<(Option<i64>, Vec<Sequence>), CodecErro
     let last_seq = match u8_of(rest, FIELD)? {
         0 => None,
         1 => Some(i64_of(rest, FIELD)?),
-        other => return Err(bad("kind of the last number", i64::from(other))),
+        other => return Err(bad("type of the last seq", i64::from(other))),
     };
     let records = count_of(rest, SEQUENCE_BYTES, "number of sequences")?;
     let mut sequences = Vec::with_capacity(records);
@@ -194,7 +194,7 @@ pub(crate) fn write_published(published: &Published) -> Bytes {
 
 /// Reads the outcome's field.
 pub(crate) fn read_published(mut field: Bytes) -> Result<Published, CodecError> {
-    const FIELD: &str = "outcome of the publication";
+    const FIELD: &str = "publication result";
     let rest = &mut field;
     let published = match u8_of(rest, FIELD)? {
         0 => Published::Stored,
@@ -287,7 +287,7 @@ fn end_of<T>(rest: &Bytes, value: T) -> Result<T, CodecError> {
     match rest.is_empty() {
         true => Ok(value),
         false => Err(bad(
-            "number of bytes behind the publication",
+            "number of bytes after the publication",
             rest.len() as i64,
         )),
     }

@@ -39,11 +39,11 @@ pub(super) fn take_rest(rest: &mut Bytes) -> Result<Vec<Sequence>, CodecError> {
     let done = match u8_of(rest, FIELD)? {
         0 => 0,
         1 => RANGE_BYTES,
-        other => return Err(bad("kind of the publication's range", i64::from(other))),
+        other => return Err(bad("publication range type", i64::from(other))),
     };
     need(rest, done, FIELD)?;
     rest.advance(done);
-    let exceptions = count_of(rest, RANGE_BYTES, "number of exceptions")?;
+    let exceptions = count_of(rest, RANGE_BYTES, "number of redelivery ranges")?;
     rest.advance(exceptions * RANGE_BYTES);
     let records = count_of(rest, SEQUENCE_BYTES, "number of sequences")?;
     let sequence = |_| {

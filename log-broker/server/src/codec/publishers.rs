@@ -61,12 +61,12 @@ impl PublishersQuestion {
 
     pub fn read(field: Bytes) -> Result<Self, CodecError> {
         let mut fields = fields(field);
-        match fields.i16("question about publishers")? {
+        match fields.i16("publisher operation")? {
             0 => Ok(Self::List),
             1 => Ok(Self::Release(text(&mut fields)?)),
             2 => Ok(Self::Forget(text(&mut fields)?)),
             other => Err(CodecError::Field {
-                field: "question about publishers",
+                field: "publisher operation",
                 value: i64::from(other),
             }),
         }
@@ -133,7 +133,7 @@ fn fields(rest: Bytes) -> Fields {
 }
 
 fn text(fields: &mut Fields) -> Result<String, CodecError> {
-    let text = fields.text("text about publishers")?;
+    let text = fields.text("publisher text field")?;
     Ok(text.map(|text| text.to_string()).unwrap_or_default())
 }
 

@@ -11,12 +11,12 @@ use super::request::Ticket;
 pub enum GroupError {
     /// The group's id is empty, or too long.
     #[error(
-        "the group's id must have 1 to {} bytes",
+        "the group id must have 1 to {} bytes",
         super::limits::GROUP_ID_BYTES_MAX
     )]
     InvalidGroupId,
     /// The session timeout is out of bounds.
-    #[error("the session timeout is not within the broker's bounds")]
+    #[error("the session timeout is outside the broker's allowed range")]
     InvalidSessionTimeout,
     /// A name is too long, or there are too many protocols.
     #[error("a name is too long, or there are too many protocols")]
@@ -25,45 +25,43 @@ pub enum GroupError {
     #[error("the group has no such member")]
     UnknownMember,
     /// The member must join again with the id that it is given here.
-    #[error("join again with the id given")]
+    #[error("rejoin with the assigned member id")]
     MemberIdRequired,
     /// The generation is not the group's.
-    #[error("the generation is not the group's")]
+    #[error("the generation does not match the group's")]
     IllegalGeneration,
     /// The group is about to share out anew: join again.
-    #[error("the group rebalances")]
+    #[error("the group is rebalancing")]
     RebalanceInProgress,
     /// The member offers nothing that all others support too.
     #[error("no protocol is supported by all members")]
     InconsistentProtocol,
     /// Another member has taken over this instance's name.
-    #[error("another member has this instance's name now")]
+    #[error("another member has taken over this group instance id")]
     FencedInstance,
     /// The member's epoch is not the group's: it must give up all it has, and join anew.
-    #[error("the member's epoch is not the group's")]
+    #[error("the member epoch does not match the group's")]
     FencedEpoch,
     /// The member has a new epoch, of which it does not know yet.
-    #[error("the member has a newer epoch")]
+    #[error("the member epoch is stale")]
     StaleEpoch,
     /// Another member that lives has this instance's name.
-    #[error("another member has this instance's name")]
+    #[error("another member is using this group instance id")]
     UnreleasedInstance,
     /// The group's members use the other protocol.
     #[error(
-        "the group's members use the classic protocol: stop them all before the first one with another one"
+        "the group's members use the classic protocol. Hint: stop them all before you start a \
+         member with the consumer protocol"
     )]
     OtherProtocol,
     /// The group is full.
-    #[error("the group has as many members as it may have")]
+    #[error("the group has reached its member limit")]
     GroupFull,
     /// The coordinator has no room for more: try later.
-    #[error("the coordinator has no room for more groups, members, or partitions that they share")]
+    #[error("the coordinator has reached its limit of groups, members or assigned partitions")]
     NoRoom,
     /// The leader's assignments are larger than a group may hold.
-    #[error(
-        "the assignments hold more than {} bytes",
-        super::limits::GROUP_BYTES_MAX
-    )]
+    #[error("the assignments exceed {} bytes", super::limits::GROUP_BYTES_MAX)]
     AssignmentTooLarge,
     /// The group still has members.
     #[error("the group has members")]

@@ -37,10 +37,7 @@ impl Group {
         let silent = members.filter(|(_, m)| m.expires().is_some_and(|at| at <= cx.now));
         let silent: Vec<Arc<str>> = silent.map(|(id, _)| id.clone()).collect();
         for id in silent {
-            tracing::info!(
-                member = &*id,
-                "a member was silent for its session timeout: removed"
-            );
+            tracing::info!(member = &*id, "removed a member whose session timed out");
             self.remove_and_rebalance(&id, cx);
         }
     }
@@ -56,7 +53,7 @@ impl Group {
         for id in late {
             tracing::info!(
                 member = &*id,
-                "a member never asked for its assignment: removed"
+                "removed a member that never requested its assignment"
             );
             self.remove(&id, cx);
         }

@@ -32,9 +32,9 @@ pub(crate) async fn expire(shared: Arc<Shared>) {
         let in_use = |group: &str| uses.are_recent(group, expiry);
         match shared.log.expire_groups(before_ms, in_use).await {
             Ok(gone) if gone.is_empty() => {}
-            Ok(gone) => tracing::info!(groups = gone.len(), "forgot groups that nobody uses"),
+            Ok(gone) => tracing::info!(groups = gone.len(), "deleted expired groups"),
             Err(error) => {
-                tracing::warn!(%error, "unused groups could not be forgotten; trying again");
+                tracing::warn!(%error, "failed to delete expired groups; will retry");
             }
         }
     }

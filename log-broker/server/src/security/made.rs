@@ -47,7 +47,8 @@ pub(crate) async fn forget_replaced(log: &Log, users: &[User]) {
     }
     tracing::info!(
         forgotten = kept.len(),
-        "users are configured now who were made through Kafka's protocol: their old passwords are forgotten"
+        "configured users replaced users of the same name that were created through the Kafka \
+         protocol; their old passwords were deleted"
     );
     // A log that takes nothing now does so after the next start.
     let _ = log

@@ -89,7 +89,8 @@ pub(crate) struct Rules {
 /// A certificate that names no user.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error(
-    "the client's certificate has not one common name that could be a user's. Cure: have it made with the subject /CN=USER"
+    "the client's certificate has not one common name that could be a user's. Hint: have it made \
+     with the subject /CN=USER"
 )]
 pub(crate) struct Nameless;
 
@@ -106,8 +107,9 @@ impl Rules {
         let made = made::load(log);
         if !options.authenticates() && !made.is_empty() {
             tracing::warn!(
-                "the log has users, and nobody is asked to log in: everybody may do everything. Cure: start with the \
-                 configuration that names its administrator, [[broker.user]]"
+                "the broker log stores users, but authentication is disabled, so every client has \
+                 all permissions. Hint: start with the configuration that defines the \
+                 administrator in [[broker.user]]"
             );
         }
         let users = users.with(made);
@@ -115,13 +117,13 @@ impl Rules {
         if options.rules.is_empty() && acls.iter().next().is_some() {
             tracing::warn!(
                 rules = acls.iter().count(),
-                "the log has rules, and none of them is in force: everybody who gets in may do everything. Cure: say by a \
-                 [[broker.allow]] who administers the broker"
+                "the broker log stores ACLs, but they are not enforced, so every admitted client \
+                 has all permissions. Hint: add a [[broker.allow]] rule for an administrator"
             );
         }
         let named = options.names_by_certificate();
         for user in options.strangers().filter(|user| users.get(user).is_none()) {
-            tracing::warn!(user, "a rule is about a user who is not there");
+            tracing::warn!(user, "a rule names an unknown user");
         }
         for finding in options.ineffective_rules() {
             tracing::warn!("{finding}");
@@ -155,20 +157,20 @@ impl Rules {
         let weaker = |what| Err(SecurityError::Weaker(what));
         let authenticates = self.certified || !self.users.is_empty();
         if authenticates && !new.authenticates() {
-            return weaker("nobody would have to log in any more");
+            return weaker("clients would no longer have to authenticate");
         }
         if self.tls.is_some() && new.tls.is_none() {
             return weaker("connections would no longer be encrypted");
         }
         let asks_certificate = |tls: &options::TlsOptions| tls.client_ca.is_some();
         if self.certified && !new.tls.as_ref().is_some_and(asks_certificate) {
-            return weaker("clients would need no certificate any more");
+            return weaker("clients would no longer need a certificate");
         }
         if self.named && !new.names_by_certificate() && new.users.is_empty() {
-            return weaker("clients would no longer be told apart by their certificates");
+            return weaker("clients would no longer be identified by their certificates");
         }
         if !self.configured.is_empty() && new.rules.is_empty() {
-            return weaker("no rule would be left, and every user could do everything");
+            return weaker("no rule would remain, so every user would have all permissions");
         }
         Ok(())
     }

@@ -117,7 +117,7 @@ pub enum SecurityError {
     },
     /// No longer returned.
     #[deprecated(note = "match `Unnamed` and `Twice`")]
-    #[error("the user {user:?} has no name, or there are two of this name")]
+    #[error("user {user:?} has an empty or duplicate name")]
     Name {
         /// The name.
         user: String,
@@ -130,13 +130,13 @@ pub enum SecurityError {
         user: String,
     },
     /// A password is empty.
-    #[error("the password of the user {user:?} is empty")]
+    #[error("the password of user {user:?} is empty")]
     Password {
         /// The user.
         user: String,
     },
     /// A hash cannot be read.
-    #[error("the verifier of the user {user:?} {reason}")]
+    #[error("the verifier of user {user:?} {reason}")]
     Verifier {
         /// The user.
         user: String,
@@ -144,23 +144,24 @@ pub enum SecurityError {
         reason: &'static str,
     },
     /// There are rules, but nobody is asked who they are.
-    #[error("there are rules but neither users nor a client_ca: nobody could prove to be anybody")]
+    #[error("there are rules but neither users nor a client_ca, so no client can authenticate")]
     RulesForNobody,
     /// Users are to be told by their certificates, and are not.
     #[error(
-        "common_name_is_user {0}: it names nobody. Cure: take it out, or let all users be named by certificates: \
-         with client_ca, and without users who have passwords"
+        "common_name_is_user {0}, so it has no effect. Hint: remove it, or identify all users by \
+         certificate: set client_ca and remove the users that have passwords"
     )]
     NamedByNobody(&'static str),
     /// Less would be asked of clients than before, while they are served.
     #[error(
-        "{0}: a file that is missing or half written would do the same. Cure: restart the broker if that is wanted"
+        "{0}. A reload cannot weaken security, because a missing or half-written file would have \
+         the same effect. Hint: restart the broker if the change is intended"
     )]
     Weaker(&'static str),
     /// A rule that no topic can fit.
     #[error(
-        "the rule about topic {pattern:?} fits none: names of topics are made of A-Z a-z 0-9 . _ -, and a * stands at the end, \
-         for all that begin so"
+        "the topic pattern {pattern:?} in a rule matches no topic: topic names consist of A-Z a-z \
+         0-9 . _ -, and * is allowed only at the end, to match a prefix"
     )]
     Pattern {
         /// What it says.
@@ -186,7 +187,7 @@ pub enum SecurityError {
     #[error("the certificate cannot be used: {0}")]
     Tls(String),
     /// The system gives no random numbers.
-    #[error("the system gives no random numbers")]
+    #[error("the operating system's random number generator failed")]
     Random,
 }
 
@@ -209,7 +210,7 @@ impl SecurityOptions {
         {
             return Err(SecurityError::NamedByNobody(match self.users.is_empty() {
                 true => "is set without client_ca",
-                false => "is set beside users who log in",
+                false => "is set together with password users",
             }));
         }
         if !self.rules.is_empty() && !self.authenticates() {
@@ -245,7 +246,7 @@ impl SecurityOptions {
             } else if rule.allow.is_empty() {
                 "operations"
             } else if !rule.cluster && about.iter().all(|names| names.is_empty()) {
-                "topics, groups, transactional_ids or publishers, nor cluster = true"
+                "topics, groups, transactional_ids or publishers, and does not set cluster = true"
             } else {
                 continue;
             };

@@ -58,16 +58,13 @@ pub(crate) fn validity(
     let problem = match &valid {
         Some(valid) if !valid.contains(&Utc::now()) => invalid(valid),
         Some(valid) if valid.end < Utc::now() + EXPIRY_WARNED => {
-            format!(
-                "expires at {}, and clients refuse it from then on",
-                valid.end
-            )
+            format!("expires at {}, after which clients reject it", valid.end)
         }
         _ => return Ok(valid),
     };
     tracing::warn!(
         certificate = %path.display(),
-        "the broker's certificate {problem}. Cure: renew it, and reload"
+        "the broker's certificate {problem}. Hint: renew it and reload the broker"
     );
     Ok(valid)
 }
@@ -86,23 +83,23 @@ pub(crate) fn check_name(options: &TlsOptions, host: &str) {
             certificate = %options.certificate.display(),
             host,
             %error,
-            "clients are sent to a host that the broker's certificate does not name, and will refuse it. Cure: set \
-             broker.advertise to a name that it has"
+            "the broker's certificate does not cover the advertised host, so clients will reject \
+             it. Hint: set broker.advertise to a name in the certificate"
         );
     }
 }
 
 /// What is wrong with a certificate that clients refuse.
 pub(crate) fn refused(options: &TlsOptions, valid: &Range<DateTime<Utc>>) -> SecurityError {
-    let reason = format!("it {}: renew it", invalid(valid));
+    let reason = format!("it {}. Hint: renew it", invalid(valid));
     unusable(&options.certificate, &reason)
 }
 
 fn invalid(valid: &Range<DateTime<Utc>>) -> String {
     match valid.end < Utc::now() {
-        true => format!("has expired at {}, and clients refuse it", valid.end),
+        true => format!("expired at {}, so clients reject it", valid.end),
         false => format!(
-            "is valid from {} on, and clients refuse it until then",
+            "is not valid before {}, so clients reject it until then",
             valid.start
         ),
     }
@@ -127,7 +124,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityErr
     let read: Result<Vec<_>, _> = read.collect();
     let certificates = read.map_err(|error| unusable(path, &error))?;
     match certificates.is_empty() {
-        true => Err(unusable(path, &"it has no certificate in PEM")),
+        true => Err(unusable(path, &"it contains no PEM certificate")),
         false => Ok(certificates),
     }
 }
@@ -136,47 +133,51 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityErr
 const EXPLAINED: [(&str, &str); 10] = [
     (
         "not valid for name",
-        "the broker is reached by a name that its certificate lacks. Cure: connect by one that it has, or have this one \
-         among its subjectAltName",
+        "the broker's certificate does not cover this host name. Hint: connect with a name in the \
+         certificate, or add this name to its subjectAltName",
     ),
     (
         "UnsupportedCertVersion",
-        "the certificate is of X.509's version 1. Cure: sign it with extensions, as openssl does with -extfile",
+        "the certificate is of X.509's version 1. Hint: sign it with extensions, as openssl does \
+         with -extfile",
     ),
     (
         "InvalidContentType",
-        "the other side does not speak TLS there",
+        "the peer does not use TLS on this port",
     ),
     (
         "handshake eof",
-        "the other side hangs up: does it speak TLS there?",
+        "the peer closed the connection during the handshake, so it may not use TLS on this port",
     ),
     (
         "CertificateRequired",
-        "the broker wants a certificate of this client, too. Cure: --certificate and --private-key, or the options \
-         certificate and private_key",
+        "the broker requires a client certificate. Hint: pass --certificate and --private-key, or \
+         set the options certificate and private_key",
     ),
     (
         "UnknownIssuer",
-        "no authority that is trusted here has signed the certificate. Cure: trust the one that has: a client by --ca or \
-         the option ca, the broker by client_ca",
+        "no authority that is trusted here has signed the certificate. Hint: trust the one that \
+         has: a client by --ca or the option ca, the broker by client_ca",
     ),
     (
         "UnknownCA",
-        "the other side trusts no authority that has signed this side's certificate. Cure: have it signed by one, or \
-         trust that one there",
+        "the peer does not trust the CA that signed our certificate. Hint: use a certificate from \
+         a CA that the peer trusts, or add this CA on the peer",
     ),
     (
         "CertificateExpired",
-        "the other side says that this side's certificate is not valid at this time. Cure: renew it, or set the clocks",
+        "the peer reports that our certificate is expired or not yet valid. Hint: renew it, or \
+         correct the clocks",
     ),
     (
         "KeyMismatch",
-        "the key is not that of the certificate. Cure: name the one that it was requested with",
+        "the private key does not match the certificate. Hint: use the key that the certificate \
+         was requested with",
     ),
     (
         "no items found",
-        "it has no private key in PEM, or an encrypted one. Cure: `openssl pkey -in FILE -out NEW` writes one that is of use",
+        "it contains no PEM private key, or an encrypted one. Hint: convert it with `openssl pkey \
+         -in FILE -out NEW`",
     ),
 ];
 

@@ -21,19 +21,19 @@ pub(crate) struct Kept {
     pub why: &'static str,
 }
 
-const AS_THEY_COME: &str = "Without effect: batches are stored as producers send them.";
-const ONE_REPLICA: &str = "Without effect: there is one broker, and one replica, which is in sync.";
-const FLUSH: &str = "Without effect: the setting flush says when records are synced.";
+const AS_THEY_COME: &str = "No effect: batches are stored as producers send them.";
+const ONE_REPLICA: &str =
+    "No effect: there is one broker and one replica, which is always in sync.";
+const FLUSH: &str = "No effect: the setting flush controls when records are synced.";
 const BY_SIZE: &str =
-    "Without effect: segments are closed by size (segment.bytes) and removed with a checkpoint.";
-const COMPACTION: &str = "Without effect: compaction decides by itself when it pays.";
-const ANY_TIME: &str = "Without effect: producers may give their records any time.";
-const ONE_FORMAT: &str = "Without effect: there is one format of records, version 2.";
-const NOT_TIERED: &str =
-    "Without effect: all records are on this broker's disk, for retention.ms and retention.bytes.";
-const OPENED: &str =
-    "Without effect: batches are opened for compaction alone, and to 64 MiB at most.";
-const NO_SHARE_GROUPS: &str = "Without effect: there are no share groups.";
+    "No effect: segments are closed by size (segment.bytes) and deleted at a checkpoint.";
+const COMPACTION: &str = "No effect: the broker decides when to compact.";
+const ANY_TIME: &str = "No effect: producers may set any timestamp.";
+const ONE_FORMAT: &str = "No effect: only record format version 2 is supported.";
+const NOT_TIERED: &str = "No effect: all records stay on this broker's disk, subject to \
+                          retention.ms and retention.bytes.";
+const OPENED: &str = "No effect: batches are decompressed to at most 64 MiB.";
+const NO_SHARE_GROUPS: &str = "No effect: share groups are not supported.";
 const NO_LIMIT: &str = "9223372036854775807";
 
 /// All of them.
@@ -166,7 +166,8 @@ impl Kept {
                 if bytes + self.name.len() + value.len() > KEPT_BYTES_MAX {
                     let name = self.name;
                     return Err(format!(
-                        "with {name}, such settings exceed {KEPT_BYTES_MAX} bytes"
+                        "with {name}, the settings that have no effect would exceed \
+                         {KEPT_BYTES_MAX} bytes"
                     ));
                 }
                 options.kept.insert(self.name.into(), value.into());
@@ -188,13 +189,13 @@ impl Kept {
             Kind::Boolean => (matches!(value, "true" | "false"), "true or false"),
             Kind::Int | Kind::Long => (value.parse::<i64>().is_ok(), "a whole number"),
             Kind::Double => (value.parse::<f64>().is_ok(), "a number"),
-            Kind::String | Kind::List => (value.chars().all(plain), "of letters and digits"),
+            Kind::String | Kind::List => (value.chars().all(plain), "letters and digits"),
         };
         if !fits || value.len() > VALUE_BYTES_MAX {
             let name = self.name;
             let value: String = value.chars().take(VALUE_BYTES_MAX).collect();
             return Err(format!(
-                "{name} is {value:?}, it must be {allowed}, of {VALUE_BYTES_MAX} bytes at most"
+                "{name} is {value:?}, but must be {allowed} of at most {VALUE_BYTES_MAX} bytes"
             ));
         }
         Ok(())

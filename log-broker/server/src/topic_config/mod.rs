@@ -81,23 +81,29 @@ impl TopicConfig {
     pub fn documentation(self) -> &'static str {
         match self {
             Self::CleanupPolicy => {
-                "How old records go: delete (by retention), compact (by key), or both."
+                "How old records are removed: delete (by retention), compact (by key), or both."
             }
-            Self::RetentionMs => "A segment goes so many ms after its last record came; -1: never.",
+            Self::RetentionMs => {
+                "A segment is deleted this many ms after its last append; -1: never."
+            }
             Self::RetentionBytes => {
-                "The oldest segments of a partition go while it has more bytes; -1: never."
+                "A partition's oldest segments are deleted while it exceeds this many bytes; -1: \
+                 never."
             }
-            Self::SegmentBytes => "A segment is closed when it has so many bytes.",
-            Self::MaxMessageBytes => "Largest record batch that is taken, in bytes.",
+            Self::SegmentBytes => "A segment is closed when it reaches this many bytes.",
+            Self::MaxMessageBytes => "Largest accepted record batch, in bytes.",
             Self::TimestampType => {
-                "CreateTime: records have the producer's time; LogAppendTime: the broker's."
+                "CreateTime: records carry the producer's timestamp; LogAppendTime: the broker's."
             }
-            Self::DeleteRetentionMs => "Compaction keeps tombstones for so many ms.",
-            Self::MinCompactionLagMs => "Compaction leaves records alone for so many ms.",
+            Self::DeleteRetentionMs => "Compaction keeps tombstones for this many ms.",
+            Self::MinCompactionLagMs => "Compaction skips records younger than this many ms.",
             Self::Flush => {
-                "sync: acknowledged when it is on the disk; async: when the system has it."
+                "sync: acknowledge after fsync; async: acknowledge after the write to the \
+                 operating system."
             }
-            Self::Expire => "true: records go when the time in their header ce_expirytime is over.",
+            Self::Expire => {
+                "true: records are removed after the time in their ce_expirytime header."
+            }
         }
     }
 
@@ -249,7 +255,7 @@ fn not_stored(problem: Invalid) {
 }
 
 fn unknown(name: &str) -> Invalid {
-    format!("{name} is not a setting of a topic")
+    format!("{name} is not a topic setting")
 }
 
 /// A list as it is with, or without, some words.
@@ -261,7 +267,7 @@ fn amended(
     add: bool,
 ) -> Result<String, Invalid> {
     if kind != Kind::List {
-        return Err(format!("{name} is no list: set it instead"));
+        return Err(format!("{name} is not a list. Hint: set it instead"));
     }
     let named: Vec<&str> = words(text).collect();
     let mut left: Vec<&str> = words(present).filter(|w| !named.contains(w)).collect();
@@ -311,7 +317,7 @@ fn bounded(config: TopicConfig, text: &str) -> Result<Option<u64>, Invalid> {
         "-1" => Ok(None),
         _ => match text.parse::<i64>().map(u64::try_from) {
             Ok(Ok(number)) => Ok(Some(number)),
-            _ => Err(not(config, text, "-1, which is no bound, or 0 and more")),
+            _ => Err(not(config, text, "-1 (unlimited), or 0 or greater")),
         },
     }
 }
@@ -319,7 +325,7 @@ fn bounded(config: TopicConfig, text: &str) -> Result<Option<u64>, Invalid> {
 fn number(config: TopicConfig, text: &str) -> Result<u64, Invalid> {
     let parsed = text.parse::<i64>().ok();
     let number = parsed.and_then(|n| u64::try_from(n).ok());
-    number.ok_or_else(|| not(config, text, "a whole number of 0 and more"))
+    number.ok_or_else(|| not(config, text, "a whole number, 0 or greater"))
 }
 
 fn not(config: TopicConfig, text: &str, allowed: &str) -> Invalid {
@@ -329,7 +335,7 @@ fn not(config: TopicConfig, text: &str, allowed: &str) -> Invalid {
         Some((_, "bytes")) => ", in bytes",
         _ => "",
     };
-    format!("{name} is {text:?}, it must be {allowed}{unit}")
+    format!("{name} is {text:?}, but must be {allowed}{unit}")
 }
 
 #[cfg(test)]
@@ -367,8 +373,8 @@ mod tests {
         assert!(set("flush", "later").contains("sync or async"));
         assert!(set("expire", "1").contains("true or false"));
         assert!(set("cleanup.policy", "").contains("delete, compact or both"));
-        assert!(set("retention.ms", "-2").contains("-1, which is no bound"));
-        assert!(set("no.such", "1").contains("not a setting"));
+        assert!(set("retention.ms", "-2").contains("-1 (unlimited)"));
+        assert!(set("no.such", "1").contains("not a topic setting"));
     }
 
     #[test]

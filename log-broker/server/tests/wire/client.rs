@@ -98,7 +98,10 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
         .reset_offsets(GROUP, TOPIC, None, ResetTo::Earliest, true)
         .await;
     let refused = refused.expect_err("it has members");
-    assert!(refused.to_string().contains("1 members"), "{refused}");
+    assert!(
+        refused.to_string().contains("1 active members"),
+        "{refused}"
+    );
     let refused = admin.delete_group(GROUP).await.expect_err("it has members");
     assert!(
         matches!(refused, ClientError::Refused { code: 68, .. }),

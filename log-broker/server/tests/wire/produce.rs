@@ -373,7 +373,7 @@ async fn a_compacted_topic_refuses_a_batch_with_records_without_a_key_and_names_
         if version >= 8 {
             assert_eq!(blamed, [1, 3], "version {version}");
             let text = answer.error_message.expect("a text");
-            assert!(text.contains("2 of the batch"), "{text}");
+            assert!(text.contains("missing from 2 of the records"), "{text}");
         }
     }
     let all = client

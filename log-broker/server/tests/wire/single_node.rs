@@ -173,6 +173,6 @@ async fn settings_of_a_kafka_topic_are_shown_as_they_were_set_also_after_a_resta
         let found = found.unwrap_or_else(|| panic!("{name} is not described"));
         assert_eq!(found.value.as_deref(), Some(value), "{name}");
         let why = found.documentation.clone().unwrap_or_default();
-        assert!(why.starts_with("Without effect: "), "{name}: {why:?}");
+        assert!(why.starts_with("No effect: "), "{name}: {why:?}");
     }
 }

@@ -59,7 +59,7 @@ impl<T> Context<T> for io::Result<T> {
 
 /// Data that was durable and no longer reads as it was written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{path} is damaged at byte {position}: {problem}")]
+#[error("{path} is corrupt at byte {position}: {problem}")]
 pub struct Damage {
     /// The file.
     pub path: PathBuf,
@@ -75,15 +75,16 @@ pub struct Damage {
 pub enum OpenError {
     /// Somebody else has it open.
     #[error(
-        "open the log {dir}: it is open already, here or in another process. Cure: stop the \
-         other one; or share the log: one `outbox broker` serves it, and each broker = \"log://host:port\" names that"
+        "open the log {dir}: it is already open in this or another process. Hint: stop the other \
+         process, or share the log: serve it with `outbox broker` and set broker = \
+         \"log://host:port\" everywhere else"
     )]
     Locked {
         /// The folder.
         dir: PathBuf,
     },
     /// An option is out of bounds.
-    #[error("open the log: option {option} is {value}, it must be {must}")]
+    #[error("open the log: option {option} is {value}, but must be {must}")]
     Option {
         /// The option.
         option: &'static str,
@@ -94,8 +95,8 @@ pub enum OpenError {
     },
     /// The folder has nothing of a log, where one is to be looked at.
     #[error(
-        "open the log {dir}: there is no log in this folder. Cure: name the one that has `state` and `wal` in it, the \
-         broker's data_dir"
+        "open the log {dir}: this directory contains no broker log. Hint: pass the broker's \
+         data_dir, which contains `state` and `wal`"
     )]
     NoLog {
         /// The folder.
@@ -132,9 +133,9 @@ pub enum OpenError {
     },
     /// The checkpoint is missing or damaged, so that nothing can be told about the rest.
     #[error(
-        "open the log {dir}: {problem}. Nothing was changed. Cure: restore the folder from a \
-         backup, or bring back its records with `outbox log repair --dir {dir}`; if they are not \
-         needed, move it away and start with an empty one"
+        "open the log {dir}: {problem}. Nothing was changed. Hint: restore the directory from a \
+         backup, or recover its records with `outbox log repair --dir {dir}`. If you do not need \
+         them, move the directory away and start with an empty one"
     )]
     State {
         /// The folder.
@@ -166,7 +167,10 @@ pub enum AppendError {
     #[error("append: {0}")]
     Invalid(String),
     /// More than one frame holds.
-    #[error("append: {bytes} bytes, the limit is {limit}: send it in several appends")]
+    #[error(
+        "append: {bytes} bytes exceed the limit of {limit}. Hint: split the data into several \
+         appends"
+    )]
     TooLarge {
         /// Bytes of data.
         bytes: usize,
@@ -174,7 +178,7 @@ pub enum AppendError {
         limit: usize,
     },
     /// The topic or partition does not exist.
-    #[error("append to {topic}-{partition}: it does not exist; create the topic first")]
+    #[error("append to {topic}-{partition}: it does not exist. Hint: create the topic first")]
     Unknown {
         /// The topic.
         topic: Arc<str>,
@@ -183,8 +187,8 @@ pub enum AppendError {
     },
     /// A batch is larger than its topic takes.
     #[error(
-        "append to {topic}-{partition}: a batch of {bytes} bytes, the topic's max_message_bytes is \
-         {limit}: send smaller batches, or raise it"
+        "append to {topic}-{partition}: a batch of {bytes} bytes exceeds the topic's \
+         max_message_bytes of {limit}. Hint: send smaller batches, or raise the limit"
     )]
     BatchTooLarge {
         /// The topic.
@@ -198,15 +202,18 @@ pub enum AppendError {
     },
     /// A record without a key, published for a topic that is compacted.
     #[error(
-        "publish to {topic}: it is compacted, where a record is known by its key, and there is one without. Cure: give \
-         these messages a key, or change the topic's cleanup"
+        "publish to {topic}: the topic is compacted and rejects records without a key. Hint: give \
+         these messages a key, or change the topic's cleanup policy"
     )]
     NoKey {
         /// The topic.
         topic: Arc<str>,
     },
     /// An offset that the partition does not have.
-    #[error("move the start of {topic}-{partition} to offset {offset}: it holds {first} to {end}")]
+    #[error(
+        "move the start of {topic}-{partition} to offset {offset}: the valid range is {first} to \
+         {end}"
+    )]
     OffsetOutOfRange {
         /// The topic.
         topic: Arc<str>,
@@ -220,7 +227,10 @@ pub enum AppendError {
         end: i64,
     },
     /// A newer epoch of this publisher has appended.
-    #[error("append as {publisher:?}: epoch {epoch} is fenced, epoch {newer} has appended")]
+    #[error(
+        "append as {publisher:?}: epoch {epoch} is fenced, because epoch {newer} has already \
+         appended"
+    )]
     Fenced {
         /// The publisher.
         publisher: Arc<str>,
@@ -231,8 +241,8 @@ pub enum AppendError {
     },
     /// The publisher belongs to another user.
     #[error(
-        "append as {publisher:?}: this publisher belongs to another user. Cure: publish as the user who \
-         made it, or take it from him with `outbox publisher release`"
+        "append as {publisher:?}: this publisher belongs to another user. Hint: publish as the \
+         user who created it, or release it with `outbox publisher release`"
     )]
     NotOwner {
         /// The publisher.
@@ -240,8 +250,8 @@ pub enum AppendError {
     },
     /// There are as many publishers as there may be, in all or of this user.
     #[error(
-        "append as a new publisher: there are {limit} already, which is the limit. Cure: forget those that \
-         are of no more use with `outbox publisher forget`"
+        "append as a new publisher: the limit of {limit} publishers is reached. Hint: delete \
+         unused ones with `outbox publisher forget`"
     )]
     TooManyPublishers {
         /// The limit.
@@ -249,8 +259,8 @@ pub enum AppendError {
     },
     /// The groups, or those of one user, have committed as much as there is room for.
     #[error(
-        "commit offsets: {whose} have {}, which take {} bytes of each checkpoint, and may have no more. Cure: delete \
-         groups that are not needed, or commit less text with each offset",
+        "commit offsets: {whose} have reached their limit, with {} offsets that take {} bytes of \
+         each checkpoint. Hint: delete unused groups, or commit less metadata with each offset",
         taken.count,
         taken.bytes
     )]
@@ -263,8 +273,8 @@ pub enum AppendError {
     /// Another history of the publisher's numbers has appended under its name: it was set back, or
     /// copied.
     #[error(
-        "append as {publisher:?}: number {seq} is stored, for a record that is not the publisher's: \
-         it was set back, or two share the name. Nothing of the append is stored"
+        "append as {publisher:?}: seq {seq} is already stored for a different record: the \
+         publisher was restored from backup, or two publishers share the name. Nothing was stored"
     )]
     Forked {
         /// The publisher.
@@ -273,15 +283,15 @@ pub enum AppendError {
         seq: i64,
     },
     /// Some of the records are stored already, durably: send the others alone.
-    #[error("append: {} of the records are stored already", indexes.len())]
+    #[error("append: {} of the records are already stored", indexes.len())]
     Duplicates {
         /// Indexes into [`crate::Publication::sequences`], in order.
         indexes: Vec<usize>,
     },
     /// A batch of the producer before this one is missing.
     #[error(
-        "append to {topic}-{partition} as producer {producer:?}: sequence {found} is out of order, \
-         {expected} is due"
+        "append to {topic}-{partition} as producer {producer:?}: sequence {found} is out of \
+         order, expected {expected}"
     )]
     OutOfOrder {
         /// The topic.
@@ -297,8 +307,8 @@ pub enum AppendError {
     },
     /// The batch was stored, durably, so long ago that its offset is forgotten.
     #[error(
-        "append to {topic}-{partition} as producer {producer:?}: sequence {found} was stored \
-         already, before its last {} batches",
+        "append to {topic}-{partition} as producer {producer:?}: sequence {found} was already \
+         stored, before the producer's last {} batches",
         crate::limits::PRODUCER_BATCHES
     )]
     OldDuplicate {
@@ -312,7 +322,7 @@ pub enum AppendError {
         found: i32,
     },
     /// A newer epoch of this producer exists.
-    #[error("append as producer {producer:?}: its epoch is fenced, the newest is {newer}")]
+    #[error("append as producer {producer:?}: its epoch is fenced by epoch {newer}")]
     StaleProducer {
         /// The producer.
         producer: Producer,
@@ -323,7 +333,7 @@ pub enum AppendError {
     /// as part of one.
     #[error(
         "append to {topic}-{partition} as {transactional_id:?}: it is not part of an open \
-         transaction. Cure: add the partition first, and abort a transaction that timed out"
+         transaction. Hint: add the partition first, or abort the transaction if it timed out"
     )]
     NotInTransaction {
         /// The topic.
@@ -335,8 +345,8 @@ pub enum AppendError {
     },
     /// The batch is part of a transaction, and its producer has no transactional id here.
     #[error(
-        "append to {topic}-{partition} as producer {producer:?}: it has no transactional id. Cure: \
-         initialise the producer again"
+        "append to {topic}-{partition} as producer {producer:?}: the producer has no \
+         transactional id. Hint: initialize the producer again"
     )]
     NoTransactionalId {
         /// The topic.
@@ -349,8 +359,8 @@ pub enum AppendError {
     /// Nothing is known of the producer, here or at all: it was idle for too long, or is another
     /// log's.
     #[error(
-        "append to {topic}-{partition} as producer {producer:?}: it is unknown. Cure: start again \
-         from sequence 0 with a new epoch or a new id"
+        "append to {topic}-{partition} as producer {producer:?}: the producer is unknown. Hint: \
+         restart from sequence 0 with a new epoch or producer id"
     )]
     UnknownProducer {
         /// The topic.
@@ -362,8 +372,9 @@ pub enum AppendError {
     },
     /// The first batch of a transaction has numbers that the producer has used in one that has ended.
     #[error(
-        "append to {topic}-{partition} as producer {producer:?}: its sequence {found} stands for a record of a transaction that \
-         has ended. Cure: abort this one, and begin again with a new epoch"
+        "append to {topic}-{partition} as producer {producer:?}: sequence {found} was already \
+         used in a finished transaction. Hint: abort this transaction and start again with a new \
+         epoch"
     )]
     Reused {
         /// The topic.
@@ -376,27 +387,29 @@ pub enum AppendError {
         found: i32,
     },
     /// There is no room. Reads go on, and appends pass again when there is room.
-    #[error("append: no room on the disk: {0}. Cure: make room or shorten the retention")]
+    #[error("append: the disk is full: {0}. Hint: free disk space, or shorten the retention")]
     Full(DiskError),
     /// No further file can be opened. Reads may fail as well, and appends pass again when others have
     /// closed theirs.
     #[error(
-        "append: too many open files: {0}. Cure: raise the limit of the process (ulimit -n, or \
-         LimitNOFILE of its service)"
+        "append: too many open files: {0}. Hint: raise the open-file limit (ulimit -n, or \
+         LimitNOFILE in the systemd unit)"
     )]
     OutOfFiles(DiskError),
     /// The WAL is as large as it may be, and no checkpoint can be made that could be read again. Reads go on,
     /// and nothing is lost: the last checkpoint stays.
     #[error(
-        "append: no checkpoint can be made: {0}. Cure: delete consumer groups, publishers and topics that are \
-         not needed"
+        "append: cannot write a checkpoint: {0}. Hint: delete unused consumer groups, publishers \
+         and topics"
     )]
     Checkpoint(DiskError),
     /// The log was found damaged when it was opened, and is served read-only.
-    #[error("append: the log is read-only: {0}. Cure: `outbox log repair`, or a backup")]
+    #[error(
+        "append: the log is read-only: {0}. Hint: run `outbox log repair`, or restore a backup"
+    )]
     ReadOnly(Damage),
     /// The disk failed: nothing can be known about what is durable until the log is opened again.
-    #[error("append: the log stopped after a disk error: {0}. Cure: mend the disk and restart")]
+    #[error("append: the log stopped after a disk error: {0}. Hint: repair the disk and restart")]
     Failed(Arc<str>),
     /// The log is being closed.
     #[error("append: the log is closed")]
@@ -426,7 +439,7 @@ pub enum FetchError {
         partition: u32,
     },
     /// The offset is gone, or not yet there.
-    #[error("read {topic}-{partition} at offset {offset}: it holds {first} to {end}")]
+    #[error("read {topic}-{partition} at offset {offset}: the valid range is {first} to {end}")]
     OffsetOutOfRange {
         /// The topic.
         topic: Arc<str>,
@@ -441,8 +454,9 @@ pub enum FetchError {
     },
     /// A stored batch does not read as it was written. It is not served.
     #[error(
-        "read {topic}-{partition} at offset {offset}: {damage}. Cure: stop whoever has the log open; `outbox log verify` \
-         tells what is damaged, and `outbox log repair` gives that up"
+        "read {topic}-{partition} at offset {offset}: {damage}. Hint: stop the process that has \
+         the log open. `outbox log verify` lists the corrupt data, and `outbox log repair` \
+         discards it"
     )]
     Corrupt {
         /// The topic.
@@ -499,7 +513,7 @@ pub enum TopicError {
         max: u64,
     },
     /// There is one of that name.
-    #[error("create topic {name:?}: it exists")]
+    #[error("create topic {name:?}: it already exists")]
     Exists {
         /// The name.
         name: Arc<str>,
@@ -511,7 +525,9 @@ pub enum TopicError {
         name: Arc<str>,
     },
     /// The number of partitions of a topic can only grow.
-    #[error("give topic {name:?} {wanted} partitions: it has {partitions}, and can only grow")]
+    #[error(
+        "give topic {name:?} {wanted} partitions: it has {partitions}, and the count can only grow"
+    )]
     Partitions {
         /// The name.
         name: Arc<str>,
@@ -522,8 +538,8 @@ pub enum TopicError {
     },
     /// All topics together would have too many partitions.
     #[error(
-        "create {wanted} partitions: the log has {partitions}, the limit is {limit}. Cure: delete \
-         topics that are not needed, or use fewer partitions"
+        "create {wanted} partitions: the log has {partitions}, and the limit is {limit}. Hint: \
+         delete unused topics, or use fewer partitions"
     )]
     Full {
         /// Partitions of all topics.
@@ -535,9 +551,10 @@ pub enum TopicError {
     },
     /// Topics that are made because somebody names them would take the room of all others.
     #[error(
-        "create {wanted} partitions for {made_for}: the topics that were made because it named them have \
-         {partitions}, the limit is {limit}. Cure: does it make up topic names? Delete those that are not \
-         needed, or create this one with `outbox topic create`, which does not count"
+        "create {wanted} partitions for {made_for}: the topics created for it already have \
+         {partitions}, and the limit is {limit}. Hint: check whether it generates topic names. \
+         Delete unused topics, or create this one with `outbox topic create`, which is exempt \
+         from this limit"
     )]
     FullFor {
         /// Who named them.

@@ -152,7 +152,7 @@ pub(crate) fn is_out_of_files(error: &io::Error) -> bool {
 pub(crate) fn read_all(file: &dyn File, limit: u64) -> io::Result<Vec<u8>> {
     let len = file.len()?;
     if len > limit {
-        let text = format!("the file has {len} bytes, at most {limit} are plausible");
+        let text = format!("the file has {len} bytes, more than the limit of {limit}");
         return Err(io::Error::new(io::ErrorKind::InvalidData, text));
     }
     let mut buf = vec![0; len as usize];

@@ -160,7 +160,7 @@ impl<R: Read> Read for Counted<R> {
 type Field = &'static str;
 
 /// Clients take it for text, and some get past nothing else.
-const HEADER_NAME: Field = "the name of a header, which is not UTF-8,";
+const HEADER_NAME: Field = "header name (not UTF-8)";
 
 impl<R: Read> Walk<R> {
     fn all(&mut self, header: &BatchHeader) -> Result<Vec<i32>, (i32, Field)> {

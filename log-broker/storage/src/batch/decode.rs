@@ -68,7 +68,7 @@ pub enum DecodeError {
         problem: String,
     },
     /// A record does not fit its own lengths.
-    #[error("record {index} of the batch at offset {base_offset}: {field} does not fit")]
+    #[error("record {index} of the batch at offset {base_offset}: invalid {field}")]
     Record {
         /// Offset of the batch's first record.
         base_offset: i64,

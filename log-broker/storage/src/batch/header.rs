@@ -286,7 +286,7 @@ fn take<const N: usize>(head: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The bytes end before the batch does.
-    #[error("record batch ends after {bytes} bytes, it needs {needed}")]
+    #[error("record batch is truncated: it has {bytes} bytes and needs {needed}")]
     Short {
         /// Bytes there.
         bytes: usize,
@@ -294,7 +294,7 @@ pub enum BatchError {
         needed: usize,
     },
     /// Another version of the format.
-    #[error("record batch has magic {found}, only 2 is known")]
+    #[error("record batch has magic {found}, but only 2 is supported")]
     Magic {
         /// The version found.
         found: u8,
@@ -309,8 +309,8 @@ pub enum BatchError {
     },
     /// The counts do not agree.
     #[error(
-        "record batch says {records} records with last offset delta {last_offset_delta} at base \
-         offset {base_offset}: the count must be the delta plus one"
+        "record batch declares {records} records with last offset delta {last_offset_delta} at \
+         base offset {base_offset}: the count must be the delta plus one"
     )]
     Count {
         /// The number of records.
@@ -321,12 +321,16 @@ pub enum BatchError {
         base_offset: i64,
     },
     /// Only the log itself writes transaction markers.
-    #[error("record batch is a transaction marker: clients end a transaction by a request")]
+    #[error(
+        "record batch is a transaction marker: clients must end a transaction with an EndTxn \
+         request"
+    )]
     Marker,
     /// What it says about its producer cannot be.
     #[error(
-        "record batch of producer {producer_id} has epoch {producer_epoch}, base sequence \
-         {base_sequence}: a producer has all three from 0 up, and only a producer has transactions"
+        "record batch of producer {producer_id} has epoch {producer_epoch} and base sequence \
+         {base_sequence}: with a producer id all three must be 0 or greater, and a transactional \
+         batch requires a producer id"
     )]
     Producer {
         /// The producer's id.
@@ -337,7 +341,7 @@ pub enum BatchError {
         base_sequence: i32,
     },
     /// The checksum is wrong.
-    #[error("record batch has CRC32C {stored:08x}, its bytes give {computed:08x}")]
+    #[error("record batch has CRC32C {stored:08x}, but the computed checksum is {computed:08x}")]
     Checksum {
         /// The one in the head.
         stored: u32,

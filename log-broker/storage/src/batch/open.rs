@@ -162,7 +162,7 @@ impl<'a> Unpacker<'a> {
             }
             LZ4 if check_lz4(packed) == Some(BlockMode::Independent) => Self::lz4(packed),
             LZ4 => {
-                let problem = "it is not one whole LZ4 frame of independent blocks";
+                let problem = "it is not a single complete LZ4 frame of independent blocks";
                 return Err(Problem::corrupt(problem));
             }
             4 => {
@@ -195,7 +195,7 @@ impl<'a> Unpacker<'a> {
         };
         match is_whole {
             true => Ok(()),
-            false => Err(Problem::corrupt("it does not end where it should")),
+            false => Err(Problem::corrupt("it does not end at the expected position")),
         }
     }
 }
@@ -243,12 +243,12 @@ fn snappy(packed: &[u8], batch: &mut Vec<u8>, limit: usize) -> Result<(), Proble
         return snappy_block(packed, batch, limit);
     }
     let rest = packed.get(XERIAL_HEAD_BYTES..);
-    let mut rest = rest.ok_or_else(|| Problem::corrupt("it ends early"))?;
+    let mut rest = rest.ok_or_else(|| Problem::corrupt("it is truncated"))?;
     while !rest.is_empty() {
         let length = rest.split_first_chunk::<4>();
-        let (length, tail) = length.ok_or_else(|| Problem::corrupt("it ends early"))?;
+        let (length, tail) = length.ok_or_else(|| Problem::corrupt("it is truncated"))?;
         let block = tail.split_at_checked(u32::from_be_bytes(*length) as usize);
-        let (block, tail) = block.ok_or_else(|| Problem::corrupt("a block ends early"))?;
+        let (block, tail) = block.ok_or_else(|| Problem::corrupt("a block is truncated"))?;
         rest = tail;
         snappy_block(block, batch, limit)?;
     }

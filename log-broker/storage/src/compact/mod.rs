@@ -67,7 +67,7 @@ impl Compactor {
     pub fn run(&self) {
         while self.wait() {
             if let Err(error) = self.compact(crate::wall_ms()) {
-                tracing::warn!(%error, "compaction failed and is tried again later");
+                tracing::warn!(%error, "compaction failed; will retry");
             }
         }
     }
@@ -111,7 +111,7 @@ impl Compactor {
                 Ok(bytes) => freed += bytes,
                 Err(error) => {
                     tracing::warn!(%error, topic = %plan.topic, partition = plan.partition,
-                        "a partition cannot be compacted");
+                        "failed to compact a partition");
                     first_error.get_or_insert(error);
                 }
             }

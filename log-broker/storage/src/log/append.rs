@@ -166,7 +166,9 @@ impl Log {
             }
         }
         if append.slices.is_empty() {
-            return Err(AppendError::Invalid("there is no batch in it".to_owned()));
+            return Err(AppendError::Invalid(
+                "the request contains no batch".to_owned(),
+            ));
         }
         if !rest.is_empty() {
             let text = format!("{} bytes of the buffer are in no slice", rest.len());
@@ -231,7 +233,8 @@ fn check_records(slice: &Slice, data: &[u8], compacts: bool) -> Result<(), Appen
     let (mut rest, topic) = (data, &slice.topic);
     while let Ok(header) = BatchHeader::parse(rest) {
         if header.is_compressed() {
-            let text = format!("publish to {topic}: records with a publication are not compressed");
+            let text =
+                format!("publish to {topic}: a publication's records must not be compressed");
             return Err(AppendError::Invalid(text));
         }
         let found = Contents::of(rest);
@@ -275,7 +278,8 @@ pub(crate) fn check_alone(append: &Append, runs: &[Run]) -> Result<(), AppendErr
         return Ok(());
     }
     Err(AppendError::Invalid(format!(
-        "a batch of producer {} must be the only one of its append, and have no publication",
+        "a batch of producer {} must be the only batch in its append and must not have a \
+         publication",
         batch.producer.id
     )))
 }
@@ -291,17 +295,18 @@ pub(crate) fn check_publication(
     let records: i64 = runs.iter().map(|r| r.records).sum();
     let (sequences, id) = (publication.sequences.len(), &publication.publisher);
     if sequences as i64 != records {
-        let text = format!("{sequences} sequences for {records} records: each must have one");
+        let text =
+            format!("{sequences} sequences for {records} records: each record needs exactly one");
         return Err(AppendError::Invalid(text));
     }
     if sequences > limits::PUBLISHER_RECORDS {
         let limit = limits::PUBLISHER_RECORDS;
-        let text = format!("{sequences} records of one publisher, the limit is {limit}");
+        let text = format!("{sequences} records of one publisher exceed the limit of {limit}");
         return Err(AppendError::Invalid(text));
     }
     if id.is_empty() || id.len() > limits::PUBLISHER_BYTES_MAX {
         let (bytes, limit) = (id.len(), limits::PUBLISHER_BYTES_MAX);
-        let text = format!("the publisher's id has {bytes} bytes, it must have 1 to {limit}");
+        let text = format!("the publisher id has {bytes} bytes, but must have 1 to {limit}");
         return Err(AppendError::Invalid(text));
     }
     Ok(())

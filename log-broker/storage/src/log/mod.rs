@@ -111,7 +111,12 @@ impl Log {
         };
         match &recovered.damage {
             Some(damage) => {
-                tracing::error!(%damage, dir = %dir.display(), "the log is damaged, and takes no records. Cure: `outbox log repair`, or a backup");
+                tracing::error!(
+                    %damage,
+                    dir = %dir.display(),
+                    "the log is corrupt and rejects writes. Hint: run `outbox log repair`, or \
+                     restore a backup"
+                );
             }
             None => tracing::info!(
                 dir = %dir.display(),
@@ -351,11 +356,14 @@ impl Log {
         // The writer first: it ends when it has served what waits, and may need the others.
         for (n, thread) in threads.into_iter().enumerate() {
             if thread.join().is_err() {
-                tracing::error!("a thread of the log panicked");
+                tracing::error!("a broker log thread panicked");
             }
             if n == 0 {
                 if let Err(error) = self.keeper.checkpoint() {
-                    tracing::warn!(%error, "no checkpoint at the end: the WAL will be replayed");
+                    tracing::warn!(
+                        %error,
+                        "the checkpoint at shutdown failed; the next start replays the WAL"
+                    );
                 }
                 self.keeper.close();
                 self.deadlines.close();

@@ -60,7 +60,7 @@ impl LogOptions {
             return bad("wal_file_bytes", size, must);
         }
         if self.wal_bytes_max < self.checkpoint_bytes.max(2 * size) {
-            let must = "at least checkpoint_bytes and two WAL files".to_owned();
+            let must = "at least checkpoint_bytes and at least two WAL files".to_owned();
             return bad("wal_bytes_max", self.wal_bytes_max, must);
         }
         Ok(())

@@ -38,7 +38,7 @@ impl Log {
             limits::OWNER_BYTES_MAX,
         );
         if bytes > limit {
-            let text = format!("the name of the user has {bytes} bytes, the limit is {limit}");
+            let text = format!("the user name has {bytes} bytes, more than the limit of {limit}");
             return Err(AppendError::Invalid(text));
         }
         self.submit_owned(user, append).await

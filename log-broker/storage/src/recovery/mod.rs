@@ -174,7 +174,7 @@ fn create(storage: &dyn Storage, layout: &Layout, wal_file_bytes: u64) -> Result
         }
         storage.create_dir(&dir).during("create", &dir)?;
     }
-    tracing::info!(dir = %layout.dir.display(), "there was no log here: made a new, empty one");
+    tracing::info!(dir = %layout.dir.display(), "found no existing log; created an empty one");
     let state = State::fresh(wal_file_bytes);
     state.save(storage, layout)?;
     // The folder itself must be found again after a power loss.
@@ -230,13 +230,16 @@ fn inspect_segment(
     let file = match storage.open(path, Mode::Read) {
         Ok(file) => file,
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-            return damage(0, format!("the file of {bytes} bytes is gone"));
+            return damage(0, format!("the file is missing (expected {bytes} bytes)"));
         }
         Err(e) => return Err(DiskError::new("open", path, e)),
     };
     let len = file.len().during("measure", path)?;
     if len < bytes {
-        return damage(len, format!("it ends here, {bytes} bytes were durable"));
+        return damage(
+            len,
+            format!("the file is truncated: {bytes} bytes were durable"),
+        );
     }
     Ok(None)
 }
@@ -269,7 +272,7 @@ fn replay(
                 continue;
             };
             let data = rest.split_at_checked(*data_len as usize);
-            let (data, tail) = data.ok_or_else(|| bad("its lengths do not agree"))?;
+            let (data, tail) = data.ok_or_else(|| bad("its lengths are inconsistent"))?;
             rest = tail;
             written.push(segments.write(topic, *partition, *first_offset, data)?);
         }

@@ -252,7 +252,7 @@ impl State {
         let expected = title(format, json);
         if line != expected.as_bytes() {
             let found = String::from_utf8_lossy(&line[..line.len().min(80)]).into_owned();
-            return Err(format!("starts with {found:?} where {expected:?} is due"));
+            return Err(format!("starts with {found:?} instead of {expected:?}"));
         }
         let state = serde_json::from_slice(json).map_err(|e| format!("cannot be read: {e}"))?;
         Ok(Self { format, ..state })
@@ -346,8 +346,8 @@ fn check_size(bytes: u64) -> io::Result<()> {
         return Ok(());
     }
     let text = format!(
-        "the checkpoint would have {bytes} bytes, at most {CHECKPOINT_FILE_BYTES_MAX} can be read again: \
-         the one before stays"
+        "the checkpoint would have {bytes} bytes, but at most {CHECKPOINT_FILE_BYTES_MAX} can be \
+         read back; the previous checkpoint is kept"
     );
     Err(io::Error::new(io::ErrorKind::FileTooLarge, text))
 }
@@ -359,7 +359,8 @@ fn check<T: Serialize + DeserializeOwned>(record: &T) -> io::Result<()> {
     };
     let start = String::from_utf8_lossy(&json[..json.len().min(200)]);
     let text = format!(
-        "a record of the new checkpoint cannot be read: {error}: {start}: the one before stays"
+        "a record of the new checkpoint cannot be read back: {error}: {start}; the previous \
+         checkpoint is kept"
     );
     Err(io::Error::new(io::ErrorKind::InvalidData, text))
 }

@@ -157,7 +157,8 @@ impl Check<'_> {
                 self.note(
                     &pair[1].path(&partition.dir),
                     format!(
-                        "it begins at offset {}, the segment before it ends at {}: right if its topic was compacted once",
+                        "it starts at offset {}, but the previous segment ends at {}; this is \
+                         expected if the topic was ever compacted",
                         pair[1].base, pair[0].end
                     ),
                 );
@@ -176,14 +177,14 @@ impl Check<'_> {
         let file = match self.storage.open(&path, Mode::Read) {
             Ok(file) => file,
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => {
-                let text = format!("the file of {} bytes is gone", state.bytes);
+                let text = format!("the file is missing (expected {} bytes)", state.bytes);
                 return Err(damage(0, text).into());
             }
             Err(e) => return Err(DiskError::new("open", &path, e).into()),
         };
         let len = file.len().during("measure", &path)?;
         if len < state.bytes {
-            let text = format!("it ends here, {} bytes were durable", state.bytes);
+            let text = format!("the file is truncated: {} bytes were durable", state.bytes);
             return Err(damage(len, text).into());
         }
         let mut reader = SegmentReader::open(self.storage, dir, state)?;
@@ -196,7 +197,7 @@ impl Check<'_> {
         }
         let (found, due) = (reader.offset(), state.end);
         if found != due && !(state.has_holes() && found < due) {
-            let text = format!("it ends at offset {found}, not at {due}");
+            let text = format!("it ends at offset {found} instead of {due}");
             return Err(damage(state.bytes, text).into());
         }
         self.index(dir, state)?;
@@ -209,7 +210,7 @@ impl Check<'_> {
             if self.storage.open(&path, Mode::Read).is_ok() {
                 self.note(
                     &path,
-                    "it does not fit its segment, and is built again when needed",
+                    "the index does not match its segment and is rebuilt when needed",
                 );
             }
             return Ok(());
@@ -221,7 +222,7 @@ impl Check<'_> {
             self.damage(Damage {
                 path,
                 position: 0,
-                problem: "it leads to wrong places. Cure: delete it".to_owned(),
+                problem: "the index points to wrong positions. Hint: delete it".to_owned(),
             });
         }
         Ok(())
@@ -245,7 +246,7 @@ impl Check<'_> {
                 for name in self.storage.list(&dir).during("list", &dir)? {
                     let path = dir.join(name);
                     if !known.contains(&path) {
-                        self.note(&path, "the checkpoint does not speak of it");
+                        self.note(&path, "the checkpoint does not reference it");
                     }
                 }
             }
@@ -262,7 +263,7 @@ fn check_frame(frame: &Frame) -> Result<(), String> {
             continue;
         };
         let batches = rest.split_at_checked(*data_len as usize);
-        let (mut batches, tail) = batches.ok_or("its lengths do not agree")?;
+        let (mut batches, tail) = batches.ok_or("its lengths are inconsistent")?;
         rest = tail;
         while !batches.is_empty() {
             let header = BatchHeader::verify(batches).map_err(|e| e.to_string())?;

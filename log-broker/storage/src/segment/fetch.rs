@@ -245,7 +245,7 @@ impl<'a> Wish<'a> {
             if header.next_offset() <= self.offset {
                 if walk.start + (at + header.bytes) as u64 > place.state.bytes {
                     // Passed, it would look like the end: readers would get nothing for ever, and no error.
-                    let problem = format!("a batch of {} bytes crosses the end", header.bytes);
+                    let problem = format!("a batch of {} bytes extends past the end", header.bytes);
                     return Err(self.corrupt(walk.damage(problem)));
                 }
                 walk.skip(&header);
@@ -286,7 +286,7 @@ impl<'a> Wish<'a> {
     }
 
     fn corrupt(&self, damage: Damage) -> FetchError {
-        tracing::error!(%damage, topic = self.topic, partition = self.partition, "damaged segment");
+        tracing::error!(%damage, topic = self.topic, partition = self.partition, "corrupt segment");
         FetchError::Corrupt {
             topic: self.topic.into(),
             partition: self.partition,
@@ -357,7 +357,7 @@ impl<'a> Walk<'a> {
             Ok(h) => {
                 let (found, due) = (h.base_offset, self.offset);
                 Err(self.damage(format!(
-                    "a batch with base offset {found} stands where offset {due} is due"
+                    "found a batch with base offset {found}, expected offset {due}"
                 )))
             }
             Err(BatchError::Short { .. }) if self.at > 0 => Ok(None),

@@ -196,11 +196,11 @@ fn walk_with(
             Err(e) => e.to_string(),
             Ok(h) if !follows(&h, index.end, holes) => {
                 let (found, due) = (h.base_offset, index.end);
-                format!("a batch with base offset {found} stands where offset {due} is due")
+                format!("found a batch with base offset {found}, expected offset {due}")
             }
             Ok(h) if position + h.bytes as u64 > bytes => {
                 format!(
-                    "a batch of {} bytes crosses the end at byte {bytes}",
+                    "a batch of {} bytes extends past the end at byte {bytes}",
                     h.bytes
                 )
             }

@@ -74,7 +74,7 @@ impl SegmentReader {
         let header = self.header()?;
         let end = self.position() + header.bytes as u64;
         if end > self.state.bytes {
-            let text = format!("a batch of {} bytes crosses the end", header.bytes);
+            let text = format!("a batch of {} bytes extends past the end", header.bytes);
             return Err(self.damage(text).into());
         }
         if self.buf.len() - self.at < header.bytes {
@@ -200,7 +200,7 @@ impl SegmentReader {
         Damage {
             path: self.path.clone(),
             position: self.position(),
-            problem: format!("{problem}; offset {} is due there", self.offset),
+            problem: format!("{problem}; expected offset {} there", self.offset),
         }
     }
 
@@ -213,7 +213,7 @@ impl SegmentReader {
         let header = parsed.map_err(|e| self.damage(e.to_string()))?;
         if !follows(&header, self.offset, self.state.has_holes()) {
             let (found, due) = (header.base_offset, self.offset);
-            let text = format!("a batch with base offset {found} stands where {due} is due");
+            let text = format!("found a batch with base offset {found}, expected offset {due}");
             return Err(self.damage(text).into());
         }
         Ok(header)

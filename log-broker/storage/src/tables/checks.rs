@@ -49,7 +49,7 @@ pub(crate) fn check_compacted(tables: &Tables, entry: &Entry) -> Result<(), Appe
     match held.and_then(|p| p.compacted(segment)) {
         Some(_) => Ok(()),
         None => Err(AppendError::Invalid(format!(
-            "the segments of {topic}-{partition} from offset {} on have gone since",
+            "the segments of {topic}-{partition} from offset {} were removed during compaction",
             segment.base
         ))),
     }

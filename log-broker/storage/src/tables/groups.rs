@@ -48,11 +48,11 @@ impl OffsetCommit {
     pub(crate) fn check(&self) -> Result<(), AppendError> {
         let (bytes, limit) = (self.metadata.len(), limits::OFFSET_METADATA_BYTES_MAX);
         if bytes > limit {
-            let text = format!("metadata of {bytes} bytes with an offset, the limit is {limit}");
+            let text = format!("offset metadata of {bytes} bytes exceeds the limit of {limit}");
             return Err(AppendError::Invalid(text));
         }
         if self.next_offset < 0 {
-            let text = format!("offset {} of a group is negative", self.next_offset);
+            let text = format!("group offset {} is negative", self.next_offset);
             return Err(AppendError::Invalid(text));
         }
         Ok(())
@@ -87,7 +87,7 @@ impl CommittedOffset {
 pub(crate) fn checked_group(group: &str) -> Result<Arc<str>, AppendError> {
     let (bytes, limit) = (group.len(), limits::GROUP_NAME_BYTES_MAX);
     if bytes == 0 || bytes > limit {
-        let text = format!("the group's name has {bytes} bytes, it must have 1 to {limit}");
+        let text = format!("the group name has {bytes} bytes, but must have 1 to {limit}");
         return Err(AppendError::Invalid(text));
     }
     Ok(group.into())

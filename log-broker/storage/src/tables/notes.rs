@@ -48,8 +48,8 @@ impl Notes {
             return Ok(());
         }
         Err(AppendError::Invalid(format!(
-            "a note of {wanted} bytes: one may have {NOTE_BYTES_MAX}, and all together {NOTES_BYTES_MAX}, of which {} \
-             are taken",
+            "a metadata entry of {wanted} bytes does not fit: the limits are {NOTE_BYTES_MAX} per \
+             entry and {NOTES_BYTES_MAX} in total, of which {} are used",
             self.bytes
         )))
     }

@@ -424,7 +424,7 @@ impl Place {
             && let Err(error) = index.save(storage, &path)
             && error.source.kind() != std::io::ErrorKind::ReadOnlyFilesystem
         {
-            tracing::warn!(%error, "the index of a segment could not be saved");
+            tracing::warn!(%error, "failed to save a segment index");
         }
         Ok(index)
     }

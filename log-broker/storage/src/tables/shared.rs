@@ -184,7 +184,10 @@ impl Shared {
     /// Stops the log for good: after this error nothing can be known about what is durable.
     pub fn fail(&self, error: &DiskError) -> AppendError {
         let text = self.failed.get_or_init(|| {
-            tracing::error!(%error, "the log stops: nothing is known about what is durable");
+            tracing::error!(
+                %error,
+                "the log stopped after a disk error: it cannot determine which writes are durable"
+            );
             error.to_string().into()
         });
         AppendError::Failed(text.clone())
@@ -196,11 +199,11 @@ impl Shared {
         match result {
             Ok(()) if refused.is_some() => {
                 *refused = None;
-                tracing::info!("appends are taken again");
+                tracing::info!("accepting appends again");
             }
             Err(error @ (AppendError::Full(_) | AppendError::OutOfFiles(_))) => {
                 if refused.is_none() {
-                    tracing::error!(%error, "appends are refused until there is room");
+                    tracing::error!(%error, "rejecting appends: out of disk space or open files");
                 }
                 *refused = Some((Instant::now(), error.clone()));
             }

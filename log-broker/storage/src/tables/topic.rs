@@ -197,11 +197,11 @@ pub fn check_topic_name(name: &str) -> Result<(), TopicError> {
     let allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     let bad = name.chars().find(|&c| !allowed(c));
     let reason = match bad {
-        Some(c) => format!("has {c:?}: allowed are A-Z a-z 0-9 . _ -"),
+        Some(c) => format!("contains {c:?}, but only A-Z a-z 0-9 . _ - are allowed"),
         None if name.is_empty() => "is empty".to_owned(),
-        None if name == "." || name == ".." => "is not a name".to_owned(),
+        None if name == "." || name == ".." => "is reserved".to_owned(),
         None if name.len() > limits::TOPIC_BYTES_MAX => format!(
-            "is {} bytes long, the limit is {}",
+            "is {} bytes long, more than the limit of {}",
             name.len(),
             limits::TOPIC_BYTES_MAX
         ),

@@ -123,7 +123,7 @@ impl WalFiles {
         while let Some(number) = self.next_wanted() {
             if let Err(error) = self.prepare(number) {
                 // The writer will try again itself, and answer for it.
-                tracing::warn!(%error, "a WAL file could not be made ahead");
+                tracing::warn!(%error, "failed to preallocate a WAL file");
             }
         }
     }

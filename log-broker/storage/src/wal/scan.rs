@@ -106,7 +106,8 @@ impl<'a> WalScan<'a> {
             path,
             position: bytes,
             problem: format!(
-                "it has {bytes} bytes and had {}: what was acknowledged since the last checkpoint stood in it",
+                "it has {bytes} bytes instead of {}, and held the writes acknowledged since the \
+                 last checkpoint",
                 self.file_bytes
             ),
         }))
@@ -131,8 +132,8 @@ impl<'a> WalScan<'a> {
                     path: self.path_of(self.position),
                     position: self.position % self.file_bytes,
                     problem: format!(
-                        "no whole frame stands at WAL position {}, and the frame at {} says that \
-                         everything before {} was durable",
+                        "there is no intact frame at WAL position {}, but the frame at {} records \
+                         that everything before {} was durable",
                         self.position, witness.position, witness.durable
                     ),
                 }));

@@ -115,7 +115,7 @@ impl Deadlines {
         for id in ids {
             tracing::warn!(
                 transactional_id = &*id,
-                "the transaction timed out and is aborted"
+                "aborted a transaction that timed out"
             );
             let (reply, _) = oneshot::channel();
             let step = Step::TimeOut { id, now_ms };

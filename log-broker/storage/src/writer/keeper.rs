@@ -161,14 +161,14 @@ impl Keeper {
 
     fn checkpoint_or_warn(&self) {
         if let Err(error) = self.checkpoint() {
-            tracing::warn!(%error, "the checkpoint failed and is tried again later");
+            tracing::warn!(%error, "the checkpoint failed; will retry");
         }
     }
 
     fn round(&self) {
         let now_ms = crate::wall_ms();
         if let Err(error) = self.retain(now_ms) {
-            tracing::warn!(%error, "retention failed and is tried again later");
+            tracing::warn!(%error, "retention failed; will retry");
         }
         // It fails when the log is being closed.
         let _ = self.forget_idle(now_ms);

@@ -258,7 +258,7 @@ fn a_publication_of_more_records_than_are_remembered_is_refused() {
     let most = limits::PUBLISHER_RECORDS as i64;
     let all: Vec<i64> = (1..=most + 1).collect();
     let refused = publish(&log, 1, &all).expect_err("too many").to_string();
-    assert!(refused.contains("the limit is 65536"), "{refused}");
+    assert!(refused.contains("exceed the limit of 65536"), "{refused}");
     publish(&log, 1, &all[1..]).expect("as many as allowed");
     let again = publish(&log, 1, &all[1..]);
     assert!(

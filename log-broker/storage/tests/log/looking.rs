@@ -86,7 +86,7 @@ fn a_folder_without_a_log_is_not_called_damaged_and_stays_as_it_is() {
     let verified = outbox_log_broker::verify(folder.path()).map(drop);
     for looked in [verified, Log::view(folder.path()).map(drop)] {
         let error = looked.expect_err("no log").to_string();
-        assert!(error.contains("there is no log"), "{error}");
+        assert!(error.contains("contains no broker log"), "{error}");
     }
     assert_eq!(folder.path().read_dir().expect("there").count(), 0);
 }

@@ -310,7 +310,7 @@ fn what_a_batch_says_about_its_producer_must_make_sense() {
     both.slices[0].bytes += second.buffer.len();
     both.buffer.extend(second.buffer);
     let error = run(log.append(both)).expect_err("refused");
-    assert!(error.to_string().contains("the only one"), "{error}");
+    assert!(error.to_string().contains("the only batch"), "{error}");
     assert!(values(&log, 0).expect("reads").is_empty());
 }
 

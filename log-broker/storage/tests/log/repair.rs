@@ -461,7 +461,10 @@ fn after_files_of_two_partitions_were_swapped_one_repair_is_enough() {
 fn a_log_without_records_is_left_alone_and_a_folder_without_a_log_is_told() {
     let disk = SimDisk::default();
     let none = repair_on(&disk, Path::new("/log")).expect_err("no log");
-    assert!(none.to_string().contains("there is no log"), "{none}");
+    assert!(
+        none.to_string().contains("contains no broker log"),
+        "{none}"
+    );
     let log = open(&disk).expect("opens");
     create_topic(&log, 2).expect("created");
     let disk = disk.after_kill();

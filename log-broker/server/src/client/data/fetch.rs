@@ -151,7 +151,8 @@ impl Client {
         let answer = self.call(OFFSETS_VERSION, &request, Duration::ZERO).await?;
         let what = format!("look up the offsets of {topic:?} partition {partition}");
         let found = answer.topics.iter().flat_map(|t| &t.partitions).next();
-        let found = found.ok_or_else(|| self.confused(&format!("{what}: it says nothing")))?;
+        let found =
+            found.ok_or_else(|| self.confused(&format!("{what}: the response is empty")))?;
         if found.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Ok(None);
         }

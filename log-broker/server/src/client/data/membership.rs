@@ -157,7 +157,9 @@ impl Client {
         }
         match said == next.len() {
             true => Ok(()),
-            false => Err(self.confused(&format!("{what}: it speaks of {said} alone"))),
+            false => Err(self.confused(&format!(
+                "{what}: the response covers only {said} partitions"
+            ))),
         }
     }
 
@@ -183,7 +185,7 @@ impl Client {
             joined = self.join_as(options, known.insert(id)).await?;
         }
         let Joined::Member(member, members) = joined else {
-            return Err(self.confused(&"a group member was named twice"));
+            return Err(self.confused(&"the broker assigned a group member id twice"));
         };
         *known = Some(member.id.clone());
         let assignments = match members.is_empty() {
@@ -288,7 +290,7 @@ impl Client {
             .call(HEARTBEAT_VERSION, &request, Duration::ZERO)
             .await?;
         ClientError::check(
-            &format!("stay in group {:?}", member.group),
+            &format!("send a heartbeat to group {:?}", member.group),
             answer.error_code,
             None,
         )

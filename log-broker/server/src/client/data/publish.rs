@@ -42,7 +42,7 @@ pub enum PublishRefusal {
     #[error(transparent)]
     Client(#[from] ClientError),
     /// A newer epoch has published.
-    #[error("publish: epoch {epoch} is fenced, epoch {newer} has published")]
+    #[error("publish: epoch {epoch} is fenced, because epoch {newer} has already published")]
     Fenced {
         /// That of the append.
         epoch: i64,
@@ -50,13 +50,16 @@ pub enum PublishRefusal {
         newer: i64,
     },
     /// Another history of the publisher's numbers has published under its name.
-    #[error("publish: seq {seq} is stored for another record: two histories share one name")]
+    #[error(
+        "publish: seq {seq} is already stored for a different record: two store histories share \
+         one publisher name"
+    )]
     Forked {
         /// The number.
         seq: i64,
     },
     /// A batch is larger than its topic takes. Nothing is stored.
-    #[error("publish: topic {topic} takes batches of {limit} bytes at most")]
+    #[error("publish: topic {topic} accepts batches of at most {limit} bytes")]
     TooLarge {
         /// The topic.
         topic: String,
@@ -64,13 +67,13 @@ pub enum PublishRefusal {
         limit: u32,
     },
     /// A record without a key is for a topic that is compacted. Nothing is stored.
-    #[error("publish: topic {topic} is compacted, and takes no record without a key")]
+    #[error("publish: topic {topic} is compacted and rejects records without a key")]
     NoKey {
         /// The topic.
         topic: String,
     },
     /// The user has no right to write to a topic. Nothing is stored.
-    #[error("publish: this user may not write to topic {topic}")]
+    #[error("publish: this user has no permission to write to topic {topic}")]
     Forbidden {
         /// The topic.
         topic: String,
@@ -94,9 +97,9 @@ pub enum PublishRefusal {
     /// It is some other broker, which would store duplicates: nothing must be published there in
     /// this way.
     #[error(
-        "publish to the broker at {address}: it is not the bundled log broker (its answer does not \
-         tell what became of the publication), and would store duplicates. Cure: name an `outbox \
-         broker` in the destination's log:// address"
+        "publish to the broker at {address}: it is not the bundled log broker (its response has \
+         no publication result), so it would store duplicates. Hint: point the destination's \
+         log:// URL at an `outbox broker`"
     )]
     NotOurs {
         /// The broker.

@@ -102,7 +102,7 @@ impl Client {
         let answer = self.call(CREATE_VERSION, &request, Duration::ZERO).await?;
         let what = format!("create topic {name:?}");
         let said = answer.topics.first();
-        let said = said.ok_or_else(|| self.confused(&format!("{what}: it says nothing")))?;
+        let said = said.ok_or_else(|| self.confused(&format!("{what}: the response is empty")))?;
         if said.error_code == ErrorCode::TopicAlreadyExists.code() {
             // Somebody was faster.
             return Ok(self.topic(name).await?.unwrap_or(partitions));

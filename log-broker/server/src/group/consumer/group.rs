@@ -259,7 +259,9 @@ impl ConsumerGroup {
         }
         let more = weight(&topics).saturating_sub(weight(&self.topics));
         if more > scene.room {
-            tracing::debug!("a group reads more partitions than the coordinator has room for");
+            tracing::debug!(
+                "a group subscribes to more partitions than the coordinator's limit allows"
+            );
             return Err(GroupError::NoRoom);
         }
         self.topics = topics;
@@ -400,7 +402,7 @@ impl ConsumerGroup {
         for id in &late {
             tracing::info!(
                 member = &**id,
-                "a member was silent, or kept what it had to give up: removed"
+                "removed a member that timed out or did not release its revoked partitions"
             );
             self.give_up(id, now);
         }

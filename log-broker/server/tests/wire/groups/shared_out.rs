@@ -97,13 +97,17 @@ async fn a_heartbeat_that_makes_no_sense_is_refused_with_a_reason() {
     let refused = [
         (one().with_member_id(text("")), 42, "member id"),
         (one().with_member_epoch(-3), 42, "epoch"),
-        (one().with_rebalance_timeout_ms(-1), 42, "how long"),
+        (one().with_rebalance_timeout_ms(-1), 42, "rebalance timeout"),
         (
             one().with_topic_partitions(Some(vec![owned])),
             42,
-            "no partitions",
+            "not own partitions",
         ),
-        (one().with_subscribed_topic_regex(None), 42, "which topics"),
+        (
+            one().with_subscribed_topic_regex(None),
+            42,
+            "subscribe to topics",
+        ),
         (
             one().with_subscribed_topic_regex(Some(text("(a"))),
             128,

@@ -229,10 +229,7 @@ async fn no_password_is_ever_logged() {
     handshake(&mut client, "PLAIN").await;
     authenticate(&mut client, b"hunter2").await;
     let text = String::from_utf8(logged.0.lock().expect("a log").clone()).expect("text");
-    assert!(
-        text.contains("a log-in failed"),
-        "something is logged: {text}"
-    );
+    assert!(text.contains("login failed"), "something is logged: {text}");
     assert!(
         !text.contains("hunter2") && !text.contains(PASSWORD),
         "{text}"
@@ -263,7 +260,7 @@ async fn users_and_rules_that_make_no_sense_are_refused_before_anything_listens(
     let cases = [
         (vec![user("a"), user("a")], vec![], "two users named \"a\""),
         (vec![user("")], vec![], "no name"),
-        (vec![], vec![about("*")], "nobody could prove"),
+        (vec![], vec![about("*")], "no client can authenticate"),
     ];
     for (users, rules, words) in cases {
         let dir = tempfile::tempdir().expect("a folder");

@@ -188,19 +188,19 @@ async fn whose_certificate_is_of_no_use_hears_what_to_do() {
         })
     };
     for (trusted, own, cure) in [
-        (&papers, None, "Cure: --certificate"),
-        (&papers, own("expired.pem", "expired.key"), "Cure: renew it"),
+        (&papers, None, "Hint: pass --certificate"),
+        (&papers, own("expired.pem", "expired.key"), "Hint: renew it"),
         (
             &papers,
             own("client.pem", "broker.key"),
-            "Cure: name the one",
+            "Hint: use the key",
         ),
         (
             &papers,
             own("client.pem", "client.pem"),
-            "Cure: `openssl pkey",
+            "Hint: convert it with `openssl pkey",
         ),
-        (&others, None, "Cure: trust the one"),
+        (&others, None, "Hint: trust the one"),
     ] {
         let mut options =
             ClientOptions::new(format!("localhost:{}", rig.broker.local_addr().port()));
@@ -272,7 +272,7 @@ async fn a_certificate_that_clients_refuse_takes_no_valid_ones_place() {
     };
     let rig = Rig::start_with(|broker| broker.security = security(&options)).await;
     for (name, why) in [
-        ("early", "valid from 2101-01-01"),
+        ("early", "not valid before 2101-01-01"),
         ("expired", "expired at 2001-01-01"),
     ] {
         options.certificate = papers.path(&format!("{name}.pem"));
@@ -314,7 +314,10 @@ async fn whoever_was_named_by_his_certificate_is_not_everybody_until_a_restart()
     let rig = Rig::start_with(|broker| broker.security = security(true)).await;
     let refused = rig.broker.reload(security(false)).await;
     let refused = refused.expect_err("refused").to_string();
-    assert!(refused.contains("told apart"), "{refused}");
+    assert!(
+        refused.contains("identified by their certificates"),
+        "{refused}"
+    );
 }
 
 #[tokio::test]

@@ -135,7 +135,9 @@ pub(super) fn go_on(
             }
         };
         let entries = frame.entries().ok_or_else(|| {
-            let text = "it speaks of what this program does not know: repair it with the one that wrote it";
+            let text =
+                "it contains data that this binary does not support, so only the release that \
+                 wrote it can repair it";
             io::Error::new(io::ErrorKind::InvalidData, text)
         });
         let entries = entries.during("read", &layout.wal())?;

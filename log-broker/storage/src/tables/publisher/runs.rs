@@ -72,7 +72,7 @@ impl<'de> Deserialize<'de> for Packed {
         let bytes = STANDARD_NO_PAD.decode(text).map_err(D::Error::custom)?;
         let mut rest = &bytes[..];
         let sequences = take_runs(&mut rest).filter(|_| rest.is_empty());
-        let cut = || D::Error::custom("records of a publisher are cut");
+        let cut = || D::Error::custom("a publisher's record list is truncated");
         Ok(Self(Arc::new(sequences.ok_or_else(cut)?)))
     }
 }

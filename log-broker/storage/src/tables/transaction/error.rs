@@ -21,8 +21,8 @@ pub enum TransactionError {
     },
     /// The timeout is out of bounds.
     #[error(
-        "begin with a transaction timeout of {timeout_ms} ms: it must be 1 to {limit} ms. Cure: set \
-         transaction.timeout.ms at the producer, or raise the log's transaction_timeout_max"
+        "begin a transaction with a timeout of {timeout_ms} ms: it must be 1 to {limit} ms. Hint: \
+         set transaction.timeout.ms on the producer, or raise the broker's transaction_timeout_max"
     )]
     Timeout {
         /// The timeout.
@@ -32,15 +32,16 @@ pub enum TransactionError {
     },
     /// There are too many transactional ids.
     #[error(
-        "begin: there are {} transactional ids, which is the limit. Cure: use ids again, or lower \
-         the log's transactional_id_expiry",
+        "initialize a producer: the limit of {} transactional ids is reached. Hint: reuse ids, or \
+         lower the broker's transactional_id_expiry",
         limits::TRANSACTIONAL_IDS_MAX
     )]
     TooManyIds,
     /// One user has as many transactional ids, or as much open, as one may have.
     #[error(
-        "go on: user {user:?} has {} transactional ids, which take {} bytes of each checkpoint with what they have \
-         open, and may have no more. Cure: use ids again, and end what is open",
+        "continue a transaction: user {user:?} has reached the per-user limit, with {} \
+         transactional ids that take {} bytes of each checkpoint, including open transactions. \
+         Hint: reuse ids, and end open transactions",
         taken.count,
         taken.bytes
     )]
@@ -60,8 +61,7 @@ pub enum TransactionError {
     },
     /// Somebody else has taken the transactional id since, or the transaction timed out.
     #[error(
-        "use transactional id {transactional_id:?}: producer {producer:?} is fenced, {newer:?} holds \
-         it"
+        "use transactional id {transactional_id:?}: producer {producer:?} is fenced by {newer:?}"
     )]
     Fenced {
         /// The transactional id.
@@ -91,8 +91,9 @@ pub enum TransactionError {
     },
     /// The transaction has too many, or its end would not fit one frame of the log.
     #[error(
-        "add partitions to the transaction of {transactional_id:?}: {partitions} are too many, it may have {} and its \
-         end must fit one file of the WAL. Cure: make several transactions of it",
+        "add partitions to the transaction of {transactional_id:?}: {partitions} are too many. \
+         The limit is {}, and the transaction's markers must fit in one WAL file. Hint: split it \
+         into several transactions",
         limits::TRANSACTION_PARTITIONS_MAX
     )]
     TooManyPartitions {
@@ -103,7 +104,7 @@ pub enum TransactionError {
     },
     /// The transaction has as many groups or offsets as it may have.
     #[error(
-        "commit offsets in the transaction of {transactional_id:?}: it may have {} groups and {} \
+        "commit offsets in the transaction of {transactional_id:?}: the limit is {} groups and {} \
          offsets",
         limits::TRANSACTION_GROUPS_MAX,
         limits::TRANSACTION_OFFSETS_MAX
@@ -114,15 +115,16 @@ pub enum TransactionError {
     },
     /// Transactional ids and open transactions take as much of a checkpoint as they may.
     #[error(
-        "go on with a transaction: all of them take {} bytes of each checkpoint, which is the limit. Cure: end \
-         those that are open, and use transactional ids again",
+        "continue a transaction: all transactions together have reached the limit of {} bytes per \
+         checkpoint. Hint: end open transactions, and reuse transactional ids",
         limits::TRANSACTIONS_BYTES_MAX
     )]
     Full,
     /// So many transactions were aborted, in all or of one user, that readers could not be told of more.
     #[error(
-        "add partitions to a transaction: too many aborted ones are remembered. There may be {} in all, and of one \
-         user the {}th part of what others left. Cure: a shorter retention of the topics that they wrote to",
+        "add partitions to a transaction: too many aborted transactions are retained. The limit \
+         is {} in total, and one user may use 1/{} of what other users leave. Hint: shorten the \
+         retention of the topics that they wrote to",
         limits::ABORTED_TRANSACTIONS_MAX,
         limits::TRANSACTIONAL_IDS_SHARES
     )]

@@ -92,7 +92,7 @@ impl Keeper {
         }
         self.tidy(dirty);
         if let Err(error) = self.files.release_below(state.wal_position) {
-            tracing::warn!(%error, "old WAL files could not be given back");
+            tracing::warn!(%error, "failed to release old WAL files");
         }
         Ok(state.wal_position)
     }
@@ -132,7 +132,7 @@ impl Keeper {
             if let Some(index) = sealed.index.get()
                 && let Err(error) = index.save(storage, &sealed.path)
             {
-                tracing::warn!(%error, "the index of a segment could not be saved");
+                tracing::warn!(%error, "failed to save a segment index");
             }
         }
         let files = dirty.unneeded.iter().map(|p| (p, storage.remove(p)));
@@ -140,12 +140,16 @@ impl Keeper {
         for (path, removed) in files.chain(dirs.map(|p| (p, storage.remove_dir(p)))) {
             let closing = self.progress().closing;
             if closing.is_some_and(|since| since.elapsed() > limits::TIDY_AT_CLOSE_MAX) {
-                tracing::info!("what is no longer needed is removed by the next start");
+                tracing::info!("the remaining obsolete files will be removed at the next start");
                 return;
             }
             match removed {
                 Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    tracing::warn!(%error, path = %path.display(), "stays until the next start");
+                    tracing::warn!(
+                        %error,
+                        path = %path.display(),
+                        "failed to remove an obsolete file; the next start removes it"
+                    );
                 }
                 _ => {}
             }
