@@ -39,7 +39,7 @@ pub enum DeadPolicy {
 ///
 /// Records of one key (of whatever topic) are applied in the order in which the source holds
 /// them, one at a time; those of different keys in parallel, by [`Consumer::workers`].
-#[must_use = "nothing is read before .run(…) is awaited"]
+#[must_use = "the consumer reads nothing until .run(…) is awaited"]
 pub struct Consumer<I: Inbox> {
     source: Arc<dyn Source>,
     inbox: I,
@@ -331,7 +331,7 @@ impl Running {
             tracing::warn!(
                 consumer = self.name,
                 workers = self.workers.len(),
-                "transactions took too long to finish and are rolled back"
+                "shutdown timed out; rolling back unfinished transactions"
             );
             self.workers.shutdown().await;
         }
@@ -343,11 +343,11 @@ impl Running {
         match timeout(limits::STOP_COMMIT_MAX, self.reader.commit()).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
-                tracing::warn!(consumer = self.name, %error, "cannot commit the last offsets")
+                tracing::warn!(consumer = self.name, %error, "failed to commit the final offsets")
             }
             Err(_) => tracing::warn!(
                 consumer = self.name,
-                "committing the last offsets took too long"
+                "timed out committing the final offsets"
             ),
         }
         // A source that could not say goodbye is taken for gone after a while.

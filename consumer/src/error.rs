@@ -11,8 +11,9 @@ use uuid::Uuid;
 pub enum ConsumerError {
     /// No name, or one that is too long or has other characters. Nothing was read.
     #[error(
-        "start the consumer: its name is {name:?} ({len} bytes): give 1 to {limit} bytes of \
-         [a-z0-9_-] with .name(…), a different one for each effect in the same database"
+        "start the consumer: invalid name {name:?} ({len} bytes). Hint: pass 1 to {limit} bytes \
+         of [a-z0-9_-] to .name(…), and use a different name for each consumer in the same \
+         database"
     )]
     Name {
         /// The name.
@@ -33,7 +34,9 @@ pub enum ConsumerError {
         source: InvalidPattern,
     },
     /// There is no handler. Nothing was read.
-    #[error("start consumer {consumer:?}: it has no handler: add one with .on(topic, handler)")]
+    #[error(
+        "start consumer {consumer:?}: it has no handler. Hint: add one with .on(topic, handler)"
+    )]
     NoHandler {
         /// The consumer.
         consumer: String,
@@ -54,7 +57,7 @@ pub enum ConsumerError {
     /// offset was not committed: the next run starts with it.
     #[error(
         "apply {topic} partition {partition} offset {offset} (id {id}) in consumer {consumer:?} \
-         after {attempts} attempts, and its policy is to stop: {error}",
+         after {attempts} attempts (stopping because of DeadPolicy::Stop): {error}",
         topic = of.topic, partition = of.partition
     )]
     Stopped {

@@ -47,13 +47,13 @@ pub struct HandlerTx<Tx> {
 impl<Tx> Deref for HandlerTx<Tx> {
     type Target = Tx;
     fn deref(&self) -> &Tx {
-        self.tx.as_ref().expect("it is taken out by drop alone")
+        self.tx.as_ref().expect("only drop takes the transaction")
     }
 }
 
 impl<Tx> DerefMut for HandlerTx<Tx> {
     fn deref_mut(&mut self) -> &mut Tx {
-        self.tx.as_mut().expect("it is taken out by drop alone")
+        self.tx.as_mut().expect("only drop takes the transaction")
     }
 }
 
@@ -190,6 +190,6 @@ pub(crate) async fn guarded(start: impl FnOnce() -> Applying) -> Result<(), Hand
 fn panicked(panic: Box<dyn Any + Send>) -> HandlerError {
     let text = (panic.downcast_ref::<&str>().copied())
         .or_else(|| panic.downcast_ref::<String>().map(String::as_str))
-        .unwrap_or("no text");
+        .unwrap_or("no message");
     HandlerError::transient(format!("the handler panicked: {text}"))
 }

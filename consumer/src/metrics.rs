@@ -28,18 +28,18 @@ pub const BATCH_RECORDS: &str = "outbox_consumer_batch_records";
 
 /// Every metric with its kind and its meaning: the table of `docs/guides/consumer.md`.
 pub const TABLE: &[(&str, &str, &str)] = &[
-    (APPLIED, "counter", "records whose effect committed"),
+    (
+        APPLIED,
+        "counter",
+        "records whose handler transaction committed",
+    ),
     (
         DUPLICATES,
         "counter",
-        "records that the inbox already had: skipped",
+        "duplicate records skipped because the inbox already had them",
     ),
-    (DEAD, "counter", "records that became dead letters"),
-    (
-        RETRIES,
-        "counter",
-        "failed attempts that are followed by another one",
-    ),
+    (DEAD, "counter", "records that were dead-lettered"),
+    (RETRIES, "counter", "failed attempts that will be retried"),
     (TRANSACTIONS, "counter", "inbox transactions that committed"),
     (
         BATCHES_SPLIT,
@@ -49,22 +49,22 @@ pub const TABLE: &[(&str, &str, &str)] = &[
     (
         INBOX_OUTAGES,
         "counter",
-        "times the inbox could not be used; no attempt was burnt",
+        "times the inbox was unavailable; these use no retry attempt",
     ),
     (
         SOURCE_ERRORS,
         "counter",
-        "times the source could not be read or did not take offsets",
+        "failures to read from the source or to commit offsets",
     ),
     (
         OFFSETS_LOST,
         "counter",
-        "offsets no longer held by the source and never applied",
+        "offsets that the source deleted before they were applied",
     ),
     (
         LAG_SECONDS,
         "histogram",
-        "record's timestamp to commit, oldest record of a transaction",
+        "latency from record timestamp to commit, for the oldest record of each transaction",
     ),
     (
         BATCH_RECORDS,

@@ -62,7 +62,7 @@ impl Notices {
     pub(crate) fn send(&self, notice: Notice) {
         let Some(sender) = &self.sender else { return };
         if let Err(error) = sender.try_send((self.teller, notice)) {
-            tracing::warn!(%error, "an alert was dropped: the sinks are too slow");
+            tracing::warn!(%error, "alert dropped: the alert sinks are too slow");
         }
     }
 }
@@ -130,7 +130,10 @@ impl Task {
             Notice::Recovered(part) => {
                 let out = (part, teller);
                 if self.out.remove(&out) && !self.is_out(&out.0) {
-                    let text = format!("consumer {:?} goes on: {} is back", self.consumer, out.0);
+                    let text = format!(
+                        "consumer {:?} has resumed: {} is available again",
+                        self.consumer, out.0
+                    );
                     self.tell(AlertKind::Outage, AlertState::Resolved, text, 1)
                         .await;
                 }
@@ -152,7 +155,7 @@ impl Task {
         let text = match group.count {
             1 => group.last,
             n => format!(
-                "{n} records of consumer {:?} failed for good; the last: {}",
+                "{n} records of consumer {:?} failed permanently; most recent: {}",
                 self.consumer, group.last
             ),
         };
@@ -183,15 +186,12 @@ async fn deliver(sink: &dyn AlertSink, alert: &Alert) {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_) => {
-                return tracing::warn!(
-                    sink = sink.name(),
-                    "an alert took too long and was dropped"
-                );
+                return tracing::warn!(sink = sink.name(), "alert dropped: the sink timed out");
             }
         };
         match delays.next() {
             Some(delay) => tokio::time::sleep(delay).await,
-            None => return tracing::warn!(sink = sink.name(), %error, "an alert was not delivered"),
+            None => return tracing::warn!(sink = sink.name(), %error, "failed to deliver an alert"),
         }
     }
 }

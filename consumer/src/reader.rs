@@ -158,7 +158,7 @@ impl Reader {
             tracing::info!(
                 topic = &*of.topic,
                 partition = of.partition,
-                "a partition is read no more: it is another process's, or gone"
+                "stopped reading a partition: it was reassigned or deleted"
             );
         }
         for of in &found {
@@ -403,11 +403,15 @@ impl Link {
             Err(SourceError::OffsetOutOfRange { first, end, .. })
                 if !(first..=end).contains(&offset) =>
             {
-                (first <= offset, first, format!("holds {first} to {end}"))
+                (
+                    first <= offset,
+                    first,
+                    format!("contains offsets {first} to {end}"),
+                )
             }
             Err(SourceError::Anew) => {
                 let first = self.source.committed(&self.consumer, of).await?;
-                (true, first, "was deleted and made again".to_owned())
+                (true, first, "was deleted and recreated".to_owned())
             }
             Err(error) => return Err(error),
         };
@@ -417,8 +421,8 @@ impl Link {
         };
         self.metrics.offsets_lost.increment(lost);
         let text = format!(
-            "consumer {:?} wanted offset {offset} of {} partition {}, which {found}: it goes on at \
-             {first}",
+            "consumer {:?} requested offset {offset} of {} partition {}, which {found}. It \
+             resumes at offset {first}",
             self.consumer, of.topic, of.partition
         );
         tracing::error!(lost, "{text}");
@@ -438,7 +442,7 @@ impl Link {
                 "consumer {:?} cannot {what} ({part}): {error}",
                 self.consumer
             );
-            tracing::error!("{text}; trying on");
+            tracing::error!("{text}; retrying");
             self.notices.send(Notice::Outage(part.to_owned(), text));
         } else {
             tracing::debug!(consumer = self.consumer, part, %error, failures, "cannot {what}");

@@ -20,7 +20,7 @@ impl Passed {
     pub(crate) fn advance(self, offset: &mut i64) {
         debug_assert!(
             self.from <= *offset,
-            "{self:?} leaves a gap behind {offset}"
+            "{self:?} leaves a gap after offset {offset}"
         );
         if self.from <= *offset {
             *offset = self.to.max(*offset);
@@ -122,8 +122,9 @@ impl Reading {
 
 fn contradiction(of: &TopicPartition, offset: i64, next: i64, wrong: i64) -> SourceError {
     SourceError::Permanent(format!(
-        "asked for offset {offset} of {} partition {}, it answers up to {next} and names {wrong}: \
-         offsets must rise between the two. Cure: mend the source",
+        "a fetch from offset {offset} of {} partition {} returned next offset {next} and an \
+         invalid offset {wrong}: offsets must increase within that range. Hint: fix the Source \
+         implementation",
         of.topic, of.partition
     ))
 }

@@ -38,11 +38,17 @@ pub(crate) async fn run<I: Inbox>(
         match timeout(limits::REPORT_INTERVAL, left).await {
             Ok(Err(error)) if !told => {
                 told = true;
-                tracing::warn!(consumer, %error, "nobody can see how far this consumer is");
+                tracing::warn!(
+                    consumer,
+                    %error,
+                    "failed to report consumer progress; `outbox status` cannot show it"
+                );
             }
-            Ok(Err(error)) => tracing::debug!(consumer, %error, "a report was not written"),
+            Ok(Err(error)) => {
+                tracing::debug!(consumer, %error, "failed to write a progress report")
+            }
             Ok(Ok(())) => told = false,
-            Err(_) => tracing::debug!(consumer, "a report took too long"),
+            Err(_) => tracing::debug!(consumer, "timed out writing a progress report"),
         }
     }
 }

@@ -75,7 +75,7 @@ impl Replies {
     /// asked is gone, and what is to become of it is the handler's to say.
     ///
     /// The handler's transaction is not committed by then: who waits does not see its writes yet.
-    #[must_use = "a reply that nobody waits for is lost unless the handler keeps it"]
+    #[must_use = "a reply that no caller is waiting for is lost unless the handler stores it"]
     pub fn hand_over(&self, reply: Arc<Record>) -> bool {
         let id = reply.headers.get(CORRELATION_ID);
         let waiting = id.and_then(|id| self.waiting().remove(id));

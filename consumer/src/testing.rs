@@ -143,7 +143,7 @@ impl MemorySource {
     fn reached(&self) -> Result<MutexGuard<'_, State>, SourceError> {
         let state = self.lock();
         match state.outage {
-            true => Err(SourceError::Outage("told to fail".to_owned())),
+            true => Err(SourceError::Outage("injected failure".to_owned())),
             false => Ok(state),
         }
     }
@@ -339,7 +339,7 @@ impl<T> MemoryInbox<T> {
     fn reached(&self) -> Result<MutexGuard<'_, InboxState<T>>, InboxError> {
         let state = self.lock();
         match state.outage {
-            true => Err(InboxError::Outage("told to fail".into())),
+            true => Err(InboxError::Outage("injected failure".into())),
             false => Ok(state),
         }
     }
@@ -402,7 +402,7 @@ impl<T: Send + 'static> Inbox for MemoryInbox<T> {
         self.commits.send_replace(());
         if state.lose_next_answers > 0 {
             state.lose_next_answers -= 1;
-            return Err(InboxError::Outage("the answer was lost".into()));
+            return Err(InboxError::Outage("the response was lost".into()));
         }
         Ok(())
     }

@@ -76,7 +76,7 @@ impl<I: Inbox> Applier<I> {
         if accepted.len() != ids.len() {
             // A record without an answer is not a duplicate: it would be skipped.
             let (due, got) = (ids.len(), accepted.len());
-            let text = format!("accept: the inbox answered for {got} of {due} ids");
+            let text = format!("accept: the inbox returned results for {got} of {due} ids");
             return Err(Failed::Outage(text));
         }
         let fresh: Vec<(usize, &Item)> = (items.iter().enumerate())
@@ -103,7 +103,7 @@ impl<I: Inbox> Applier<I> {
         let mut tx = self.in_time("begin", self.inbox.begin()).await?;
         let (inbox, consumer) = (&self.inbox, &self.consumer);
         let keeping = inbox.dead_letter(&mut tx, consumer, &item.record, attempts, error);
-        self.in_time("keep the dead letter", keeping).await?;
+        self.in_time("store the dead letter", keeping).await?;
         self.commit(self.inbox.commit(tx)).await
     }
 
@@ -145,11 +145,11 @@ impl<I: Inbox> Applier<I> {
         let limit = self.attempt_timeout;
         timeout(limit, guarded(|| start(lent)))
             .await
-            .unwrap_or_else(|_| Err(format!("the handler took longer than {limit:?}").into()))?;
+            .unwrap_or_else(|_| Err(format!("the handler timed out after {limit:?}").into()))?;
         loan.back().ok_or_else(|| {
             HandlerError::permanent(
-                "the handler ended and kept the transaction: await what you spawn, and let the \
-                 HandlerTx go out of scope",
+                "the handler returned without releasing the transaction. Hint: await the tasks \
+                 that it spawns, and let the HandlerTx go out of scope",
             )
         })
     }
@@ -202,7 +202,9 @@ impl<I: Inbox> Applier<I> {
 
 fn too_slow(what: &'static str) -> Failed {
     let limit = limits::INBOX_TIMEOUT;
-    Failed::Outage(format!("{what}: the inbox did not answer within {limit:?}"))
+    Failed::Outage(format!(
+        "{what}: the inbox did not respond within {limit:?}"
+    ))
 }
 
 /// Boxes a handler of single records.

@@ -21,7 +21,7 @@ use crate::transaction::{Applied, Applier, Begun, Failed};
 /// What the inbox is called in alerts.
 const INBOX: &str = "the inbox";
 /// And whatever else handlers find away.
-const ELSEWHERE: &str = "what its handler depends on";
+const ELSEWHERE: &str = "a dependency of the handler";
 
 /// What all workers of a consumer share.
 pub(crate) struct Shared<I: Inbox> {
@@ -145,7 +145,7 @@ impl<I: Inbox> Worker<I> {
                     Ok(()) => {}
                     Err(Refusal { after, error, .. }) => {
                         self.shared.metrics.batches_split.increment(1);
-                        tracing::debug!(size, after, %error, "a batch failed and is split");
+                        tracing::debug!(size, after, %error, "batch failed; splitting it");
                         self.size = after.unwrap_or(size / 2).clamp(1, size - 1);
                         continue;
                     }
@@ -177,7 +177,7 @@ impl<I: Inbox> Worker<I> {
             self.shared.metrics.retries.increment(1);
             tracing::warn!(
                 consumer = self.shared.applier.consumer, place = %place(item), attempts, ?delay,
-                error = refusal.error, "a record failed and is tried again"
+                error = refusal.error, "record failed; retrying"
             );
             let _stalled = self.queue.stall();
             self.pause(delay).await?;
@@ -235,13 +235,13 @@ impl<I: Inbox> Worker<I> {
         while let Err(failed) = self.shared.applier.bury(item, attempts, error).await {
             let (Failed::Outage(why) | Failed::Away(why) | Failed::Record { error: why, .. }) =
                 failed;
-            self.outage(INBOX, format!("keep a dead letter: {why}"))
+            self.outage(INBOX, format!("store a dead letter: {why}"))
                 .await?;
         }
         self.recovered();
         self.shared.metrics.dead.increment(1);
         let text = format!(
-            "consumer {consumer:?} gave up {} (id {}) after {attempts} attempts: {error}",
+            "consumer {consumer:?} dead-lettered {} (id {}) after {attempts} attempts: {error}",
             place(item),
             item.id
         );
@@ -281,11 +281,11 @@ impl<I: Inbox> Worker<I> {
         }
         // Once is no outage: a deadlock, or a connection that the server closed while idle.
         if outages == 2 {
-            tracing::error!(consumer, error, "{part} cannot be used; waiting for it");
-            let text = format!("consumer {consumer:?} waits for {part}: {error}");
+            tracing::error!(consumer, error, "{part} is unavailable; waiting for it");
+            let text = format!("consumer {consumer:?} is waiting for {part}: {error}");
             self.notices.send(Notice::Outage(part.to_owned(), text));
         } else {
-            tracing::debug!(consumer, error, outages, "{part} cannot be used");
+            tracing::debug!(consumer, error, outages, "{part} is unavailable");
         }
         self.pause(outage_pause(outages)).await
     }
@@ -298,7 +298,7 @@ impl<I: Inbox> Worker<I> {
     fn is_back(&mut self, part: &'static str) {
         if self.outages.remove(part).is_some_and(|times| times >= 2) {
             let consumer = &self.shared.applier.consumer;
-            tracing::info!(consumer, "{part} can be used again");
+            tracing::info!(consumer, "{part} is available again");
             self.notices.send(Notice::Recovered(part.to_owned()));
         }
     }

@@ -151,11 +151,11 @@ pub enum Stopped {
     /// Refused, timed out, disk full: nothing gets through for now. What was not sent is tried
     /// again later, and no attempt is used. If a batch keeps ending this way, the relay splits it to
     /// find a message that ends the connection.
-    #[error("publish: the broker does not take messages now: {0}")]
+    #[error("publish: broker unavailable: {0}")]
     Outage(String),
     /// A newer epoch has published: this relay must stop leading the destination.
     #[error(
-        "publish: another relay leads the destination by now and has published: this one is fenced"
+        "publish: this relay is fenced: another relay now leads the destination and has published"
     )]
     Fenced {
         /// The newest epoch that the broker has seen, if it says so.
@@ -163,10 +163,10 @@ pub enum Stopped {
     },
     /// The broker holds a message of another history of this store: nothing of the batch is stored.
     #[error(
-        "publish: the broker already holds another message as seq {seq} of this store. The store was \
-         set back (a backup or snapshot restored in place), or a copy of it has published under its \
-         name. If this store is the one from now on, run `outbox adopt`: no message is lost, and \
-         those that were sent since are sent again"
+        "publish: the broker already has a different message as seq {seq} of this store. The \
+         store was restored in place from a backup or snapshot, or a copy has published under \
+         its name. Hint: to make this store the authoritative one, run `outbox adopt`. No \
+         message is lost, and those sent since then are sent again"
     )]
     Forked {
         /// The seq.

@@ -171,7 +171,7 @@ pub enum SourceError {
     #[error("reach the source: {0}")]
     Outage(String),
     /// The offset is no longer there (retention) or not yet: the first one held is given.
-    #[error("read offset {offset}: the partition holds {first} to {end}")]
+    #[error("read offset {offset}: the partition contains offsets {first} to {end}")]
     OffsetOutOfRange {
         /// The offset asked for.
         offset: i64,
@@ -182,7 +182,7 @@ pub enum SourceError {
     },
     /// The topic was deleted, and may have been made again: other records are at its offsets. [`Source::committed`] tells where
     /// to begin.
-    #[error("read on: the topic was deleted since, and another one may have its name")]
+    #[error("continue reading: the topic was deleted and may have been recreated")]
     Anew,
     /// The data is damaged, or the call was wrong.
     #[error("read the source: {0}")]

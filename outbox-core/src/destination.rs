@@ -39,10 +39,10 @@ impl Destination {
         let (more, less) = (topics(self, stored), topics(stored, self));
         let mut changes = Vec::new();
         if !less.is_empty() {
-            changes.push(format!("no longer the topics {}", less.join(", ")));
+            changes.push(format!("topics {} removed", less.join(", ")));
         }
         if !more.is_empty() {
-            changes.push(format!("also the topics {}", more.join(", ")));
+            changes.push(format!("topics {} added", more.join(", ")));
         }
         let settings = [
             (
@@ -56,7 +56,7 @@ impl Destination {
             ("paused", self.paused.to_string(), stored.paused.to_string()),
         ];
         let changed = settings.into_iter().filter(|(_, new, old)| new != old);
-        changes.extend(changed.map(|(key, new, old)| format!("{key} {new} in place of {old}")));
+        changes.extend(changed.map(|(key, new, old)| format!("{key} changed from {old} to {new}")));
         changes
     }
 }
@@ -125,9 +125,9 @@ mod tests {
         assert!(same.changes(&stored).is_empty(), "a start is of no effect");
         let older = destination(&["orders.*", "carts"], Order::None);
         let expected = [
-            "no longer the topics refunds",
-            "also the topics carts",
-            "order \"none\" in place of \"key\"",
+            "topics refunds removed",
+            "topics carts added",
+            "order changed from \"key\" to \"none\"",
         ];
         assert_eq!(older.changes(&stored), expected);
     }

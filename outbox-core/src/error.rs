@@ -33,7 +33,7 @@ pub enum StoreError {
     #[error("reach the store: {0}")]
     Outage(#[source] Box<dyn StdError + Send + Sync>),
     /// Another relay leads this destination now: this session changed nothing and must end.
-    #[error("settle {destination:?}: another relay leads it now (epoch {epoch} is over)")]
+    #[error("settle {destination:?}: lease lost to another relay (epoch {epoch} has ended)")]
     LeaseLost {
         /// The destination.
         destination: String,
@@ -42,8 +42,8 @@ pub enum StoreError {
     },
     /// The store is not where it was last at home: a restored dump, a clone, or one that has moved.
     #[error(
-        "start {destination:?}: {problem}. A copy must not publish. If this store is the one from now \
-         on, run `outbox adopt`"
+        "start {destination:?}: {problem}. A copy must not publish. Hint: to make this store the \
+         authoritative one, run `outbox adopt`"
     )]
     Foreign {
         /// The destination.
@@ -53,8 +53,8 @@ pub enum StoreError {
     },
     /// The sequence is below what has been handed out: seq values would be used twice.
     #[error(
-        "start {destination:?}: the sequence stands at {last} but messages up to {high_water} were \
-         already handed out; new messages would be skipped. Cure: {cure}"
+        "start {destination:?}: the sequence is at {last}, but messages up to seq {high_water} \
+         were already read, so new messages would be skipped. Hint: {cure}"
     )]
     SequenceBehind {
         /// The destination.
@@ -67,7 +67,7 @@ pub enum StoreError {
         cure: String,
     },
     /// The store refuses to be used like this (in recovery, half-detached partition, wrong role).
-    #[error("use the store: {problem}. Cure: {cure}")]
+    #[error("use the store: {problem}. Hint: {cure}")]
     Refused {
         /// What was found.
         problem: String,
@@ -75,7 +75,7 @@ pub enum StoreError {
         cure: String,
     },
     /// The schema is missing, older or newer than this program.
-    #[error("use the schema: {problem}. Cure: {cure}")]
+    #[error("use the schema: {problem}. Hint: {cure}")]
     Schema {
         /// What was found.
         problem: String,
@@ -112,12 +112,13 @@ use crate::Seq;
 pub fn another_log(destination: &str, noted: uuid::Uuid, found: uuid::Uuid) -> StoreError {
     StoreError::Refused {
         problem: format!(
-            "destination {destination:?} was delivered to the log {noted}, and under the same address this \
-             machine has another one, {found}: a folder is a log of its own on each machine, and what was \
-             sent before is not in this one"
+            "destination {destination:?} was delivered to broker log {noted}, but on this \
+             machine the same address is broker log {found}. A log directory is local to its \
+             machine, so this one lacks the messages that were sent earlier"
         ),
-        cure: "serve one log to all relays, with `outbox broker` and broker = \"log://host:port\"; or bring \
-               the folder here; or, if that log is gone for good, run `outbox adopt`"
+        cure: "share one broker log among all relays with `outbox broker` and broker = \
+             \"log://host:port\", or move the log directory to this machine. If that broker log \
+             is permanently lost, run `outbox adopt`"
             .to_owned(),
     }
 }
@@ -126,11 +127,11 @@ pub fn another_log(destination: &str, noted: uuid::Uuid, found: uuid::Uuid) -> S
 pub fn two_logs(destination: &str, owner: &str) -> StoreError {
     StoreError::Refused {
         problem: format!(
-            "the relay {owner:?} delivers destination {destination:?} to another log now: with both, each log \
-             would have a part of the messages"
+            "relay {owner:?} is delivering destination {destination:?} to a different broker \
+             log, so the messages would be split between two logs"
         ),
-        cure: "stop that relay first; or serve one log to all relays, with `outbox broker` and broker = \
-               \"log://host:port\""
+        cure: "stop that relay first, or share one broker log among all relays with `outbox \
+             broker` and broker = \"log://host:port\""
             .to_owned(),
     }
 }

@@ -223,7 +223,7 @@ pub enum InvalidMessage {
         field: &'static str,
     },
     /// A text holds a NUL character, which PostgreSQL cannot store.
-    #[error("{field} holds a NUL character, which no store accepts")]
+    #[error("{field} contains a NUL character, which no store accepts")]
     Nul {
         /// Name of the field.
         field: &'static str,
@@ -246,8 +246,8 @@ pub enum InvalidMessage {
     },
     /// No longer returned: headers in [`RESERVED_HEADERS`] are accepted.
     #[error(
-        "header {name:?} is written by the outbox itself: set the message's own field, or use another \
-         name"
+        "header {name:?} is reserved by the outbox. Hint: set the corresponding message field, \
+         or use another name"
     )]
     HeaderReserved {
         /// The name.

@@ -123,7 +123,7 @@ impl FromStr for ExceptionCursor {
             None => (text, None),
         };
         let seq = seq.parse();
-        let seq = seq.map_err(|_| format!("{text:?} is not where a page ended, as 123/orders"))?;
+        let seq = seq.map_err(|_| format!("{text:?} is not a page position such as 123/orders"))?;
         Ok(Self { seq, destination })
     }
 }

@@ -18,7 +18,8 @@ pub struct Rate(pub NonZeroU32);
 /// A text that is no [`Rate`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "{0:?} is no rate: it must be a whole number from 1 to 4294967295 and \"/s\", such as \"2000/s\""
+    "{0:?} is not a valid rate: expected an integer from 1 to 4294967295 followed by \"/s\", \
+     such as \"2000/s\""
 )]
 pub struct InvalidRate(pub String);
 

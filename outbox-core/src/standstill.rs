@@ -6,7 +6,7 @@ use crate::{DestinationStatus, Finding, LeadState, Severity, Status};
 /// sent within milliseconds.
 const WAITING_MAX: f64 = 60.0;
 
-const START: &str = "start `outbox relay` with the configuration of this store";
+const START: &str = "start `outbox relay` with this store's configuration";
 
 /// One finding about the relays, and one for each destination whose messages wait without need.
 pub fn delivery_findings(status: &Status) -> Vec<Finding> {
@@ -15,7 +15,7 @@ pub fn delivery_findings(status: &Status) -> Vec<Finding> {
     findings.extend(waiting.filter_map(|d| standstill(d, status)));
     findings.extend(status.destinations.iter().filter_map(retried));
     if findings.len() == 1 && findings[0].severity == Severity::Ok {
-        findings.push(ok("waiting", "no message waits for longer than it should"));
+        findings.push(ok("waiting", "no messages are overdue"));
     }
     findings
 }
@@ -23,10 +23,12 @@ pub fn delivery_findings(status: &Status) -> Vec<Finding> {
 /// What the broker does not take now waits as rows, and is not among the pending.
 fn retried(d: &DestinationStatus) -> Option<Finding> {
     let text = format!(
-        "{:?} tries {} messages again that its broker did not take, and {} wait behind them",
+        "destination {:?} is retrying {} messages that its broker rejected, and {} more are \
+         parked until those are sent",
         d.name, d.retrying, d.parked
     );
-    let cure = "`outbox dead list --state retrying` says why: a forbidden or full topic takes somebody to see to it";
+    let cure = "run `outbox dead list --state retrying` to see the errors. A denied or full topic \
+         needs a fix at the broker";
     (d.retrying > 0).then(|| bad(Severity::Warning, "waiting", text, cure))
 }
 
@@ -40,12 +42,12 @@ fn relays(status: &Status) -> Finding {
             Severity::Error,
             "relays",
             format!(
-                "no relay has run yet, and {} messages wait for the first",
+                "no relay has ever run, and {} messages are waiting",
                 status.last_seq
             ),
             START,
         ),
-        (0, 0) => ok("relays", "no relay runs, and nothing waits for one"),
+        (0, 0) => ok("relays", "no relay is running, and no messages are waiting"),
         (0, _) => {
             let last = status
                 .relays
@@ -53,16 +55,19 @@ fn relays(status: &Status) -> Finding {
                 .min_by(|a, b| a.silent_seconds.total_cmp(&b.silent_seconds));
             let last = last.map_or_else(String::new, |relay| {
                 let ago = duration(relay.silent_seconds);
-                format!(". The last sign of one, {}, was {ago} ago", relay.instance)
+                format!(
+                    ". The last heartbeat, from relay {}, was {ago} ago",
+                    relay.instance
+                )
             });
             bad(
                 Severity::Error,
                 "relays",
-                format!("no relay runs, and {pending} messages wait for one{last}"),
+                format!("no relay is running, and {pending} messages are waiting{last}"),
                 START,
             )
         }
-        (alive, _) => ok("relays", format!("relays that run: {alive}")),
+        (alive, _) => ok("relays", format!("running relays: {alive}")),
     }
 }
 
@@ -70,14 +75,15 @@ fn standstill(d: &DestinationStatus, status: &Status) -> Option<Finding> {
     let oldest = d.oldest_pending_seconds.unwrap_or(0.0);
     let (name, age) = (&d.name, duration(oldest));
     let wait = format!(
-        "{} messages wait at {name:?}, the oldest for {age}",
+        "{} messages are waiting for destination {name:?}, the oldest for {age}",
         d.pending
     );
     let say = |severity, why: String, cure: &str| {
         Some(bad(severity, "waiting", format!("{wait}: {why}"), cure))
     };
     if d.paused {
-        let cure = "`outbox destination resume`, or take `paused = true` out of its configuration";
+        let cure = "run `outbox destination resume`, or remove `paused = true` from the \
+             destination's configuration";
         return say(Severity::Warning, "it is paused".to_owned(), cure);
     }
     // Said once, above.
@@ -88,26 +94,29 @@ fn standstill(d: &DestinationStatus, status: &Status) -> Option<Finding> {
         Some(LeadState::Outage { text }) => say(
             Severity::Error,
             text.clone(),
-            "start or mend what does not answer. Nothing is lost, and no attempt is used up",
+            "start or repair the unavailable service. No messages are lost and no retry attempts \
+             are used",
         ),
         Some(LeadState::Stopped { text }) => {
-            let cure = "do what the text says; the relay tries again every 15 s";
+            let cure = "fix the reported error. The relay retries every 15 s";
             say(
                 Severity::Error,
-                format!("it has stopped: failed to {text}"),
+                format!("delivery has stopped: failed to {text}"),
                 cure,
             )
         }
         _ if oldest < WAITING_MAX => None,
         Some(_) => say(
             Severity::Warning,
-            "a relay leads it, and does not keep up".to_owned(),
-            "look at the relay's log and at `outbox_relay_publish_seconds`; see also `xmin_held`",
+            "its relay is not keeping up".to_owned(),
+            "check the relay's log output, `outbox_relay_publish_seconds` and the `xmin_held` \
+             check",
         ),
         None => say(
             Severity::Error,
             "no relay leads it".to_owned(),
-            "give the destination to a relay's configuration, or `outbox destination remove` it",
+            "add the destination to a relay's configuration, or remove it with `outbox \
+             destination remove`",
         ),
     }
 }
@@ -186,34 +195,34 @@ mod tests {
         };
         let (severity, text) = worst(&new);
         assert_eq!(severity, Severity::Error);
-        assert!(text.contains("2 messages wait for the first"), "{text}");
+        assert!(text.contains("has ever run, and 2 messages"), "{text}");
         let backlog = status(&[relay(false)], waiting(1.0, None));
         let (severity, text) = worst(&backlog);
         assert_eq!(severity, Severity::Error);
         assert!(
-            text.contains("7 messages") && text.contains("one, was 5 min ago"),
+            text.contains("7 messages") && text.contains("relay one, was 5 min ago"),
             "{text}"
         );
     }
 
     #[test]
     fn whatever_keeps_messages_waiting_is_named() {
-        let text = "its broker takes none: refused".to_owned();
+        let text = "broker unavailable: refused".to_owned();
         for (waiting, severity, words) in [
             (
                 waiting(1.0, Some(LeadState::Running)),
                 Severity::Ok,
-                "relays that run",
+                "running relays",
             ),
             (
                 waiting(61.0, Some(LeadState::Running)),
                 Severity::Warning,
-                "does not keep up",
+                "is not keeping up",
             ),
             (
                 waiting(1.0, Some(LeadState::Outage { text })),
                 Severity::Error,
-                "none: refused",
+                "unavailable: refused",
             ),
             (waiting(61.0, None), Severity::Error, "no relay leads it"),
         ] {

@@ -81,7 +81,7 @@ impl FromStr for TopicPattern {
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         if text.is_empty() {
             return Err(InvalidPattern(
-                "is empty: give a topic, or * for all".to_owned(),
+                "is empty: use a topic name, or * for all topics".to_owned(),
             ));
         }
         if text.len() > limits::TOPIC_BYTES_MAX {
@@ -93,7 +93,7 @@ impl FromStr for TopicPattern {
         match text.chars().find(|&c| c != '*' && !is_topic_char(c)) {
             None => Ok(Self(text.to_owned())),
             Some(c) => Err(InvalidPattern(format!(
-                "{text:?} has {c:?}: allowed are A-Z a-z 0-9 . _ - and *"
+                "{text:?} has {c:?}: allowed characters are A-Z a-z 0-9 . _ - and *"
             ))),
         }
     }

@@ -102,7 +102,8 @@ impl Listening {
                 received = self.listener.try_recv() => match received.or_store(DOING)? {
                     Some(notification) if notification.payload() == schema => return Ok(()),
                     Some(_) => continue,
-                    None => return Err(StoreError::Outage("the server closed it".into())),
+                    None => return Err(StoreError::Outage("the server closed the \
+                         connection".into())),
                 },
                 _ = self.events.changed() => {}
             }

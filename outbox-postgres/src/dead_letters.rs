@@ -124,8 +124,9 @@ impl PostgresInbox {
             .collect();
         let tables = tables.join(", ");
         let text = format!(
-            "{error}: an inbox belongs to its consumer. Cure: run, as the schema's owner, `grant usage on schema \
-             {schema} to {login}; grant {rights} on {tables} to {login}`"
+            "{error}: only the consumer's role has access to its inbox by default. Hint: as the \
+             schema's owner, run `grant usage on schema {schema} to {login}; grant {rights} on \
+             {tables} to {login}`"
         );
         InboxError::Other(NoPrivilege(text).into())
     }

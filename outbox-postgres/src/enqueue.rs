@@ -188,9 +188,10 @@ async fn check_transaction(tx: &mut PgConnection) -> Result<(), StoreError> {
     match sqlx::raw_sql(POINT).execute(tx).await {
         Err(sqlx::Error::Database(e)) if e.code().as_deref() == Some(NO_ACTIVE_SQL_TRANSACTION) => {
             Err(StoreError::Refused {
-                problem: "enqueue was called outside of a transaction: the message would be sent \
-                          whatever becomes of the business rows"
-                    .to_owned(),
+                problem:
+                    "enqueue was called outside of a transaction: the message would be sent even \
+                     if the business write failed"
+                        .to_owned(),
                 cure: "begin with pool.begin() and enqueue inside it".to_owned(),
             })
         }

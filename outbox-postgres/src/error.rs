@@ -4,7 +4,7 @@ use outbox_core::StoreError;
 
 use crate::role::ANY_ROLE;
 
-const READ_ONLY: &str = "connect to the primary: this server takes no writes";
+const READ_ONLY: &str = "connect to the primary: this server is read-only";
 
 /// `error`, which happened while doing `context` (as in "failed to {context}").
 pub(crate) fn store_error(context: &str, error: sqlx::Error) -> StoreError {
@@ -34,16 +34,17 @@ fn from_sqlstate(context: &str, code: &str, message: &str, error: sqlx::Error) -
         // Connection exceptions, shutdown and start-up, too many connections, a lost sync.
         "57P01" | "57P02" | "57P03" | "57P05" | "53300" => StoreError::Outage(Box::new(error)),
         _ if code.starts_with("08") => StoreError::Outage(Box::new(error)),
-        "3D000" => refused("create the database, or name another in the store's url"),
+        "3D000" => refused("create the database, or correct its name in store.url"),
         // The first connection has succeeded by now, so a password is being rotated.
         _ if code.starts_with("28") => StoreError::Outage(Box::new(error)),
         "42501" if message.contains("row-level security") => refused(
-            "let the relay's role see every row: alter table … no force row level security, or \
-             alter role … bypassrls",
+            "let the relay's role see every row: run `alter table … no force row level security` \
+             or `alter role … bypassrls`",
         ),
         "42501" => refused(ANY_ROLE),
         "22P05" => refused(
-            "use only characters that the database's encoding has, for example in relay.instance",
+            "use only characters that the database's encoding supports, for example in \
+             relay.instance",
         ),
         "25006" => refused(READ_ONLY),
         "3F000" | "42P01" | "42703" | "42883" => StoreError::Schema {
@@ -106,7 +107,7 @@ mod tests {
             sqlx::Error::RowNotFound,
         );
         assert!(
-            error.to_string().ends_with("Cure: run `outbox migrate`"),
+            error.to_string().ends_with("Hint: run `outbox migrate`"),
             "{error}"
         );
     }

@@ -146,7 +146,7 @@ impl Identity {
         let is_here = |former: &&String| former.starts_with(&system) && former.ends_with(&database);
         if let Some(former) = self.former_names.iter().find(|former| !is_here(former)) {
             return Err(format!(
-                "the store last published as {former}, and this database is {name}: it was \
+                "the store last published as {former}, but this database is {name}: it was \
                  restored from a dump, or copied"
             ));
         }
@@ -178,7 +178,10 @@ impl Identity {
             }
             found.note(&mut *connection, statements, &now).await?;
         }
-        Err(damaged(CONTEXT, "others change it all the time"))
+        Err(damaged(
+            CONTEXT,
+            "other sessions keep changing it concurrently",
+        ))
     }
 
     /// Writes `now`, unless another relay has written meanwhile.
@@ -194,7 +197,7 @@ impl Identity {
             .bind(before.map(|known| known.home.started_at))
             .execute(connection)
             .await
-            .or_store("note where the store is")?;
+            .or_store("record the store's location")?;
         Ok(())
     }
 }
@@ -304,9 +307,9 @@ impl Known {
 
     fn moved(&self, here: &Home, place: &str) -> String {
         format!(
-            "the server at {place} was started at {}, and no relay has reached the store there before. \
-             It was last at home at {}, on a server started at {}. So this is a copy that runs beside \
-             the original, or the store has moved",
+            "no relay has reached the store at {place} before, and that server was started at \
+             {}. The store's last known address is {}, on a server started at {}. Either this is \
+             a copy running beside the original, or the store has moved",
             time(here.started_at),
             self.places.join(", "),
             time(self.home.started_at),
@@ -327,22 +330,18 @@ impl Home {
     fn is_same_store(&self, here: &Self) -> Result<(), String> {
         let differs = |what: &str, was: i64, is: i64| {
             Err(format!(
-                "the store was last at home in {what} {was}, and this is {what} {is}: it was restored \
-                 from a dump, or copied"
+                "the store's {what} changed from {was} to {is}: it was restored from a dump, or \
+                 copied"
             ))
         };
         if self.system != here.system {
-            return differs("the cluster", self.system, here.system);
+            return differs("cluster identifier", self.system, here.system);
         }
         if self.database != here.database {
-            return differs("the database with the oid", self.database, here.database);
+            return differs("database OID", self.database, here.database);
         }
         if self.relation != here.relation {
-            return differs(
-                "the table `message` with the oid",
-                self.relation,
-                here.relation,
-            );
+            return differs("message table OID", self.relation, here.relation);
         }
         Ok(())
     }

@@ -245,9 +245,12 @@ impl PostgresInbox {
             return Ok(false);
         }
         // An inbox of an older version keeps working without the upgrade.
-        tracing::warn!(%error, "the inbox was made by an older version: a dead letter may replace another one, and \
-                                nobody may see how far this consumer is. Cure: run PostgresInbox::migrate as the \
-                                owner of its schema once, while nobody holds its tables for long");
+        tracing::warn!(
+            %error,
+            "the inbox was created by an older version: a dead letter may overwrite another one, \
+             and this consumer's progress may not be visible. Hint: run PostgresInbox::migrate \
+             once as the schema's owner, while no long transaction locks the inbox tables"
+        );
         Ok(true)
     }
 
@@ -414,8 +417,8 @@ pub(crate) fn failed(error: sqlx::Error) -> InboxError {
 fn aborted(error: sqlx::Error) -> InboxError {
     match code(&error).as_deref() {
         Some("25P02") => InboxError::Other(
-            "a statement failed in this transaction and the handler answered Ok all the same, so \
-             that nothing can be committed: return the error, or use a savepoint"
+            "the transaction cannot commit: a statement in it failed, but the handler returned \
+             Ok. Hint: return the error, or use a savepoint"
                 .into(),
         ),
         _ => failed(error),

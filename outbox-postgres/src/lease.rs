@@ -17,7 +17,7 @@ pub(crate) async fn beat(
     place: &str,
 ) -> Result<Board, StoreError> {
     check_instance(instance)?;
-    let doing = "beat the relay's heart";
+    let doing = "write the relay's heartbeat";
     let beaten = statements
         .query(BEAT)
         .bind(instance)
@@ -128,7 +128,7 @@ fn check_instance(instance: &str) -> Result<(), StoreError> {
     if bytes == 0 || bytes > limit {
         return Err(StoreError::Refused {
             problem: format!(
-                "the relay's instance is {bytes} bytes long, the limits are 1 and {limit}"
+                "the relay's instance name is {bytes} bytes long, but must be 1 to {limit}"
             ),
             cure: "choose another name".to_owned(),
         });

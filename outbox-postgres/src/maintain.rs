@@ -21,7 +21,7 @@ use crate::sql::{
     MAINTAIN_DROP, MAINTAIN_EMPTY, MAINTAIN_KEYS, MAINTAIN_ROTATE, MAINTAIN_SWEEP, Statement,
 };
 
-const CONTEXT: &str = "keep house";
+const CONTEXT: &str = "run maintenance";
 
 /// Begins a message of several statements, which are one transaction.
 const READ_COMMITTED: &str = "set transaction isolation level read committed; \

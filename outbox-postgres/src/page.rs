@@ -26,7 +26,7 @@ const FLUSH_READS_MAX: usize = 3;
 /// much longer.
 const COUNTER_PERIOD: Duration = Duration::from_secs(1);
 
-const DOING: &str = "read a page of the log";
+const DOING: &str = "read a page of messages";
 
 /// Reads the next page of a session.
 pub(crate) async fn read(
@@ -318,16 +318,17 @@ impl Header {
     fn check(&self) -> Result<(), StoreError> {
         if self.row_security {
             return Err(StoreError::Refused {
-                problem: "row-level security hides messages from this login, and hidden means lost"
+                problem: "row-level security hides messages from this login, so they would be lost"
                     .to_owned(),
-                cure: "alter role … bypassrls, or take the policies off the outbox's tables"
-                    .to_owned(),
+                cure:
+                    "run `alter role … bypassrls`, or remove the policies from the outbox's tables"
+                        .to_owned(),
             });
         }
         if !self.session_holds {
             return Err(StoreError::Outage(
-                "the server has crashed or was promoted since this session opened, or another \
-                 session took its place"
+                "the server crashed or was promoted after this session opened, or another \
+                 session replaced this one"
                     .into(),
             ));
         }
@@ -370,7 +371,7 @@ async fn only_unrouted(
 /// Every session sees what no route covers, and one counts it. Which one is decided when there is something to
 /// count: a destination that nobody serves any more would count nothing for ever.
 async fn counts_unrouted(session: &mut PostgresSession) -> Result<bool, StoreError> {
-    let doing = "find out who counts unrouted messages";
+    let doing = "determine which destination counts unrouted messages";
     let row = session
         .store
         .query(COUNTER)
@@ -415,7 +416,7 @@ async fn wait_until_flushed(session: &mut PostgresSession, lsn: i64) -> Result<(
 /// Who could still commit a gap's seq. Read after the page, so that a transaction which is missing here
 /// has ended, and the next page shows what it committed.
 async fn read_locks(session: &mut PostgresSession) -> Result<(), StoreError> {
-    let doing = "read who holds gaps open";
+    let doing = "find the transactions that hold gaps open";
     let rows = session
         .store
         .query(HOLDERS)
@@ -424,7 +425,7 @@ async fn read_locks(session: &mut PostgresSession) -> Result<(), StoreError> {
         .or_store(doing)?;
     let xid = |row| -> Result<u32, StoreError> {
         let text: &str = Row::try_get(row, 0).or_store(doing)?;
-        let malformed = |_| damaged(doing, format!("xid {text:?} is no number"));
+        let malformed = |_| damaged(doing, format!("xid {text:?} is not a number"));
         text.parse().map_err(malformed)
     };
     let holders: Vec<u32> = rows.iter().map(xid).collect::<Result<_, _>>()?;

@@ -174,7 +174,7 @@ impl Flaw {
         let json = bytes.strip_prefix(&[1]).unwrap_or_default();
         let headers = serde_json::from_slice(json).map(Arc::new).ok();
         if headers.is_none() {
-            let problem = "its headers are no JSON object whose values are texts";
+            let problem = "its headers are not a JSON object of strings";
             self.0.get_or_insert(problem);
         }
         headers
@@ -348,7 +348,7 @@ pub(crate) async fn prepared_rows(
     interner: &mut Interner,
     mut each: impl FnMut(LogRow) + Send,
 ) -> Result<(), StoreError> {
-    let doing = "read a page of the log";
+    let doing = "read a page of messages";
     let text = AssertSqlSafe(prepared.text).into_sql_str();
     let mut query = sqlx::query(text).bind(prepared.after).bind(prepared.bound);
     if !prepared.seqs.is_empty() {
@@ -389,14 +389,14 @@ pub(crate) async fn copy_rows(
     interner: &mut Interner,
     mut each: impl FnMut(LogRow) + Send,
 ) -> Result<(), StoreError> {
-    let doing = "read a page of the log";
+    let doing = "read a page of messages";
     let mut stream = connection.copy_out_raw(copy).await.or_store(doing)?;
     let mut cutter = Cutter::default();
     while let Some(chunk) = stream.try_next().await.or_store(doing)? {
         if let Err(broken) = cutter.feed(chunk, interner, &mut each) {
             return Err(damaged(
                 doing,
-                format!("a row of COPY is malformed: {broken:?}"),
+                format!("a COPY row is malformed: {broken:?}"),
             ));
         }
     }

@@ -61,7 +61,7 @@ impl PreparedStore for PostgresStore {
         id: Uuid,
         wanted: Verdict,
     ) -> Result<Option<Verdict>, StoreError> {
-        const CONTEXT: &str = "decide about the prepared message";
+        const CONTEXT: &str = "commit or roll back the prepared message";
         let query = self.query(PREPARED_DECIDE).bind(client).bind(id);
         let rows = in_transaction(self, query.bind(wanted.as_str()), CONTEXT).await?;
         let word: Option<String> = only(&rows, CONTEXT)?;
@@ -74,7 +74,7 @@ impl PreparedStore for PostgresStore {
         limit: usize,
         patience: Duration,
     ) -> Result<Vec<Question>, StoreError> {
-        const CONTEXT: &str = "look for undecided messages";
+        const CONTEXT: &str = "find undecided messages";
         let limit = i64::try_from(limit).unwrap_or(i64::MAX);
         let query = self.query(PREPARED_CLAIM).bind(client).bind(limit);
         let query = query.bind(patience.as_secs_f64());
@@ -84,7 +84,7 @@ impl PreparedStore for PostgresStore {
     }
 
     async fn put_off(&self, id: Uuid, put_off: &PutOff) -> Result<(), StoreError> {
-        const CONTEXT: &str = "note an answer";
+        const CONTEXT: &str = "record a check URL's response";
         let mut tx = self.desk().begin_anywhere().await?;
         let answer = storable(&mut tx, truncated(&put_off.answer)).await;
         let answer = answer.or_store(CONTEXT)?;
@@ -142,10 +142,11 @@ fn failed(context: &str, error: sqlx::Error) -> StoreError {
     }
     StoreError::Refused {
         problem: format!(
-            "to {context} takes a lock that another transaction has held for more than {LOCK_WAIT} (each key of a strict \
-             topic has one)"
+            "cannot {context}: another transaction has held a required lock for more than \
+             {LOCK_WAIT} (each key of a strict topic has a lock)"
         ),
-        cure: "end the transaction that holds it (`outbox doctor` names the oldest); what waits is tried again"
+        cure: "end the transaction that holds the lock (`outbox doctor` shows the oldest). The \
+             blocked operation is retried"
             .to_owned(),
     }
 }
@@ -154,13 +155,16 @@ fn failed(context: &str, error: sqlx::Error) -> StoreError {
 fn only(rows: &[PgRow], context: &str) -> Result<Option<String>, StoreError> {
     match rows {
         [row] => row.try_get(0).or_store(context),
-        _ => Err(damaged(context, format!("{} rows, not one", rows.len()))),
+        _ => Err(damaged(
+            context,
+            format!("expected 1 row, got {}", rows.len()),
+        )),
     }
 }
 
 fn verdict(word: Option<&str>, context: &str) -> Result<Verdict, StoreError> {
     word.and_then(Verdict::from_word)
-        .ok_or_else(|| damaged(context, format!("a message is {word:?}")))
+        .ok_or_else(|| damaged(context, format!("invalid message state {word:?}")))
 }
 
 fn question(row: &PgRow) -> sqlx::Result<Question> {

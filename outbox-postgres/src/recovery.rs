@@ -45,8 +45,8 @@ pub(crate) async fn recover(
     if let Some(messages) = row.try_get::<Option<i64>, _>(0)? {
         tracing::warn!(
             messages,
-            "the message sequence went back: it was advanced, and the messages that were committed \
-             meanwhile got new seqs"
+            "the message sequence moved backwards. It was advanced, and the messages committed \
+             in the meantime got new seqs"
         );
     }
     Ok(SequenceWatch {
@@ -66,7 +66,11 @@ pub(crate) fn failed(error: sqlx::Error) -> StoreError {
             cure: hint.to_owned(),
         },
         _ if is_lock_timeout(&error) => StoreError::Outage(
-            format!("the message sequence went back, and its repair got no lock: {error}").into(),
+            format!(
+                "the message sequence moved backwards, and the repair timed out waiting for a \
+                 lock: {error}"
+            )
+            .into(),
         ),
         _ => store_error("check the message sequence", error),
     }
@@ -75,7 +79,8 @@ pub(crate) fn failed(error: sqlx::Error) -> StoreError {
 /// The error that ends a session. Opening the next one repairs the sequence.
 pub(crate) fn went_back() -> StoreError {
     StoreError::Outage(
-        "the message sequence went back or was restarted; the relay repairs it when it reconnects"
+        "the message sequence moved backwards or was restarted; the relay repairs it when it \
+         reconnects"
             .into(),
     )
 }

@@ -6,8 +6,9 @@ use outbox_migrations::quote_identifier;
 use crate::pool::Pool;
 
 /// What the server's refusal comes with until somebody knows which of the roles it takes.
-pub(crate) const ANY_ROLE: &str = "grant outbox_relay (for a relay), outbox_operator (to declare \
-     destinations, resend, adopt or send files), outbox_writer (to enqueue) or outbox_reader (to look) to this login";
+pub(crate) const ANY_ROLE: &str = "grant this login outbox_relay (to run a relay), outbox_operator \
+     (to declare destinations, resend, adopt or send files), outbox_writer (to enqueue) or \
+     outbox_reader (to read)";
 
 /// A role, and what it is for.
 #[derive(Clone, Copy, Debug)]
@@ -18,7 +19,7 @@ pub(crate) struct Role {
 
 pub(crate) const READER: Role = Role {
     name: "outbox_reader",
-    may: "look into the outbox",
+    may: "read the outbox",
 };
 pub(crate) const RELAY: Role = Role {
     name: "outbox_relay",
@@ -26,12 +27,12 @@ pub(crate) const RELAY: Role = Role {
 };
 pub(crate) const OPERATOR: Role = Role {
     name: "outbox_operator",
-    may: "decide about messages and destinations",
+    may: "manage messages and destinations",
 };
 /// A relay that starts does this when its configuration says something new.
 pub(crate) const DECLARER: Role = Role {
     name: "outbox_operator",
-    may: "declare destinations, and this configuration says something of them that the store does not know",
+    may: "declare destinations, which is required because this configuration adds or changes one",
 };
 
 /// For calls of which it is known which role they take.
@@ -47,10 +48,14 @@ impl<T> Takes for Result<T, StoreError> {
                 let options = pool.connect_options();
                 let login = options.get_username();
                 StoreError::Refused {
-                    problem: format!("login {login:?} may not {} ({problem})", role.may),
+                    problem: format!(
+                        "login {login:?} lacks the privilege to {} ({problem})",
+                        role.may
+                    ),
                     cure: format!(
-                        "let a superuser run `grant {} to {}`. If it has that role, run `outbox migrate`, which \
-                         gives each role what it lacks",
+                        "as a superuser, run `grant {} to {}`. If the login already has that \
+                         role, run `outbox migrate`, which grants each role its missing \
+                         privileges",
                         role.name,
                         quote_identifier(login)
                     ),

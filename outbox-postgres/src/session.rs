@@ -173,7 +173,7 @@ impl PostgresSession {
             .bind(self.token)
             .fetch_one(&mut *self.connection)
             .await
-            .or_store("look for the session")?;
+            .or_store("check the session")?;
         if row.get(0) {
             return Ok(());
         }
@@ -181,8 +181,7 @@ impl PostgresSession {
         let state = LeaseState::read(&self.store, &mut self.connection, &self.lease).await?;
         state.check(&self.lease)?;
         Err(StoreError::Outage(
-            "the server is another one than when this session opened, or another session took its \
-             place"
+            "the server changed after this session opened, or another session replaced this one"
                 .into(),
         ))
     }
@@ -319,12 +318,12 @@ impl LeaseState {
         let mut state = Self::from_row(&row).or_store(doing)?.ok_or_else(|| {
             damaged(
                 doing,
-                format!("{:?} was never given a cursor", lease.destination),
+                format!("destination {:?} has no cursor", lease.destination),
             )
         })?;
         state.reading = read_reading(&row, state.cursor)
             .or_store(doing)?
-            .ok_or_else(|| damaged(doing, "the progress is malformed"))?;
+            .ok_or_else(|| damaged(doing, "the progress record is malformed"))?;
         Ok(state)
     }
 

@@ -33,7 +33,7 @@ pub(crate) async fn due(
     now: DateTime<Utc>,
     limit: PageLimit,
 ) -> Result<Due, StoreError> {
-    let doing = "read what is due";
+    let doing = "read due messages";
     let rows = session
         .store
         .query(DUE)
@@ -80,7 +80,7 @@ async fn put_edits(
     seqs: Vec<Seq>,
     messages: &mut BTreeMap<Seq, Pending>,
 ) -> Result<(), StoreError> {
-    let doing = "read what was edited";
+    let doing = "read message edits";
     let edited = session.store.query(EDITED);
     let edited = edited.bind(&session.lease.destination).bind(seqs);
     let rows = edited.fetch_all(&mut *session.connection).await;
@@ -120,7 +120,7 @@ impl WaitingRow {
 
 fn state(word: &str) -> Result<DeliveryState, StoreError> {
     DeliveryState::from_word(word)
-        .ok_or_else(|| damaged("read a delivery", format!("{word:?} is no state")))
+        .ok_or_else(|| damaged("read a delivery record", format!("unknown state {word:?}")))
 }
 
 /// The first parked messages of a key: its rows, else its followers behind the marker.
@@ -221,7 +221,7 @@ async fn behind_marker(
 
 /// What operators asked for, with the delivery rows of the messages.
 pub(crate) async fn requests(session: &mut PostgresSession) -> Result<Vec<Request>, StoreError> {
-    let doing = "read what operators asked for";
+    let doing = "read operator requests";
     let rows = session
         .store
         .query(REQUESTS)
@@ -238,7 +238,7 @@ pub(crate) async fn requests(session: &mut PostgresSession) -> Result<Vec<Reques
             break;
         }
         let action = RequestAction::from_word(word)
-            .ok_or_else(|| damaged(doing, format!("{word:?} is no action")))?;
+            .ok_or_else(|| damaged(doing, format!("unknown action {word:?}")))?;
         let messages = requested(session, &seqs).await?;
         requests.push(Request {
             id,
@@ -255,7 +255,7 @@ async fn requested(
     session: &mut PostgresSession,
     seqs: &[Seq],
 ) -> Result<Vec<Requested>, StoreError> {
-    let doing = "read what operators asked for";
+    let doing = "read operator requests";
     let sql = heads_of_seqs(session.store.schema(), seqs);
     let heads = sqlx::query(AssertSqlSafe(sql))
         .persistent(false)
@@ -334,7 +334,7 @@ async fn fetch(
         tracing::error!(
             destination = session.lease.destination,
             seq,
-            "a message with a delivery row is not retained any more: discard it"
+            "a delivery record refers to a message that is no longer retained. Hint: discard it"
         );
     }
     Ok((messages, taken))
@@ -358,7 +358,7 @@ async fn lengths(
         .persistent(false)
         .fetch_all(connection)
         .await
-        .or_store("measure messages")?;
+        .or_store("read message sizes")?;
     Ok(rows
         .iter()
         .map(|row| {

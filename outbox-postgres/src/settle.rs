@@ -33,8 +33,8 @@ pub(crate) async fn settle(
     }
     let reading = session.reading.settle(cursor, &settlement.late);
     let Some(xid) = write(session, settlement, &reading, &unrouted).await? else {
-        let changed = "the destination's topics were changed while the session was open: open it \
-                       again";
+        let changed = "the destination's topics changed while the session was open, so the session \
+             must be reopened";
         return Err(refused(session, changed).await?);
     };
     session.reading.settled(xid);
@@ -134,7 +134,7 @@ async fn write(
     }
     xid.map(|xid| {
         xid.parse()
-            .map_err(|_| damaged("settle", format!("xid {xid:?} is no number")))
+            .map_err(|_| damaged("settle", format!("xid {xid:?} is not a number")))
     })
     .transpose()
 }

@@ -223,7 +223,7 @@ fn check_schema_name(schema: &str) -> Result<(), StoreError> {
     }
     Err(StoreError::Refused {
         problem: format!(
-            "schema is {bytes} bytes long, the limits are 1 and {}",
+            "the schema name is {bytes} bytes long, but must be 1 to {}",
             limits::NAME_BYTES_MAX
         ),
         cure: "choose another name".to_owned(),
@@ -348,10 +348,7 @@ impl Facts {
         let refuse = |problem: String, cure: String| Err(StoreError::Refused { problem, cure });
         if self.server_version < 150_000 {
             return refuse(
-                format!(
-                    "the server is version {}, too old",
-                    self.server_version / 10_000
-                ),
+                format!("PostgreSQL {} is too old", self.server_version / 10_000),
                 "use PostgreSQL 15 or later".to_owned(),
             );
         }
@@ -363,8 +360,10 @@ impl Facts {
         }
         if self.row_security {
             return refuse(
-                "row-level security hides rows from this login, and hidden means lost".to_owned(),
-                "alter role … bypassrls, or take the policies off the outbox's tables".to_owned(),
+                "row-level security hides rows from this login, so messages would be lost"
+                    .to_owned(),
+                "run `alter role … bypassrls`, or remove the policies from the outbox's tables"
+                    .to_owned(),
             );
         }
         if let Some(partition) = self.half_detached {

@@ -7,7 +7,7 @@ use crate::error::failed;
 use crate::routes::Routes;
 use crate::row::{get, now, shown};
 
-const CONTEXT: &str = "count what waits";
+const CONTEXT: &str = "count pending messages";
 
 /// By name. The last seq that is there, not that of the sequence, ends the log: an adopted store's sequence
 /// stands far above its messages.

@@ -94,7 +94,7 @@ pub(crate) fn check_folder(path: &Path) -> Result<(), StoreError> {
     }
     Err(StoreError::Refused {
         problem: format!(
-            "the folder {} of {} does not exist",
+            "directory {} does not exist (needed for {})",
             folder.display(),
             path.display()
         ),

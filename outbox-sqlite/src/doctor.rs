@@ -30,7 +30,7 @@ pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreEr
     let handed_out = store.witness().highest()?;
     let mut tx = store.read().await?;
     let schema = match migrate::check_version(&mut tx).await {
-        Ok(()) => finding("schema", "the schema is at this program's version", None),
+        Ok(()) => finding("schema", "the schema is at this binary's version", None),
         Err(StoreError::Schema { problem, cure }) => {
             // Nothing else can be asked of it.
             return Ok(vec![finding(
@@ -73,7 +73,7 @@ async fn count(tx: &mut SqliteConnection, sql: &'static str) -> Result<i64, Stor
 
 fn sqlite(version: &str) -> Finding {
     if library::is_sound(version) {
-        let text = format!("SQLite {version} keeps what was committed");
+        let text = format!("SQLite {version} has no known bug that loses committed transactions");
         return finding("sqlite", &text, None);
     }
     let text = format!("SQLite {version} can lose committed transactions at a checkpoint");
@@ -83,11 +83,11 @@ fn sqlite(version: &str) -> Finding {
 
 fn file(home: &Home) -> Finding {
     let bad = (!home.is_home()).then(|| {
-        let cure = "if this store is the one from now on, run `outbox adopt`".to_owned();
+        let cure = "to make this store the authoritative one, run `outbox adopt`".to_owned();
         (Severity::Error, cure)
     });
     let text = match bad {
-        None => format!("store {} is in its own file", home.store_id),
+        None => format!("store {} has not been copied or moved", home.store_id),
         Some(_) => format!("{}: a copy must not publish", home.problem()),
     };
     finding("file", &text, bad)
@@ -96,7 +96,7 @@ fn file(home: &Home) -> Finding {
 async fn sequence(tx: &mut SqliteConnection, handed_out: Seq) -> Result<Finding, StoreError> {
     let survey = Survey::read(tx).await?;
     let (last, highest) = (survey.last, handed_out.max(survey.used));
-    let mut text = format!("the sequence stands at {last}, the highest seq in use is {highest}");
+    let mut text = format!("the sequence is at {last}, and the highest seq in use is {highest}");
     if let Some(seq) = survey.skipped_after {
         text += &format!("; messages after seq {seq} were committed below a cursor");
     }
@@ -109,20 +109,20 @@ async fn sequence(tx: &mut SqliteConnection, handed_out: Seq) -> Result<Finding,
 }
 
 fn wal(bytes: u64) -> Finding {
-    let text = format!("the write-ahead log is {} MiB long", bytes / (1024 * 1024));
+    let text = format!("the write-ahead log is {} MiB", bytes / (1024 * 1024));
     let bad = (bytes > WAL_BYTES_ALARM).then(|| {
-        let cure = "some program holds a read transaction open: find and end it (`fuser` on the \
-                    -shm file lists them)";
+        let cure = "a process is holding a read transaction open: find it with `fuser` on the -shm \
+             file, and end the transaction";
         (Severity::Warning, cure.to_owned())
     });
     finding("wal_size", &text, bad)
 }
 
 fn orphans(count: i64) -> Finding {
-    let text = format!("{count} delivery rows have lost their message");
+    let text = format!("{count} delivery records refer to missing messages");
     let bad = (count > 0).then(|| {
-        let cure = "restore the messages from a backup, or discard the rows: DELETE FROM \
-                    outbox_delivery WHERE seq NOT IN (SELECT seq FROM outbox_message)";
+        let cure = "restore the messages from a backup, or delete the records: DELETE FROM \
+             outbox_delivery WHERE seq NOT IN (SELECT seq FROM outbox_message)";
         (Severity::Error, cure.to_owned())
     });
     finding("orphans", &text, bad)
@@ -131,16 +131,17 @@ fn orphans(count: i64) -> Finding {
 fn dead(count: i64) -> Finding {
     let text = format!("{count} messages are dead");
     let bad = (count > 0).then(|| {
-        let cure = "look at them with `outbox dead list`, then resend or discard them";
+        let cure = "run `outbox dead list`, then resend or discard them";
         (Severity::Warning, cure.to_owned())
     });
     finding("dead", &text, bad)
 }
 
 fn unrouted(count: i64) -> Finding {
-    let text = format!("{count} messages had a topic that no destination covers");
+    let text = format!("{count} messages matched no destination");
     let bad = (count > 0).then(|| {
-        let cure = "look at their topics with `outbox status`; add a pattern, or mend the sender";
+        let cure = "run `outbox status` to see their topics. Add a matching pattern to a \
+             destination, or correct the topic in the code that enqueues it";
         (Severity::Warning, cure.to_owned())
     });
     finding("unrouted", &text, bad)
@@ -153,18 +154,19 @@ const IDLE_SECONDS_MAX: f64 = 60.0;
 fn destinations(all: &[Served]) -> Finding {
     let idle = |d: &&Served| !d.paused && d.idle_seconds.is_some_and(|s| s > IDLE_SECONDS_MAX);
     let Some(one) = all.iter().find(idle) else {
-        let text = format!("{} destinations, each served or paused", all.len());
+        let text = format!("{} destinations, all served or paused", all.len());
         return finding("destinations", &text, None);
     };
     let name = &one.name;
     let minutes = one.idle_seconds.unwrap_or_default() / 60.0;
     let text = format!(
-        "no relay has served destination {name:?} for {minutes:.0} min: it is in no running relay's file. \
-         Its messages wait, and retention keeps all of them"
+        "no relay has served destination {name:?} for {minutes:.0} min: no running relay has it \
+         in its configuration. Its messages are waiting, and retention cannot delete them"
     );
     let cure = format!(
-        "start a relay with {name:?} in its file; if it has another name there, `outbox destination \
-         rename {name} NEW`; if it is not wanted, `outbox destination remove {name}`"
+        "start a relay with {name:?} in its configuration. If it has a new name there, run \
+         `outbox destination rename {name} NEW`. If it is no longer needed, run `outbox \
+         destination remove {name}`"
     );
     finding("destinations", &text, Some((Severity::Warning, cure)))
 }

@@ -34,11 +34,12 @@ pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
         sqlx::Error::Database(_) => match primary_code(&source) {
             Some(code::READ_ONLY) => StoreError::Refused {
                 problem: format!("the file cannot be written: {source}"),
-                cure: "give this user the right to write the file and its folder".to_owned(),
+                cure: "give this user write permission on the file and its directory".to_owned(),
             },
             Some(code::NOT_A_DATABASE) => StoreError::Refused {
                 problem: "the file is not an SQLite database".to_owned(),
-                cure: "give the path of another file, or of none yet".to_owned(),
+                cure: "use the path of an SQLite database, or of a file that does not exist yet"
+                    .to_owned(),
             },
             Some(code::CORRUPT) => StoreError::Refused {
                 problem: format!("the file is corrupt (failed to {context}): {source}"),
@@ -97,6 +98,6 @@ pub(crate) fn other(
 pub(crate) fn corrupt(what: &str, value: impl std::fmt::Display) -> StoreError {
     other(
         "read the store",
-        format!("{what} {value} makes no sense: is the file damaged?"),
+        format!("invalid {what} {value}: the file may be corrupt"),
     )
 }

@@ -6,17 +6,15 @@ use crate::error::failed;
 use crate::row::get;
 
 /// What to do about a library that is not sound.
-pub(crate) const CURE: &str =
-    "link SQLite 3.51.3 or newer: libsqlite3-sys 0.37 brings it, without its feature `unbundled`";
+pub(crate) const CURE: &str = "link SQLite 3.51.3 or newer: libsqlite3-sys 0.37 bundles it unless \
+     its `unbundled` feature is enabled";
 
 /// The version of the library.
 pub(crate) async fn version(
     connection: &mut SqliteConnection,
 ) -> Result<String, outbox_core::StoreError> {
     let row = sqlx::query("SELECT sqlite_version()").fetch_one(connection);
-    let row = row
-        .await
-        .map_err(|e| failed("ask for SQLite's version", e))?;
+    let row = row.await.map_err(|e| failed("read SQLite's version", e))?;
     get(&row, 0)
 }
 

@@ -107,7 +107,7 @@ async fn retain(
     done: &mut Maintained,
 ) -> Result<(), StoreError> {
     let row = sqlx::query(BOUNDS).fetch_one(&mut *connection).await;
-    let row = row.map_err(|e| failed("look for old messages", e))?;
+    let row = row.map_err(|e| failed("find old messages", e))?;
     let (mut from, passed): (Seq, Seq) = (get(&row, 0)?, get(&row, 1)?);
     let before = now().saturating_sub(micros(policy));
     done.more = true;
@@ -144,7 +144,7 @@ async fn stretch(
         .bind(RETENTION_CHUNK_MESSAGES)
         .fetch_one(connection)
         .await;
-    let row = row.map_err(|e| failed("look for old messages", e))?;
+    let row = row.map_err(|e| failed("find old messages", e))?;
     let (end, oldest): (Option<Seq>, Option<i64>) = (get(&row, 0)?, get(&row, 1)?);
     Ok(end.filter(|_| oldest.is_some_and(|at| at < before)))
 }
@@ -186,7 +186,7 @@ async fn forget(
             done.put_off += 1;
             Ok(())
         }
-        Err(e) => Err(failed("forget what is old", e)),
+        Err(e) => Err(failed("delete old records", e)),
     }
 }
 
@@ -206,7 +206,7 @@ async fn shorten_wal(
     match row {
         Ok(row) => done.put_off += u32::from(get::<i64>(&row, 0)? != 0),
         Err(e) if is_busy(&e) => done.put_off += 1,
-        Err(e) => return Err(failed("empty the write-ahead log", e)),
+        Err(e) => return Err(failed("truncate the write-ahead log", e)),
     }
     Ok(())
 }

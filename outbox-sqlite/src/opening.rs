@@ -64,7 +64,7 @@ pub(crate) async fn load(
 
 /// A destination as declared.
 pub(crate) fn config(json: &str) -> Result<Destination, StoreError> {
-    serde_json::from_str(json).map_err(|e| corrupt("the destination", e))
+    serde_json::from_str(json).map_err(|e| corrupt("destination", e))
 }
 
 /// Returns the last seq that was taken. Rejects a file that a backup was written over: its new
@@ -93,7 +93,7 @@ async fn check_sequence(
 /// The hint for a file that knows fewer seqs than were handed out. With only its sequence advanced,
 /// it would publish under a name that brokers know for other messages.
 pub(crate) const RESTORED: &str =
-    "a backup was written over the store. If it is the one from now on, run `outbox adopt`";
+    "the store was overwritten with a backup. To make it the authoritative one, run `outbox adopt`";
 
 /// The statements that set the sequence to `seq`, whether its row is there or not.
 pub(crate) fn set_sequence(seq: Seq) -> String {

@@ -117,7 +117,7 @@ pub(crate) async fn followers(
     while let Some(row) = rows
         .try_next()
         .await
-        .map_err(|e| failed("read followers", e))?
+        .map_err(|e| failed("read a parked key's later messages", e))?
     {
         let message = pending(&row, strings)?;
         if !filling.takes(message.size()) {

@@ -109,8 +109,8 @@ pub(crate) async fn recover(
     commit(tx).await?;
     tracing::warn!(
         messages,
-        "the message sequence went back: it was advanced, and the messages that were committed \
-         meanwhile got new seqs"
+        "the message sequence moved backwards. It was advanced, and the messages committed in \
+         the meantime got new seqs"
     );
     Ok(())
 }
@@ -141,7 +141,7 @@ impl Anchor {
 
 /// The error that ends a session. Opening the next one repairs the sequence.
 pub(crate) fn went_back() -> StoreError {
-    let text = "the message sequence went back; the relay repairs it when it reconnects";
+    let text = "the message sequence moved backwards; the relay repairs it when it reconnects";
     StoreError::Outage(text.into())
 }
 

@@ -60,7 +60,7 @@ pub(crate) async fn note_reconciled(
     found: &Reconciled,
 ) -> Result<(), StoreError> {
     const NOTE: &str = "UPDATE outbox_destination SET reconciled = ? WHERE name = ?";
-    const CONTEXT: &str = "note what was found";
+    const CONTEXT: &str = "record the reconciliation result";
     let found = serde_json::to_string(found).map_err(|e| other(CONTEXT, e))?;
     let mut tx = store.write().await?;
     check_name(&mut tx, destination).await?;

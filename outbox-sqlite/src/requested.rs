@@ -29,13 +29,13 @@ pub(crate) async fn requests(
         .fetch_all(&mut *tx)
         .await;
     let (mut found, mut named) = (Vec::new(), 0_usize);
-    for row in rows.map_err(|e| failed("read requests", e))? {
+    for row in rows.map_err(|e| failed("read operator requests", e))? {
         named += usize::try_from(get::<i64>(&row, 3)?).unwrap_or_default();
         if named > REQUEST_MESSAGES_MAX && !found.is_empty() {
             break;
         }
         let word: &str = get(&row, 1)?;
-        let action = RequestAction::from_word(word).ok_or_else(|| corrupt("the action", word))?;
+        let action = RequestAction::from_word(word).ok_or_else(|| corrupt("action", word))?;
         let messages = requested(tx, destination, get(&row, 2)?).await?;
         found.push(Request {
             id: get(&row, 0)?,
@@ -58,7 +58,7 @@ async fn requested(
         .fetch_all(tx)
         .await;
     let mut messages = Vec::new();
-    for row in rows.map_err(|e| failed("read requests", e))? {
+    for row in rows.map_err(|e| failed("read operator requests", e))? {
         messages.push(Requested {
             seq: get(&row, 0)?,
             topic: shown(&row, 1)?.unwrap_or_default().into(),

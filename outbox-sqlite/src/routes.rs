@@ -35,7 +35,7 @@ impl Routes {
             let pattern: &str = get(&row, 1)?;
             let pattern = pattern
                 .parse()
-                .map_err(|_| corrupt("the pattern", pattern))?;
+                .map_err(|_| corrupt("topic pattern", pattern))?;
             let (from, to) = (get(&row, 2)?, get(&row, 3)?);
             all.push(Route::new(get(&row, 0)?, pattern, from, to));
         }

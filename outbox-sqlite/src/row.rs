@@ -42,7 +42,7 @@ pub(crate) fn to_micros(time: DateTime<Utc>) -> i64 {
 
 /// A time as it was stored.
 pub(crate) fn from_micros(micros: i64) -> Result<DateTime<Utc>, StoreError> {
-    DateTime::from_timestamp_micros(micros).ok_or_else(|| corrupt("the time", micros))
+    DateTime::from_timestamp_micros(micros).ok_or_else(|| corrupt("time", micros))
 }
 
 /// Now, as it is stored.
@@ -94,7 +94,7 @@ pub(crate) fn pending(row: &SqliteRow, strings: &mut Strings) -> Result<Pending,
     let headers = headers.map(|text| serde_json::from_str(&text).ok());
     let message = Pending {
         seq: get(row, 0)?,
-        id: flaw.or_default(uuid(row, 1).ok(), "its id has not 16 bytes"),
+        id: flaw.or_default(uuid(row, 1).ok(), "its id is not 16 bytes long"),
         topic: strings.shared(&topic.unwrap_or_default()),
         key: key.map(Arc::from),
         content_type: strings.shared(content_type.as_deref().unwrap_or(USUAL_CONTENT_TYPE)),
@@ -114,7 +114,7 @@ pub(crate) fn pending(row: &SqliteRow, strings: &mut Strings) -> Result<Pending,
     })
 }
 
-const HEADERS_FLAW: &str = "its headers are no JSON object whose values are texts";
+const HEADERS_FLAW: &str = "its headers are not a JSON object of strings";
 
 /// What of a message's row cannot be read, the first of it. The rest of the page must not wait for that, so the
 /// message goes on with what can be shown.
@@ -160,13 +160,13 @@ pub(crate) fn shown(row: &SqliteRow, at: usize) -> Result<Option<Cow<'_, str>>, 
 /// A UUID stored as its 16 bytes.
 pub(crate) fn uuid(row: &SqliteRow, at: usize) -> Result<Uuid, StoreError> {
     let bytes: &[u8] = get(row, at)?;
-    Uuid::from_slice(bytes).map_err(|e| corrupt("the id", e))
+    Uuid::from_slice(bytes).map_err(|e| corrupt("id", e))
 }
 
 /// The state of column `at`.
 pub(crate) fn state(row: &SqliteRow, at: usize) -> Result<DeliveryState, StoreError> {
     let word: &str = get(row, at)?;
-    DeliveryState::from_word(word).ok_or_else(|| corrupt("the state", word))
+    DeliveryState::from_word(word).ok_or_else(|| corrupt("state", word))
 }
 
 /// A delivery row from [`delivery_columns`] at column `at`; `None` when they are null.
@@ -197,7 +197,7 @@ pub(crate) fn with_row(
 ) -> Result<(Pending, Exception), StoreError> {
     let mut message = pending(row, strings)?;
     let found = exception(row, DELIVERY)?;
-    let found = found.ok_or_else(|| corrupt("the delivery row of seq", message.seq))?;
+    let found = found.ok_or_else(|| corrupt("delivery record of seq", message.seq))?;
     message.attempts = found.attempts;
     message.redelivery = found.redelivery;
     Ok((message, found))

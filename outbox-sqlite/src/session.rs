@@ -52,11 +52,13 @@ impl SqliteSession {
         let mut tx = connection
             .begin()
             .await
-            .map_err(|e| failed("begin to read", e))?;
+            .map_err(|e| failed("begin a read transaction", e))?;
         let opened = load(&store, &mut tx, lease).await?;
         let routes = Routes::read(&mut tx, opened.cursor).await?;
         let anchor = Anchor::at(&mut tx, opened.cursor).await?;
-        tx.rollback().await.map_err(|e| failed("end the read", e))?;
+        tx.rollback()
+            .await
+            .map_err(|e| failed("end a read transaction", e))?;
         Ok(Self {
             store,
             connection,
@@ -108,7 +110,7 @@ impl Session for SqliteSession {
     /// One read transaction: routes and messages of the same moment, so that a change of patterns
     /// is never passed by.
     async fn page(&mut self, limit: PageLimit) -> Result<Page, StoreError> {
-        const CONTEXT: &str = "read a page";
+        const CONTEXT: &str = "read a page of messages";
         let (destination, from) = (&self.lease.destination, self.read_to + 1);
         let mut tx = self
             .connection
@@ -164,7 +166,7 @@ impl Session for SqliteSession {
         while let Some(row) = rows
             .try_next()
             .await
-            .map_err(|e| failed("read what is due", e))?
+            .map_err(|e| failed("read due messages", e))?
         {
             let at: i64 = get(&row, DELIVERY + 5)?;
             let (message, found) = with_row(&row, &mut self.strings)?;
@@ -214,11 +216,11 @@ impl Session for SqliteSession {
 
     async fn requests(&mut self) -> Result<Vec<Request>, StoreError> {
         let begun = self.connection.begin().await;
-        let mut tx = begun.map_err(|e| failed("read requests", e))?;
+        let mut tx = begun.map_err(|e| failed("read operator requests", e))?;
         let requests = requests(&mut tx, &self.lease.destination).await?;
         tx.rollback()
             .await
-            .map_err(|e| failed("read requests", e))?;
+            .map_err(|e| failed("read operator requests", e))?;
         Ok(requests)
     }
 

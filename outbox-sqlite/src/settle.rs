@@ -69,8 +69,10 @@ pub(crate) async fn write(
     }
     if settlement.through > read_to {
         let (through, destination) = (settlement.through, &lease.destination);
-        let text =
-            format!("the cursor of {destination:?} cannot move to {through}: read to {read_to}");
+        let text = format!(
+            "the cursor of {destination:?} cannot move to {through}: the last page ended at \
+                 {read_to}"
+        );
         return Err(other("settle", text));
     }
     let destination = &lease.destination;
@@ -105,7 +107,7 @@ async fn check_asked(
         true => Ok(()),
         false => Err(other(
             "settle",
-            "what an operator asked for was taken back meanwhile",
+            "an operator request was cancelled in the meantime",
         )),
     }
 }

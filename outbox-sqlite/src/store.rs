@@ -84,13 +84,13 @@ impl SqliteStore {
     /// A read transaction: every statement in it sees the same moment.
     pub(crate) async fn read(&self) -> Result<Transaction<'static, Sqlite>, StoreError> {
         let begun = self.readers().begin().await;
-        begun.map_err(|e| failed("begin to read", e))
+        begun.map_err(|e| failed("begin a read transaction", e))
     }
 
     /// A write transaction on the one connection for writes.
     pub(crate) async fn write(&self) -> Result<Transaction<'static, Sqlite>, StoreError> {
         let begun = self.inner.writer.begin_with("BEGIN IMMEDIATE").await;
-        begun.map_err(|e| failed("begin to write", e))
+        begun.map_err(|e| failed("begin a write transaction", e))
     }
 }
 
@@ -141,7 +141,7 @@ impl Store for SqliteStore {
         if mode != "wal" {
             return Err(StoreError::Refused {
                 problem: format!(
-                    "journal_mode is {mode}: readers and writers would stop each other"
+                    "journal_mode is {mode}: readers and writers would block each other"
                 ),
                 cure: "PRAGMA journal_mode = WAL, on a local file system".to_owned(),
             });
@@ -242,7 +242,7 @@ async fn board(tx: &mut SqliteConnection) -> Result<Board, StoreError> {
          ORDER BY l.destination";
     let beats = sqlx::query(BEATS).fetch_all(&mut *tx).await;
     let leases = sqlx::query(LEASES).fetch_all(tx).await;
-    let beats = beats.map_err(|e| failed("read the beats", e))?;
+    let beats = beats.map_err(|e| failed("read the heartbeats", e))?;
     let leases = leases.map_err(|e| failed("read the leases", e))?;
     let beat = |row: &SqliteRow| {
         Ok(Beat {
@@ -304,7 +304,7 @@ impl Home {
     /// What is wrong when it is not.
     pub(crate) fn problem(&self) -> String {
         format!(
-            "store {} was made in file {}, and this is another one, {}",
+            "store {} was created in file {}, but this is a different file, {}",
             self.store_id, self.stored, self.found
         )
     }

@@ -116,9 +116,10 @@ const BEGIN: &str = "begin with pool.begin_with(\"BEGIN IMMEDIATE\") and enqueue
 
 fn not_in_a_transaction() -> StoreError {
     StoreError::Refused {
-        problem: "enqueue was called outside of a transaction: the message would be sent whatever \
-                  becomes of the business rows"
-            .to_owned(),
+        problem:
+            "enqueue was called outside of a transaction: the message would be sent even if the \
+             business write failed"
+                .to_owned(),
         cure: BEGIN.to_owned(),
     }
 }
@@ -137,8 +138,8 @@ pub(crate) fn not_a_writer() -> StoreError {
 fn not_durable(synchronous: i64) -> StoreError {
     StoreError::Refused {
         problem: format!(
-            "enqueue was called on a connection with synchronous = {synchronous}: a message could \
-             be sent, and its transaction be taken back by a power loss"
+            "enqueue was called on a connection with synchronous = {synchronous}: a power loss \
+             could roll back the transaction after its message was sent"
         ),
         cure: "connect through outbox_sqlite::pool, or set PRAGMA synchronous = FULL".to_owned(),
     }

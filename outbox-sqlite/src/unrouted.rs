@@ -95,12 +95,12 @@ impl Uncovered {
             count
                 .execute(&mut *tx)
                 .await
-                .map_err(|e| failed("count what no route covers", e))?;
+                .map_err(|e| failed("count unrouted messages", e))?;
         }
         let moved = sqlx::query(MOVE).bind(through).execute(tx).await;
         moved
             .map(drop)
-            .map_err(|e| failed("count what no route covers", e))
+            .map_err(|e| failed("count unrouted messages", e))
     }
 
     /// That settlement is committed.
@@ -126,8 +126,5 @@ async fn watermark(tx: &mut SqliteConnection) -> Result<Seq, StoreError> {
     let row = sqlx::query("SELECT unrouted_through FROM outbox_store")
         .fetch_one(tx)
         .await;
-    get(
-        &row.map_err(|e| failed("count what no route covers", e))?,
-        0,
-    )
+    get(&row.map_err(|e| failed("count unrouted messages", e))?, 0)
 }

@@ -40,7 +40,7 @@ impl Witness {
             .open(&path);
         let file = options.map_err(|e| StoreError::Refused {
             problem: format!("{} cannot be written: {e}", path.display()),
-            cure: "give this user the right to write in the folder".to_owned(),
+            cure: "give this user write permission on the directory".to_owned(),
         })?;
         Ok(Self {
             state: Mutex::new((file, 0)),

@@ -92,7 +92,7 @@ impl Attempt<'_> {
             Ok((connection, options))
         };
         let limit = self.config.timeout;
-        let timed_out = |_| Failure::new(Kind::TimedOut, format!("no answer within {limit:?}"));
+        let timed_out = |_| Failure::new(Kind::TimedOut, format!("no response within {limit:?}"));
         let result = tokio::time::timeout(limit, attempt).await;
         result.map_err(timed_out)?
     }

@@ -354,7 +354,7 @@ fn summarize(failures: &[(Host, Failure)], has_connected: bool) -> ConnectError 
             }
             // Another host of the list may be the one that matters, and come back.
             _ if has_connected && failures.len() > 1 => None,
-            Kind::NoDatabase => Some("create the database, or name another in the URL"),
+            Kind::NoDatabase => Some("create the database, or correct its name in the URL"),
             Kind::NoPrivilege => Some("grant connect on the database to this role"),
             Kind::BadOptions => Some("check the options parameter and PGOPTIONS"),
             Kind::Unavailable | Kind::TimedOut | Kind::WrongRole | Kind::Tls => None,

@@ -236,7 +236,7 @@ impl Parameters {
     pub fn number(&self, name: &str) -> Result<Option<u32>, ConnectError> {
         let number = self.get(name).map(|text| text.trim().parse::<i32>());
         let number = number.transpose();
-        let number = number.map_err(|_| self.invalid(name, "use a whole number"))?;
+        let number = number.map_err(|_| self.invalid(name, "use an integer"))?;
         Ok(number.filter(|n| *n > 0).map(i32::cast_unsigned))
     }
 

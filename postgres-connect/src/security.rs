@@ -90,8 +90,11 @@ pub(crate) struct Security {
 
 impl Security {
     pub fn new(all: &Parameters) -> Result<Self, ConnectError> {
-        all.forbid("sslpassword", "give sslkey a key without a password")?;
-        all.forbid("sslcrldir", "put the lists in one file, and set sslcrl")?;
+        all.forbid("sslpassword", "set sslkey to an unencrypted key")?;
+        all.forbid(
+            "sslcrldir",
+            "put the revocation lists in one file, and set sslcrl",
+        )?;
         all.forbid("requirepeer", "restrict access to the socket's directory")?;
         all.choice("gssencmode", &[("disable", ()), ("prefer", ())])?;
         let mode = mode(all)?;
@@ -225,7 +228,7 @@ fn certificates(all: &Parameters, mode: SslMode) -> Result<Certificates, Connect
         _ if all.get("sslcert").or(all.get("sslkey")).is_none() => Ok((roots, None)),
         _ => Err(ConnectError::rejected(
             "a client certificate needs both sslcert and sslkey",
-            "set both, or set sslrootcert if the file holds the server's authority",
+            "set both, or set sslrootcert if the file contains the server's CA certificate",
         )),
     }
 }

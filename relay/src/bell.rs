@@ -60,7 +60,7 @@ impl Bell {
                 () = stop.cancelled() => return,
             };
             if let Some(error) = failed {
-                tracing::debug!(%error, "the store's bell is out of order");
+                tracing::debug!(%error, "wake-up notifications are unavailable");
                 // Trying at once would keep a store awake that wants to sleep.
                 tokio::select! {
                     () = tokio::time::sleep(poll_idle) => {}

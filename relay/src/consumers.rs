@@ -168,24 +168,22 @@ impl Watcher {
                 ..ConsumerStatus::new(gone.clone(), 0.0, None)
             });
             match self.health.speaks() {
-                true => {
-                    alerts.resolve(kind, Some(gone), || format!("consumer {gone:?} is no more"))
-                }
+                true => alerts.resolve(kind, Some(gone), || {
+                    format!("consumer {gone:?} is no longer listed in any inbox")
+                }),
                 false => alerts.leave(kind, Some(gone)),
             }
         }
         if others > 0 {
-            let text = || {
-                format!(
-                    "{others} more consumers have not applied what was sent: see `outbox status`"
-                )
-            };
+            let text = || format!("{others} more consumers are lagging. Hint: run `outbox status`");
             unknown.get_or_insert_with(text);
         }
         match unknown {
             Some(text) => alerts.fire(kind, None, || text),
             None if self.health.speaks() => alerts.resolve(kind, None, || {
-                "it is known again of all consumers how far they are, or few are behind".to_owned()
+                "the progress of all consumers is known again, or few enough are lagging for \
+                 individual alerts"
+                    .to_owned()
             }),
             None => alerts.leave(kind, None),
         }
@@ -203,11 +201,11 @@ impl Inbox {
                 return;
             }
             Ok(Err(error)) => error,
-            Err(_) => "hear of an inbox in time how far its consumers are".to_owned(),
+            Err(_) => "read consumer progress from an inbox: timed out".to_owned(),
         };
         // It is told once, and not every few seconds.
         if self.problem.is_none() {
-            tracing::warn!(error, "nobody knows how far the consumers of an inbox are");
+            tracing::warn!(error, "failed to read consumer progress from an inbox");
         }
         self.problem = Some(error);
     }
@@ -221,7 +219,10 @@ impl Inbox {
         let since = self.answered.elapsed();
         (since >= self.watching.unapplied_after).then(|| {
             let since = told(since.as_secs());
-            format!("nobody knows how far the consumers of an inbox are, for {since}: failed to {problem}")
+            format!(
+                "the progress of an inbox's consumers has been unknown for {since}: failed to \
+                 {problem}"
+            )
         })
     }
 
@@ -247,17 +248,18 @@ impl Seen {
         let name = &self.status.consumer;
         match (&self.problem, self.status.silent_seconds) {
             (Some(problem), silent) => format!(
-                "nobody knows how far consumer {name:?} is, for {}: failed to {problem}",
+                "the progress of consumer {name:?} has been unknown for {}: failed to {problem}",
                 told(silent.unwrap_or(0))
             ),
             (None, Some(silent)) => format!(
-                "consumer {name:?} has said nothing for {}: it does not run, or cannot reach its inbox. What was sent since \
-                 waits for it",
+                "consumer {name:?} has not reported for {}: it is not running, or cannot reach \
+                 its inbox. Messages sent since then are waiting for it",
                 told(silent)
             ),
             (None, None) => format!(
-                "consumer {name:?} has not applied what was sent {} ago: {} messages wait. Its log says why; \
-                 `outbox dead letters` shows what it gave up",
+                "consumer {name:?} has not applied a message that was sent {} ago; {} messages \
+                 are waiting. Hint: check the consumer's log output, and run `outbox dead \
+                 letters` to see its dead letters",
                 told(self.status.behind_seconds.unwrap_or(0)),
                 self.status
                     .waiting

@@ -30,8 +30,8 @@ pub enum RelayError {
 pub enum HttpError {
     /// The address is reachable from outside, and nobody said it may be.
     #[error(
-        "listen on {addr}: /metrics and /readyz have no authentication, and this address is not \
-         a loopback one. Use 127.0.0.1, or allow it explicitly"
+        "listen on {addr}: it is not a loopback address, and /metrics and /readyz have no \
+         authentication. Hint: use 127.0.0.1, or allow the address explicitly"
     )]
     NotLoopback {
         /// The address.
@@ -39,8 +39,9 @@ pub enum HttpError {
     },
     /// The same, where clients show tokens.
     #[error(
-        "listen on {addr}: the tokens of those who prepare messages would cross the network in the clear, for this \
-         address is not a loopback one. Use 127.0.0.1 behind a proxy with TLS, or allow it explicitly"
+        "listen on {addr}: it is not a loopback address, so clients' tokens would cross the \
+         network unencrypted. Hint: use 127.0.0.1 behind a TLS proxy, or allow the address \
+         explicitly"
     )]
     InTheClear {
         /// The address.

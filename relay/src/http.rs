@@ -98,7 +98,7 @@ impl HttpServer {
             () = upkeep => Ok(()),
         };
         if let Err(error) = ended {
-            tracing::error!(%error, "the HTTP server ended");
+            tracing::error!(%error, "the HTTP server stopped");
         }
     }
 }
@@ -137,7 +137,10 @@ fn router(monitored: Arc<dyn Monitored>, metrics: Option<PrometheusHandle>) -> R
 async fn livez(State(monitored): State<Arc<dyn Monitored>>) -> impl IntoResponse {
     match monitored.is_live() {
         true => (StatusCode::OK, "ok\n"),
-        false => (StatusCode::SERVICE_UNAVAILABLE, "its loop stands\n"),
+        false => (
+            StatusCode::SERVICE_UNAVAILABLE,
+            "the main loop is stalled\n",
+        ),
     }
 }
 

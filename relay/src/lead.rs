@@ -51,7 +51,7 @@ impl Leader {
             Ok(Some(lease)) => lease,
             Ok(None) => return LeadEnd::Lost,
             Err(error) => {
-                tracing::warn!(destination = %seen.destination, %error, "a lease was not claimed");
+                tracing::warn!(destination = %seen.destination, %error, "failed to claim a lease");
                 return LeadEnd::Lost;
             }
         };
@@ -91,7 +91,7 @@ impl Leader {
                 Ok(Ended::LeaseOver | Ended::Fenced) => return LeadEnd::Lost,
                 Ok(Ended::Forked(error)) => {
                     let name = &self.context.name;
-                    tracing::warn!(destination = %name, %error, "the broker refuses this store");
+                    tracing::warn!(destination = %name, %error, "the broker rejects this store");
                     self.stopped(&error);
                     continue;
                 }
@@ -144,7 +144,7 @@ impl Leader {
         context
             .alerts
             .resolve(AlertKind::Stopped, Some(&context.name), || {
-                format!("{:?} runs again", context.name)
+                format!("destination {:?} is running again", context.name)
             });
         let engine = Engine::new(context.clone(), session, lease.epoch);
         let ended = engine.run().await;
@@ -167,7 +167,7 @@ impl Leader {
     /// `None`: it is worth another session.
     fn judge(&self, error: &StoreError) -> Option<LeadEnd> {
         let name = &self.context.name;
-        tracing::warn!(destination = %name, error = %error, "the session ended");
+        tracing::warn!(destination = %name, error = %error, "store session failed");
         if matches!(error, StoreError::LeaseLost { .. }) {
             return Some(LeadEnd::Lost);
         }
@@ -186,7 +186,9 @@ impl Leader {
         self.context
             .alerts
             .fire(AlertKind::Stopped, Some(name), || {
-                format!("{name:?} stopped and needs a person: failed to {text}")
+                format!(
+                    "destination {name:?} has stopped and needs operator action: failed to {text}"
+                )
             });
     }
 
@@ -215,7 +217,7 @@ impl Leader {
         let release = self.store.release(lease);
         if let Err(error) = bounded_by(limit, "release", release).await {
             let destination = &lease.destination;
-            tracing::warn!(%destination, %error, "a lease was not handed over: it will time out");
+            tracing::warn!(%destination, %error, "failed to release a lease; it will expire");
         }
     }
 }

@@ -83,7 +83,7 @@ impl Housekeeper {
                 ("ok", !done.more)
             }
             Err(error) => {
-                tracing::warn!(%error, "house-keeping failed; it is tried again next round");
+                tracing::warn!(%error, "maintenance failed; retrying in the next round");
                 self.failed(&error);
                 ("failed", false)
             }
@@ -100,8 +100,8 @@ impl Housekeeper {
         if error.class() != Class::Outage || (self.failures > 1 && store_is_up) {
             self.alerts.fire(AlertKind::Stopped, None, || {
                 format!(
-                    "maintenance fails: failed to {}. Delivery continues, but the store grows \
-                     until maintenance succeeds. Hint: run `outbox doctor`",
+                    "maintenance is failing: failed to {}. Delivery continues, but the store \
+                     grows until maintenance succeeds. Hint: run `outbox doctor`",
                     cut(&error.to_string())
                 )
             });
@@ -116,19 +116,19 @@ impl Housekeeper {
                 dropped = done.partitions_dropped,
                 kept = done.kept,
                 put_off = done.put_off,
-                "kept the house"
+                "maintenance completed"
             );
         }
         metrics::gauge!(telemetry::DEFAULT_ROWS).set(done.default_rows as f64);
         let kind = AlertKind::DefaultPartition;
         match done.default_rows {
             0 => self.alerts.resolve(kind, None, || {
-                "no rows are in the default partition any more".to_owned()
+                "the default partition is empty again".to_owned()
             }),
             rows => self.alerts.fire(kind, None, || {
                 format!(
-                    "{rows} row(s) are in the default partition: partitions were not attached \
-                     ahead in time. Nothing is lost; see `outbox doctor`"
+                    "{rows} row(s) are in the default partition because partitions were not \
+                     attached in time. No messages are lost. Hint: run `outbox doctor`"
                 )
             }),
         }

@@ -124,7 +124,7 @@ impl RelayOptions {
             return refuse(
                 "instance",
                 self.instance.clone(),
-                "it must have 1 to 63 bytes",
+                "it must be 1 to 63 bytes long",
             );
         }
         if self.lease_ttl < Duration::from_millis(100) {
@@ -137,7 +137,11 @@ impl RelayOptions {
         }
         if self.poll_busy.is_zero() || self.poll_busy > self.poll_idle {
             let value = format!("{:?} to {:?}", self.poll_busy, self.poll_idle);
-            return refuse("poll", value, "it must grow from more than zero");
+            return refuse(
+                "poll",
+                value,
+                "poll_busy must be above zero and at most poll_idle",
+            );
         }
         Ok(())
     }

@@ -73,7 +73,7 @@ impl Broker for Paced {
                 // Whose they are is not known, so that none of them counts.
                 let given = answered.outcomes.len();
                 let text = format!(
-                    "the broker adapter gave {given} outcomes for {} messages",
+                    "the broker adapter returned {given} outcomes for {} messages",
                     turn.messages.len()
                 );
                 answer.stopped = Some(Stopped::Outage(text));

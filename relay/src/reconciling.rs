@@ -95,25 +95,27 @@ impl Auditor {
                     missing = found.missing,
                     unexpected = found.unexpected,
                     dead = found.dead,
-                    "compared what was committed with what has arrived"
+                    "reconciliation completed"
                 );
                 match found.is_well() {
-                    true => self
-                        .alerts
-                        .resolve(kind, of, || "nothing is missing any more".to_owned()),
+                    true => self.alerts.resolve(kind, of, || {
+                        "reconciliation no longer finds missing messages".to_owned()
+                    }),
                     false => self.alerts.fire(kind, of, || {
                         format!(
-                            "of {} messages {} are missing and {} dead; {} were never committed. `outbox reconcile --scheduled -d \
-                             {name}` names them, and with --resend sends what is missing",
+                            "of {} committed messages, {} are missing and {} are dead; {} others \
+                             arrived but were never committed. Hint: run `outbox reconcile \
+                             --scheduled -d {name}` to list them, and add --resend to resend the \
+                             missing ones",
                             found.committed, found.missing, found.dead, found.unexpected
                         )
                     }),
                 }
             }
             Err(error) => {
-                tracing::warn!(destination = %name, error, "ledgers could not be compared");
+                tracing::warn!(destination = %name, error, "reconciliation failed");
                 self.alerts.fire(kind, of, || {
-                    format!("nobody knows whether messages are missing: failed to {error}")
+                    format!("cannot check for missing messages: failed to {error}")
                 });
             }
         }

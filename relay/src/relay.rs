@@ -191,7 +191,7 @@ impl Relay {
                 Err(error) if error.class() == Class::Permanent => return Err(error.into()),
                 Err(error) => {
                     failures += 1;
-                    tracing::warn!(%error, "the store does not answer yet; waiting for it");
+                    tracing::warn!(%error, "the store is unavailable; waiting for it");
                     tokio::time::sleep(self.options.outage_backoff.delay(failures)).await;
                 }
             }
@@ -273,7 +273,10 @@ impl<'a> Supervisor<'a> {
         let options = &self.relay.options;
         let leave = self.relay.store.leave(&options.instance);
         if let Err(error) = bounded_by(options.beat_interval(), "leave", leave).await {
-            tracing::warn!(%error, "the others have to notice the silence of this relay");
+            tracing::warn!(
+                %error,
+                "failed to deregister this relay; other relays take over when its heartbeat expires"
+            );
         }
     }
 
@@ -284,7 +287,7 @@ impl<'a> Supervisor<'a> {
         let reserve = end - grace / limits::SETTLE_RESERVE_DIVISOR;
         tracing::info!(
             leads = self.led.len(),
-            "stopping: finishing what is in flight"
+            "stopping: finishing in-flight messages"
         );
         while !self.leads.is_empty() {
             let abandoned = self.abandon.is_cancelled();
@@ -294,7 +297,10 @@ impl<'a> Supervisor<'a> {
                 Some(ended) = self.leads.join_next_with_id() => self.ended(ended),
                 () = tokio::time::sleep_until(reserve), if !abandoned => self.abandon.cancel(),
                 () = tokio::time::sleep_until(end) => {
-                    tracing::warn!(leads = self.led.len(), "abandoned what was still in flight");
+                    tracing::warn!(
+                        leads = self.led.len(),
+                        "abandoned the remaining in-flight messages"
+                    );
                     self.leads.shutdown().await;
                 }
             }
@@ -307,8 +313,9 @@ impl<'a> Supervisor<'a> {
                 metrics::counter!(telemetry::BEATS).increment(1);
                 self.beaten_at = Instant::now();
                 self.health.beat(self.relay.options.clock.boot());
-                self.alerts
-                    .resolve(AlertKind::Outage, None, || "the store answers again".into());
+                self.alerts.resolve(AlertKind::Outage, None, || {
+                    "the store is available again".into()
+                });
                 self.saw(beaten.sent, &board);
             }
             Err(error) => self.missed(&error),
@@ -317,11 +324,12 @@ impl<'a> Supervisor<'a> {
 
     fn missed(&self, error: &StoreError) {
         metrics::counter!(telemetry::BEAT_FAILURES).increment(1);
-        tracing::warn!(%error, "a beat did not come through");
+        tracing::warn!(%error, "failed to write a heartbeat");
         if self.beaten_at.elapsed() >= self.relay.options.alerts.outage_after {
             self.alerts.fire(AlertKind::Outage, None, || {
                 format!(
-                    "the store does not answer: failed to {error}. Nothing is sent until it does"
+                    "the store is unavailable: failed to {error}. No messages are sent until it \
+                     recovers"
                 )
             });
         }
@@ -360,7 +368,10 @@ impl<'a> Supervisor<'a> {
                 _ => {
                     // One that was leaving has just given its lease back.
                     if !led.stop.is_cancelled() {
-                        tracing::warn!(destination = %name, "another relay leads it now");
+                        tracing::warn!(
+                            destination = %name,
+                            "another relay now leads the destination"
+                        );
                     }
                     led.stop.cancel();
                     led.abandon.cancel();
@@ -406,7 +417,10 @@ impl<'a> Supervisor<'a> {
         });
         for name in plan.release {
             if let Some(led) = self.led.get(&name) {
-                tracing::info!(destination = %name, "handing it over");
+                tracing::info!(
+                    destination = %name,
+                    "handing the destination over to another relay"
+                );
                 led.stop.cancel();
             }
         }
@@ -463,7 +477,7 @@ impl<'a> Supervisor<'a> {
             Ok(ended) => ended,
             Err(error) => {
                 if error.is_panic() {
-                    tracing::error!(%error, "a destination's loop panicked; it is started again");
+                    tracing::error!(%error, "a destination's loop panicked; restarting it");
                 }
                 (error.id(), LeadEnd::Lost)
             }

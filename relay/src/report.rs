@@ -43,7 +43,7 @@ impl Reporter {
         let told = self.store.report(&self.options.instance, &report);
         let told = bounded_by(self.options.beat_interval(), "report", told).await;
         if let Err(error) = &told {
-            tracing::debug!(%error, "the store does not know how this relay does");
+            tracing::debug!(%error, "failed to write the relay's status report");
         }
         self.told = told.is_ok().then_some(report);
     }

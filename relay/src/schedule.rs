@@ -55,8 +55,8 @@ impl FromStr for Zone {
     fn from_str(name: &str) -> Result<Self, String> {
         TimeZone::get(name).map(Self).map_err(|error| {
             format!(
-                "{name:?} is no time zone of this machine, as Europe/Berlin ({error}). Cure: install tzdata, or leave it \
-                 out and write the time in UTC"
+                "{name:?} is not a time zone on this machine ({error}). Hint: use a name such as \
+                 Europe/Berlin and install tzdata, or omit the zone and write the time in UTC"
             )
         })
     }
@@ -70,7 +70,7 @@ impl fmt::Display for Zone {
 
 /// Why a cron expression was refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("read the schedule {text:?}: {problem}")]
+#[error("parse the schedule {text:?}: {problem}")]
 pub struct InvalidSchedule {
     text: String,
     problem: String,
@@ -299,7 +299,7 @@ mod tests {
         }
         let unknown = "Europe/Atlantis".parse::<Zone>().expect_err("sunk");
         assert!(
-            unknown.contains("\"Europe/Atlantis\" is no time zone"),
+            unknown.contains("\"Europe/Atlantis\" is not a time zone"),
             "{unknown}"
         );
     }

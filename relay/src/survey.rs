@@ -41,7 +41,7 @@ async fn look(store: &dyn Store, health: &Health, shown: &mut BTreeSet<String>) 
     let backlogs = match asked.await {
         Ok(backlogs) => backlogs,
         Err(error) => {
-            tracing::debug!(%error, "nobody knows what waits");
+            tracing::debug!(%error, "failed to read the backlog");
             return;
         }
     };

@@ -32,7 +32,7 @@ impl Watchdog {
             if stalls.begun > 0 {
                 tracing::error!(
                     workers = stalls.workers,
-                    "a thread of the runtime has not yielded for {STALL:?}: a task blocks it"
+                    "a runtime thread has not yielded for {STALL:?}: a task is blocking it"
                 );
             }
             metrics::counter!(STALLS).increment(stalls.begun);

@@ -340,7 +340,10 @@ fn an_address_that_no_start_would_listen_to_is_refused_by_the_check() {
     for (file, complaint) in [
         ("[relay]\nlisten = \"0.0.0.0:9187\"\n", exposed),
         ("[broker]\nhttp_listen = \"0.0.0.0:9187\"\n", exposed),
-        ("[prepared]\nlisten = \"0.0.0.0:9188\"\n", "in the clear"),
+        (
+            "[prepared]\nlisten = \"0.0.0.0:9188\"\n",
+            "cross the network unencrypted",
+        ),
         (
             "[broker]\nhttp_listen = \"127.0.0.1:9092\"\n",
             "listen on 127.0.0.1:9092: it is both broker.listen and broker.http_listen",

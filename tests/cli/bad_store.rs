@@ -107,10 +107,10 @@ async fn an_older_and_a_newer_schema_are_told_with_the_exact_cure() {
             .run(&[command, "--store", database.url()])
             .ended_with(SCHEMA)
             .complained(&format!(
-                "is at version {}, newer than the {version}",
+                "is at version {}, newer than version {version}",
                 version + 1
             ))
-            .complained("use a newer outbox");
+            .complained("upgrade to an outbox release");
     }
     change(
         &database,
@@ -207,7 +207,7 @@ async fn a_login_that_lacks_a_role_is_told_which_and_how_it_gets_it() {
     place
         .run(&["relay", "--store", relay])
         .ended_with(REFUSED)
-        .complained("says something of them that the store does not know")
+        .complained("this configuration adds or changes one")
         .complained(&format!("grant outbox_operator to {}", name(1)));
     // It may declare, and so comes as far as its first beat.
     place

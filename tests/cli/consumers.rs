@@ -58,5 +58,5 @@ async fn status_tells_how_far_consumers_are_wherever_their_inboxes_lie() {
     let ended = relay.terminate();
     ended
         .ended_with(0)
-        .complained("consumer \"billing\" has not applied what was sent 180 min ago");
+        .complained("consumer \"billing\" has not applied a message that was sent 180 min ago");
 }

@@ -51,7 +51,11 @@ fn a_backlog_without_a_relay_is_an_error_until_one_runs() {
     let text = place.run(&["status"]).stdout;
     assert!(text.contains("NO RELAY"), "{text}");
     place.run(&["doctor"]).ended_with(1);
-    assert_complains(&place, "relays", "no relay runs, and 2 messages wait");
+    assert_complains(
+        &place,
+        "relays",
+        "no relay is running, and 2 messages are waiting",
+    );
     let relay = place.start(&["relay", "--lease-ttl", "300ms"]);
     wait_for("both to be sent", || {
         destination_of(&place, |d| d["pending"] == 0)
@@ -97,10 +101,10 @@ fn an_outage_is_seen_in_the_store_and_its_end_too() {
     );
     let text = place.run(&["status"]).stdout;
     assert!(
-        text.contains("OUTAGE: \"d\" stands still: its broker takes none"),
+        text.contains("OUTAGE: \"d\" stands still: broker unavailable"),
         "{text}"
     );
-    assert_complains(&place, "waiting", "its broker takes none");
+    assert_complains(&place, "waiting", "broker unavailable");
     assert_complains(&place, "broker", &addr);
     let json = place.run(&check).ended_with(5).json();
     assert_eq!(
@@ -149,7 +153,7 @@ fn a_second_machine_does_not_begin_a_log_of_its_own() {
     let refused = second.run(&arguments);
     refused
         .ended_with(REFUSED)
-        .complained("another one")
+        .complained("the same address is broker log")
         .complained("outbox broker");
     first
         .run(&["adopt", "--yes", "--store", &store])

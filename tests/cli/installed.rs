@@ -66,7 +66,7 @@ fn a_daemon_that_says_so_itself_is_not_alive() {
         // All of it: what is left unread would cut the answer short.
         lines.find(String::is_empty).expect("the request's end");
         stream
-            .write_all(b"HTTP/1.1 503 Service Unavailable\r\n\r\nits loop stands\n")
+            .write_all(b"HTTP/1.1 503 Service Unavailable\r\n\r\nthe main loop is stalled\n")
             .expect("answered");
     });
     let ran = Place::new().run(&["health", "--listen", &address]);

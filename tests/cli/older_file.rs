@@ -11,7 +11,7 @@ fn configure(place: &Place, addr: &str, topics: &str) {
 
 #[test]
 fn a_relay_that_changes_what_others_have_declared_says_so_and_a_person_can_ask_before() {
-    const TAKEN: &str = "no longer the topics refunds";
+    const TAKEN: &str = "topics refunds removed";
     let (place, brokers) = (Place::new(), Place::new());
     let served = Served::start(&brokers, &[]);
     configure(&place, &served.addr, "[\"orders.*\", \"refunds\"]");

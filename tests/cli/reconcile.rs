@@ -224,7 +224,10 @@ async fn a_relay_compares_on_a_schedule_and_the_status_tells_what_is_missing() {
     std::thread::spawn(move || tell.send(std::fs::read_to_string(told)));
     let alert = alerts.recv_timeout(PATIENCE * 2).expect("within a minute");
     let alert = alert.expect("read");
-    assert!(alert.contains("of 30 messages 7 are missing"), "{alert}");
+    assert!(
+        alert.contains("of 30 committed messages, 7 are missing"),
+        "{alert}"
+    );
     relay.terminate().ended_with(0);
     let status = place.run(&["status", "--json"]).ended_with(0).json();
     let found = &status["destinations"][0]["reconciled"];

@@ -329,10 +329,7 @@ async fn a_handler_that_swallows_a_database_error_loses_nothing() {
         .fetch_one("select error from outbox.inbox_dead")
         .await
         .expect("kept");
-    assert!(
-        dead.get::<String, _>(0)
-            .contains("the handler answered Ok all the same")
-    );
+    assert!(dead.get::<String, _>(0).contains("the handler returned Ok"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -90,7 +90,7 @@ async fn a_migration_that_broke_off_is_named() {
         .run("update outbox._migrations set success = false where version = 3")
         .await;
     let text = said(stage.store.status().await).await;
-    assert!(text.contains("broke off"), "{text}");
+    assert!(text.contains("did not complete"), "{text}");
 }
 
 #[tokio::test]
@@ -265,7 +265,7 @@ async fn a_destination_that_breaks_a_limit_is_refused_and_none_is_declared() {
         (destination("", &["*"]), "0 bytes long"),
         (
             destination(&"d".repeat(64), &["*"]),
-            "64 bytes long, the limits are 1 and 63",
+            "64 bytes long, but must be 1 to 63",
         ),
         (destination("Orders", &["*"]), "byte 0"),
         (destination("d", &["t"; 65]), "65 topic patterns"),

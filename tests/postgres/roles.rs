@@ -301,7 +301,7 @@ async fn a_login_without_a_role_of_ours_is_told_which_to_grant() {
     assert!(
         refused
             .to_string()
-            .contains("may not use schema \"outbox\""),
+            .contains("lacks the USAGE privilege on schema \"outbox\""),
         "{refused}"
     );
     assert!(refused.to_string().contains("outbox_reader"), "{refused}");

@@ -131,7 +131,9 @@ async fn a_superuser_meets_no_condition_of_a_trigger_that_is_not_the_outboxs() {
         store.status().await.expect_err("status").to_string(),
         store.migrate().await.expect_err("migrate").to_string(),
     ] {
-        assert!(refused.contains("none of the outbox's"), "{refused}");
+        // The second wording is that of a released script.
+        let wordings = ["is not part of the outbox", "is none of the outbox's"];
+        assert!(wordings.iter().any(|w| refused.contains(w)), "{refused}");
     }
     assert!(!sprung(&database).await, "the tenant's code has run");
 }

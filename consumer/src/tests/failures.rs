@@ -189,7 +189,7 @@ async fn a_handler_that_hangs_is_cut_off_and_counts_as_failed() {
     assert_eq!(world.payloads(), ["a"]);
     assert_eq!(
         world.inbox.dead()[0].error,
-        "the handler took longer than 2s"
+        "the handler timed out after 2s"
     );
 }
 
@@ -211,7 +211,11 @@ async fn a_handler_that_keeps_the_transaction_has_failed_and_nothing_of_it_commi
     soon(world.settled()).await;
     run.stop().await.expect("clean");
     assert_eq!(world.payloads(), [""; 0]);
-    assert!(world.inbox.dead()[0].error.contains("kept the transaction"));
+    assert!(
+        world.inbox.dead()[0]
+            .error
+            .contains("without releasing the transaction")
+    );
 }
 
 #[tokio::test(start_paused = true)]

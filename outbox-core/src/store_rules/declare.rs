@@ -21,7 +21,8 @@ pub fn check_destination(destination: &Destination) -> Result<(), StoreError> {
             problem: format!(
                 "destination {name:?} has {count} topic patterns, the limit is {limit}"
             ),
-            cure: "list fewer patterns, with `*` for any run of characters, or `*` alone for all"
+            cure: "use fewer patterns: `*` matches any sequence of characters, and `*` alone \
+                 matches all topics"
                 .to_owned(),
         });
     }
@@ -155,7 +156,7 @@ mod tests {
     #[test]
     fn new_destination_cannot_take_a_former_name() {
         let error = Declaration::create(&destination(&["a"]), Some("store")).expect_err("former");
-        assert!(error.to_string().contains("now called \"store\""));
+        assert!(error.to_string().contains("renamed to \"store\""));
     }
 
     #[test]

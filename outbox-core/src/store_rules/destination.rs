@@ -10,18 +10,16 @@ pub(super) fn check_name(name: &str) -> Result<(), StoreError> {
     if bytes == 0 || bytes > limit {
         return Err(StoreError::Refused {
             problem: format!(
-                "destination name {name:?} is {bytes} bytes long, the limits are 1 and {limit}"
+                "destination name {name:?} is {bytes} bytes long, but must be 1 to {limit}"
             ),
-            cure: "give it another name".to_owned(),
+            cure: "choose another name".to_owned(),
         });
     }
     let allowed = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'_' || b == b'-';
     match name.bytes().position(|b| !allowed(b)) {
         None => Ok(()),
         Some(at) => Err(StoreError::Refused {
-            problem: format!(
-                "destination name {name:?} has a character at byte {at} that is not allowed"
-            ),
+            problem: format!("destination name {name:?} has an invalid character at byte {at}"),
             cure: "use a-z 0-9 _ - only".to_owned(),
         }),
     }
@@ -31,8 +29,11 @@ pub(super) fn check_name(name: &str) -> Result<(), StoreError> {
 pub(super) fn check_not_former(name: &str, renamed_to: Option<&str>) -> Result<(), StoreError> {
     let Some(now) = renamed_to else { return Ok(()) };
     Err(StoreError::Refused {
-        problem: format!("destination {name:?} was renamed, and is now called {now:?}"),
-        cure: format!("call it {now:?} in the relay's file, or give a new one a name of its own"),
+        problem: format!("destination {name:?} was renamed to {now:?}"),
+        cure: format!(
+            "use {now:?} in the relay's configuration. For a new destination, choose an unused \
+             name"
+        ),
     })
 }
 
@@ -45,8 +46,8 @@ pub fn check_exists(name: &str, existing: &[String]) -> Result<(), StoreError> {
         return Ok(());
     }
     let hint = match existing {
-        [] => "; no destination was declared yet".to_owned(),
-        names => format!("; there are {}", names.join(", ")),
+        [] => "; no destinations have been declared".to_owned(),
+        names => format!("; existing destinations: {}", names.join(", ")),
     };
     Err(StoreError::NotFound {
         what: "destination",
@@ -73,8 +74,8 @@ pub fn check_rename(
     check_exists(old, existing)?;
     if existing.iter().any(|one| one == new) {
         return Err(StoreError::Refused {
-            problem: format!("there is a destination {new:?} already"),
-            cure: format!("if it was made by mistake, `outbox destination remove {new}`"),
+            problem: format!("destination {new:?} already exists"),
+            cure: format!("if it was created by mistake, run `outbox destination remove {new}`"),
         });
     }
     check_not_former(new, renamed_to.filter(|&now| now != old))
@@ -89,7 +90,7 @@ pub fn check_not_led(name: &str, leader: Option<&str>) -> Result<(), StoreError>
     Err(StoreError::Refused {
         problem: format!("relay {relay:?} leads destination {name:?}"),
         cure: format!(
-            "take {name:?} out of the files of all relays and start them again; then repeat this"
+            "remove {name:?} from every relay's configuration, restart the relays, and try again"
         ),
     })
 }
@@ -139,8 +140,8 @@ mod tests {
     fn unknown_destination_error_lists_the_existing_ones() {
         let existing = ["a".to_owned(), "b".to_owned()];
         assert!(check_exists("b", &existing).is_ok());
-        assert!(text(check_exists("c", &existing)).ends_with("there are a, b"));
-        assert!(text(check_exists("c", &[])).ends_with("declared yet"));
+        assert!(text(check_exists("c", &existing)).ends_with("existing destinations: a, b"));
+        assert!(text(check_exists("c", &[])).ends_with("no destinations have been declared"));
     }
 
     #[test]
@@ -148,7 +149,7 @@ mod tests {
         let existing = ["a".to_owned(), "b".to_owned()];
         let rename = |old, new, renamed_to| check_rename(old, new, &existing, renamed_to);
         assert!(rename("a", "c", None).is_ok() && rename("a", "c", Some("a")).is_ok());
-        assert!(text(rename("a", "c", Some("b"))).contains("now called \"b\""));
+        assert!(text(rename("a", "c", Some("b"))).contains("renamed to \"b\""));
         assert!(text(rename("a", "b", None)).contains("already"));
         assert!(text(rename("a", "a", None)).contains("already"));
         assert!(text(rename("x", "b", None)).contains("does not exist"));

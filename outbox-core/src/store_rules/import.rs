@@ -8,7 +8,7 @@ use crate::StoreError;
 /// [`StoreError::Refused`] if it does not fit.
 pub fn import_position(position: u64) -> Result<i64, StoreError> {
     i64::try_from(position).map_err(|_| StoreError::Refused {
-        problem: format!("position {position} is beyond the limit {}", i64::MAX),
+        problem: format!("position {position} exceeds the limit of {}", i64::MAX),
         cure: "split the file".to_owned(),
     })
 }
@@ -16,8 +16,9 @@ pub fn import_position(position: u64) -> Result<i64, StoreError> {
 /// Returns the error for an import that starts at `from` while `source` is at `found`.
 pub fn import_conflict(source: &str, from: u64, found: u64) -> StoreError {
     StoreError::Refused {
-        problem: format!("{source:?} was imported up to {found}, not {from}"),
-        cure: "let the other import of it finish, then start again: it goes on from there"
+        problem: format!("{source:?} was imported up to position {found}, not {from}"),
+        cure: "wait for the other import of this source to finish, then run this one again. It \
+             resumes from that position"
             .to_owned(),
     }
 }
@@ -36,6 +37,6 @@ mod tests {
     #[test]
     fn conflict_states_both_positions() {
         let text = import_conflict("a.jsonl", 5, 10).to_string();
-        assert!(text.contains("up to 10, not 5"), "{text}");
+        assert!(text.contains("up to position 10, not 5"), "{text}");
     }
 }

@@ -14,7 +14,7 @@ pub(super) async fn audit(
     desk: &Desk<'_>,
     filter: &AuditFilter,
 ) -> Result<Vec<Decision>, StoreError> {
-    const CONTEXT: &str = "read what was decided";
+    const CONTEXT: &str = "read the audit log";
     let mut tx = desk.begin().await?;
     let decided = desk.query(ADMIN_AUDIT).bind(filter.since);
     let decided = decided.bind(filter.before).bind(i64::from(filter.limit));

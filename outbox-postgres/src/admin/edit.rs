@@ -48,7 +48,7 @@ pub(super) async fn edits(
     tx: &mut PgConnection,
     seq: Seq,
 ) -> Result<Vec<Edited>, StoreError> {
-    const CONTEXT: &str = "read what was edited";
+    const CONTEXT: &str = "read message edits";
     let rows = desk.query(ADMIN_EDITS).bind(seq).fetch_all(tx).await;
     let rows = rows.or_store(CONTEXT)?;
     let rows = rows.iter().map(edited).collect::<sqlx::Result<_>>();

@@ -66,7 +66,10 @@ fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Resul
     for row in breaking.iter().chain(additive) {
         let version = row.version;
         if !row.success {
-            return Err(corrupt(format!("migration {version} broke off"), RESTORE));
+            return Err(corrupt(
+                format!("migration {version} did not complete"),
+                RESTORE,
+            ));
         }
         let matches = |(known, sum): &(i64, Vec<u8>)| *known == version && *sum == row.checksum;
         if version <= POSTGRES_VERSION && !desk.statements.checksums(schema).iter().any(matches) {
@@ -84,9 +87,10 @@ fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Resul
 fn newer(schema: &str, version: i64) -> StoreError {
     StoreError::Schema {
         problem: format!(
-            "schema {schema:?} is at version {version}, newer than the {POSTGRES_VERSION} that outbox {} knows",
+            "schema {schema:?} is at version {version}, newer than version {POSTGRES_VERSION}, \
+             which outbox {} supports",
             env!("CARGO_PKG_VERSION"),
         ),
-        cure: format!("use a newer outbox, one that knows version {version}"),
+        cure: format!("upgrade to an outbox release that supports version {version}"),
     }
 }

@@ -24,10 +24,10 @@ pub(super) async fn import(
     if source.len() > SOURCE_BYTES_MAX {
         return Err(StoreError::Refused {
             problem: format!(
-                "the source's name is {} bytes long, the limit is {SOURCE_BYTES_MAX}",
+                "the source name is {} bytes long, the limit is {SOURCE_BYTES_MAX}",
                 source.len()
             ),
-            cure: "give it another name".to_owned(),
+            cure: "choose a shorter name".to_owned(),
         });
     }
     let (old, new) = (
@@ -69,5 +69,5 @@ async fn read(desk: &Desk<'_>, tx: &mut PgConnection, source: &str) -> Result<u6
     let query = desk.query(ADMIN_IMPORT_POSITION).bind(source);
     let row = query.fetch_one(tx).await.or_store(context)?;
     let position: i64 = row.try_get(0).or_store(context)?;
-    u64::try_from(position).map_err(|_| damaged(context, format!("it is {position}")))
+    u64::try_from(position).map_err(|_| damaged(context, format!("invalid position {position}")))
 }

@@ -16,7 +16,7 @@ use crate::error::{OrStoreError, damaged};
 use crate::role::{READER, Takes};
 use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT};
 
-const CONTEXT: &str = "read what was committed";
+const CONTEXT: &str = "read committed messages";
 
 #[async_trait]
 impl CommitLedger for PostgresStore {

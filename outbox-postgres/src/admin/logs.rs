@@ -10,7 +10,7 @@ use super::request::known;
 use crate::error::OrStoreError;
 use crate::sql::{ADMIN_LOG, ADMIN_LOG_NOTE};
 
-const CONTEXT: &str = "note which log it is";
+const CONTEXT: &str = "record the broker log's identity";
 
 /// Compares `log` with the one that is noted, or notes it when there is none or the address is another.
 pub(super) async fn note(desk: &Desk<'_>, destination: &str, log: Uuid) -> Result<(), StoreError> {

@@ -29,7 +29,7 @@ pub(super) async fn exceptions(
     desk: &Desk<'_>,
     filter: &ExceptionFilter,
 ) -> Result<ExceptionPage, StoreError> {
-    let context = "list delivery rows";
+    let context = "list delivery records";
     let mut tx = desk.begin().await?;
     // Nothing found at a mistyped destination would read as if all were well there.
     if let Some(wanted) = &filter.destination {
@@ -57,7 +57,7 @@ pub(super) async fn exceptions(
 }
 
 fn exception(row: &PgRow) -> Result<ExceptionRow, StoreError> {
-    let context = "read a delivery row";
+    let context = "read a delivery record";
     let state: String = row.try_get(5).or_store(context)?;
     let state = DeliveryState::from_word(&state)
         .ok_or_else(|| damaged(context, format!("unknown state {state:?}")))?;
@@ -88,7 +88,7 @@ pub(super) async fn message(
     desk: &Desk<'_>,
     id: Uuid,
 ) -> Result<Option<MessageDetail>, StoreError> {
-    let context = "look for a message";
+    let context = "look up a message";
     let mut tx = desk.begin().await?;
     let mut found = None;
     for slack in [Some(ID_TIME_NEAR), Some(ID_TIME_SLACK), None] {
@@ -164,7 +164,7 @@ pub(super) async fn seq_at(
     tx: &mut PgConnection,
     time: DateTime<Utc>,
 ) -> Result<Seq, StoreError> {
-    let context = "search the log by time";
+    let context = "search the message table by time";
     let row = desk
         .query(ADMIN_SEQ_AT)
         .bind(time)
@@ -188,10 +188,7 @@ async fn find(
     (from, to): (Seq, Seq),
 ) -> Result<Option<PgRow>, StoreError> {
     let query = desk.query(ADMIN_MESSAGE).bind(id).bind(from).bind(to);
-    query
-        .fetch_optional(tx)
-        .await
-        .or_store("look for a message")
+    query.fetch_optional(tx).await.or_store("look up a message")
 }
 
 fn detail(row: &PgRow) -> Result<MessageDetail, sqlx::Error> {

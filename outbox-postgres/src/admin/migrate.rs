@@ -145,8 +145,8 @@ fn failed(desk: &Desk<'_>, error: sqlx::Error) -> StoreError {
                 .to_owned()
         }
         ("55P03", _) => {
-            "end the transactions that have used the outbox's tables for so long (`outbox doctor` \
-             names the oldest), and run this again"
+            "end the long-running transactions that use the outbox's tables (`outbox doctor` \
+             shows the oldest), and try again"
                 .to_owned()
         }
         _ => return store_error(&format!("migrate schema {:?}", desk.schema), error),

@@ -23,7 +23,7 @@ use crate::sql::{
     ADMIN_SERVED, ADMIN_TAKE_BACK, ADMIN_UNROUTED_FORGET, ADMIN_UNROUTED_RESEND,
 };
 
-const CONTEXT: &str = "decide about a destination";
+const CONTEXT: &str = "update a destination";
 
 #[async_trait]
 impl Operate for PostgresStore {

@@ -15,7 +15,7 @@ use crate::sql::{
     ADMIN_REQUEST_STILL, ADMIN_REQUEST_TURN, ADMIN_REQUEST_WINDOW,
 };
 
-const CONTEXT: &str = "leave a request";
+const CONTEXT: &str = "queue an operator request";
 
 /// How many messages are selected.
 pub(super) async fn count(

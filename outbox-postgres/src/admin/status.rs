@@ -76,7 +76,7 @@ pub(super) async fn note_reconciled(
     destination: &str,
     found: &Reconciled,
 ) -> Result<(), StoreError> {
-    const CONTEXT: &str = "note what was found";
+    const CONTEXT: &str = "record the reconciliation result";
     let mut tx = desk.begin().await?;
     known(desk, &mut tx, destination).await?;
     let found = storable_json(&mut tx, found).await.or_store(CONTEXT)?;

@@ -23,7 +23,10 @@ pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64,
     };
     if !found.try_get::<bool, _>(0).or_store(context)? {
         return Err(StoreError::Refused {
-            problem: format!("this login may not use schema {:?}", desk.schema),
+            problem: format!(
+                "this login lacks the USAGE privilege on schema {:?}",
+                desk.schema
+            ),
             cure: ANY_ROLE.to_owned(),
         });
     }
@@ -40,7 +43,7 @@ pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64,
             desk.schema
         ),
         _ if version < ours => format!(
-            "schema {:?} is at version {version}, older than this program's {ours}",
+            "schema {:?} is at version {version}, older than this binary's {ours}",
             desk.schema
         ),
         _ => return Ok(version),
@@ -57,7 +60,7 @@ pub(super) async fn trust(
     tx: &mut PgConnection,
     trusted: Option<&str>,
 ) -> Result<(), StoreError> {
-    let context = "look who may change the functions";
+    let context = "check which roles can change the outbox's functions";
     let row = desk.query(TRUST).bind(trusted.unwrap_or_default());
     let row = row.fetch_one(tx).await.or_store(context)?;
     let Some(others) = row.try_get::<Option<String>, _>(0).or_store(context)? else {
@@ -65,11 +68,11 @@ pub(super) async fn trust(
     };
     Err(StoreError::Refused {
         problem: format!(
-            "this login is a superuser, and {others} could have its rights: as members of outbox_owner they may \
-             change every outbox of this cluster that a superuser has made"
+            "this login is a superuser, and {others} could gain its privileges: members of \
+             outbox_owner can change every outbox that a superuser created in this cluster"
         ),
         cure: format!(
-            "use a login that is no superuser, or run `revoke outbox_owner from {others}`"
+            "use a login that is not a superuser, or run `revoke outbox_owner from {others}`"
         ),
     })
 }
@@ -80,7 +83,7 @@ pub(crate) async fn refuse_strangers(
     schema: &str,
     on: impl PgExecutor<'_>,
 ) -> Result<(), StoreError> {
-    let context = "look whom the schema belongs to";
+    let context = "check the schema's ownership";
     let found = sql::once(STRANGERS, schema).fetch_optional(on).await;
     let Some(row) = found.or_store(context)? else {
         return Ok(());
@@ -94,23 +97,27 @@ pub(crate) async fn refuse_strangers(
         // Only release 3d6b46d used this role, and nobody can log in as it.
         Some(owner) if owner == "outbox_maintainer" => StoreError::Schema {
             problem: format!(
-                "schema {schema:?} is older than this program's version {}: {thing} still belongs to {owner}",
+                "schema {schema:?} is older than this binary's version {}: {thing} still belongs \
+                 to {owner}",
                 outbox_migrations::POSTGRES_VERSION
             ),
             cure: "run `outbox migrate`".to_owned(),
         },
         Some(owner) => StoreError::Refused {
             problem: format!(
-                "this login is a superuser, and {thing} belongs to {owner}: what that role has put there would run \
-                 with a superuser's rights"
+                "this login is a superuser, and {thing} belongs to {owner}: code that this role \
+                 put there would run with superuser privileges"
             ),
-            cure: format!("log in as {owner} instead, or as a role that it has given rights to"),
+            cure: format!(
+                "log in as {owner} instead, or as a role to which it has granted privileges"
+            ),
         },
         None => StoreError::Refused {
             problem: format!(
-                "this login is a superuser, and {thing} is none of the outbox's: it would run with a superuser's rights"
+                "this login is a superuser, and {thing} is not part of the outbox: it would run \
+                 with superuser privileges"
             ),
-            cure: "drop it, or use a login that is no superuser".to_owned(),
+            cure: "drop it, or use a login that is not a superuser".to_owned(),
         },
     })
 }
@@ -118,8 +125,7 @@ pub(crate) async fn refuse_strangers(
 fn missing(schema: &str) -> StoreError {
     StoreError::Schema {
         problem: format!("there is no outbox in schema {schema:?} of this database"),
-        cure: "run `outbox migrate`, or name the right database and schema in the store's \
-               settings"
+        cure: "run `outbox migrate`, or correct the database and schema in the store's settings"
             .to_owned(),
     }
 }

@@ -49,9 +49,11 @@ impl Holder {
 
     fn cure(&self) -> &'static str {
         match self.kind.as_str() {
-            "session" => "select pg_terminate_backend(pid), if it is not wanted",
-            "prepared transaction" => "commit prepared or rollback prepared, with the name above",
-            _ => "let its standby catch up, or pg_drop_replication_slot(name)",
+            "session" => "end the session if it is not needed: select pg_terminate_backend(pid)",
+            "prepared transaction" => {
+                "run `commit prepared` or `rollback prepared` with the name above"
+            }
+            _ => "let its standby catch up, or drop the slot with pg_drop_replication_slot(name)",
         }
     }
 }
@@ -90,18 +92,23 @@ pub(super) async fn horizon(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Fi
 fn held(holders: &[Holder]) -> Finding {
     let check = "xmin_held";
     if let Some(old) = holders.iter().find(|holder| holder.is_old()) {
-        let text =
-            format!("the xmin horizon is held by {old}: nothing that died since is vacuumed");
+        let text = format!(
+            "the xmin horizon is held by {old}: vacuum cannot remove rows that became dead \
+                 since then"
+        );
         return bad(Severity::Warning, check, text, old.cure());
     }
     let young: Vec<String> = holders.iter().map(Holder::to_string).collect();
     let oldest = match young.is_empty() {
         true => String::new(),
-        false => format!("; the oldest: {}", young.join("; ")),
+        false => format!("; oldest: {}", young.join("; ")),
     };
     ok(
         check,
-        format!("no transaction, prepared transaction or slot is old{oldest}"),
+        format!(
+            "no long-running transaction, prepared transaction or replication slot blocks \
+             vacuum{oldest}"
+        ),
     )
 }
 
@@ -120,14 +127,14 @@ pub(super) async fn dead_tuples(
     let table: String = row.try_get(0).or_store(CONTEXT)?;
     let dead: i64 = row.try_get(1).or_store(CONTEXT)?;
     let size: String = row.try_get(2).or_store(CONTEXT)?;
-    let text = format!("{table} has the most dead rows: {dead}, in {size}");
+    let text = format!("{table} has the most dead rows: {dead} (table size {size})");
     Ok(match dead {
         dead if dead > DEAD_TUPLES_MAX => bad(
             Severity::Warning,
             "dead_tuples",
             text,
             format!(
-                "vacuum (verbose) {}.{table}; if it removes none, see xmin_held",
+                "run `vacuum (verbose) {}.{table}`. If it removes no rows, see the xmin_held check",
                 desk.quoted()
             ),
         ),
@@ -143,7 +150,7 @@ pub(super) async fn gaps(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Findi
         .or_store(CONTEXT)?;
     let count: i64 = row.try_get(0).or_store(CONTEXT)?;
     if count == 0 {
-        let text = "no transaction keeps a gap open for over a minute";
+        let text = "no transaction has kept a gap open for over a minute";
         return Ok(ok("gaps_stuck", text));
     }
     let seconds: f64 = row.try_get(1).or_store(CONTEXT)?;
@@ -153,10 +160,11 @@ pub(super) async fn gaps(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Findi
         Severity::Warning,
         "gaps_stuck",
         format!(
-            "{count} gaps are open for over a minute, the oldest for {} (from seq {lowest}): their \
-             messages wait for a transaction to end. Writing to the log since then: {}",
+            "{count} gaps have been open for over a minute, the oldest for {} (from seq \
+             {lowest}). Their messages are waiting for a transaction to end. Transactions \
+             writing to the message table since then: {}",
             duration(seconds),
-            holders.as_deref().unwrap_or("nobody"),
+            holders.as_deref().unwrap_or("none"),
         ),
         "end the oldest of these transactions",
     ))
@@ -170,7 +178,7 @@ pub(super) async fn keys(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Findi
         .or_store(CONTEXT)?;
     let count: i64 = row.try_get(0).or_store(CONTEXT)?;
     if count == 0 {
-        return Ok(ok("keys_blocked", "no key waits for an operator"));
+        return Ok(ok("keys_blocked", "no keys are blocked by dead messages"));
     }
     let seconds: f64 = row.try_get(1).or_store(CONTEXT)?;
     let first: Option<String> = row.try_get(2).or_store(CONTEXT)?;
@@ -178,11 +186,11 @@ pub(super) async fn keys(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Findi
         Severity::Warning,
         "keys_blocked",
         format!(
-            "{count} keys wait behind a dead message, the longest for {}; the first is {}",
+            "{count} keys are blocked by a dead message, the longest for {}; the first is {}",
             duration(seconds),
             first.unwrap_or_default(),
         ),
-        "outbox dead list, then outbox dead resend, discard or unblock",
+        "run `outbox dead list`, then `outbox dead resend`, `discard` or `unblock`",
     ))
 }
 
@@ -200,17 +208,17 @@ pub(super) async fn unrouted(
         .map(|row| Ok((row.try_get(1)?, row.try_get(0)?)))
         .collect();
     let Some((count, topic)) = counts.or_store(CONTEXT)?.into_iter().max() else {
-        return Ok(ok("unrouted", "every message had a destination"));
+        return Ok(ok("unrouted", "every message matched a destination"));
     };
     Ok(bad(
         Severity::Warning,
         "unrouted",
         format!(
-            "messages of {} topics went nowhere, {count} of {topic:?} among them",
+            "messages of {} topics matched no destination, including {count} of topic {topic:?}",
             rows.len()
         ),
-        "correct the topic where it is enqueued, or add it to a destination; then `outbox unrouted resend` or \
-         `outbox unrouted forget`",
+        "correct the topic in the code that enqueues it, or add it to a destination. Then run \
+         `outbox unrouted resend` or `outbox unrouted forget`",
     ))
 }
 
@@ -225,7 +233,7 @@ pub(super) async fn progress(
             Severity::Error,
             "progress",
             format!("{problem}. A copy must not publish"),
-            "if this store is the one from now on, run `outbox adopt`",
+            "to make this store the authoritative one, run `outbox adopt`",
         ));
     }
     let row = desk
@@ -246,8 +254,8 @@ pub(super) async fn progress(
             return Ok(bad(
                 Severity::Error,
                 "progress",
-                format!("the progress of {name:?} is lost, and no relay can lead it"),
-                "run `outbox adopt`: it begins with the first message that is still there",
+                format!("the progress of destination {name:?} is lost, so no relay can lead it"),
+                "run `outbox adopt`: the destination restarts from the oldest retained message",
             ));
         };
         if high_water > last_seq {
@@ -261,12 +269,16 @@ pub(super) async fn progress(
     if let Some(first) = row.try_get::<Option<Seq>, _>(1).or_store(CONTEXT)? {
         let count: i64 = row.try_get(0).or_store(CONTEXT)?;
         return Ok(went_back(format!(
-            "{count} messages were committed below a cursor, from seq {first}, and are not delivered"
+            "{count} messages, starting at seq {first}, were committed below a cursor and are \
+             not being delivered"
         )));
     }
     Ok(ok(
         "progress",
-        format!("the store is at home, with {} destinations", rows.len()),
+        format!(
+            "the store has not been copied or moved, and has {} destinations",
+            rows.len()
+        ),
     ))
 }
 

@@ -30,13 +30,14 @@ pub(super) async fn destinations(
             Severity::Warning,
             check,
             format!(
-                "no relay has served destination {name:?} for {}: it is in no running relay's file. Its \
-                 messages wait, and retention keeps all of them",
+                "no relay has served destination {name:?} for {}: no running relay has it in its \
+                 configuration. Its messages are waiting, and retention cannot delete them",
                 duration(seconds)
             ),
             format!(
-                "start a relay with {name:?} in its file; if it has another name there, `outbox \
-                 destination rename {name} NEW`; if it is not wanted, `outbox destination remove {name}`"
+                "start a relay with {name:?} in its configuration. If it has a new name there, \
+                 run `outbox destination rename {name} NEW`. If it is no longer needed, run \
+                 `outbox destination remove {name}`"
             ),
         ));
     }
@@ -46,14 +47,15 @@ pub(super) async fn destinations(
             Severity::Warning,
             check,
             format!(
-                "destination {name:?} has been paused for {}, and retention keeps every message for it",
+                "destination {name:?} has been paused for {}, and retention cannot delete its \
+                 messages",
                 duration(seconds)
             ),
-            format!("outbox destination resume {name}, or remove it"),
+            format!("run `outbox destination resume {name}`, or remove the destination"),
         ));
     }
     Ok(ok(
         check,
-        format!("{} destinations, each served or paused lately", all.len()),
+        format!("{} destinations, all served or recently paused", all.len()),
     ))
 }

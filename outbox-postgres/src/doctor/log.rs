@@ -8,7 +8,7 @@ use crate::admin::Desk;
 use crate::error::OrStoreError;
 use crate::sql::{ADMIN_LAST_SEQ, DOCTOR_PARTITIONS, DOCTOR_SEQUENCE, MAINTAIN_DEFAULT_ROWS};
 
-const CONTEXT: &str = "examine the log";
+const CONTEXT: &str = "examine the message table";
 
 /// Fewest seqs that should have their partition already. House-keeping sees to eight million.
 const SEQS_AHEAD_MIN: Seq = 2_000_000;
@@ -31,14 +31,14 @@ pub(super) async fn sequence(
     if increment == 1 && cache == 1 && !cycle && always {
         return Ok(ok(
             "sequence",
-            "seq counts by one, uncached, and never again",
+            "seq increments by 1, with no cache and no cycle",
         ));
     }
     Ok(bad(
         Severity::Error,
         "sequence",
         format!(
-            "seq has INCREMENT {increment}, CACHE {cache}, {}, {}: messages get lost",
+            "seq has INCREMENT {increment}, CACHE {cache}, {}, {}: messages can be lost",
             if cycle { "CYCLE" } else { "NO CYCLE" },
             if always {
                 "GENERATED ALWAYS"
@@ -87,9 +87,13 @@ fn half_detached(desk: &Desk<'_>, names: Option<String>) -> Finding {
         Some(names) => bad(
             Severity::Error,
             check,
-            format!("half detached: {names}; their rows are invisible, and no relay will run"),
             format!(
-                "alter table {0}.message detach partition {0}.… finalize, then attach it again",
+                "half-detached partitions: {names}. Their rows are invisible, and relays will \
+                 not run"
+            ),
+            format!(
+                "run `alter table {0}.message detach partition {0}.… finalize`, then attach the \
+                 partition again",
                 desk.quoted()
             ),
         ),
@@ -98,8 +102,9 @@ fn half_detached(desk: &Desk<'_>, names: Option<String>) -> Finding {
 
 fn partitions_ahead(ahead: i64, end: Seq, all: i64, last_seq: Seq) -> Finding {
     let check = "partitions_ahead";
-    let text = format!("{ahead} of {all} partitions lie ahead of seq {last_seq}, up to {end}");
-    let cure = "let a relay run, which attaches them; if one runs, see its log for what is put off";
+    let text = format!("{ahead} of {all} partitions are ahead of seq {last_seq}, up to seq {end}");
+    let cure = "run a relay, which attaches partitions. If one is running, check its log output \
+         for deferred maintenance";
     match end - last_seq {
         ..=0 => bad(Severity::Error, check, text, cure),
         left if left < SEQS_AHEAD_MIN => bad(Severity::Warning, check, text, cure),
@@ -123,10 +128,10 @@ pub(super) async fn default_partition(
             Severity::Warning,
             "default_partition",
             format!(
-                "{rows} messages are in the default partition: nobody attached one in time. \
-                     They are sent like all others, and go when their retention is over"
+                "{rows} messages are in the default partition because no partition was attached \
+                 in time. They are delivered normally, and deleted when their retention ends"
             ),
-            "let a relay run all the time, and see its log for what is put off",
+            "keep a relay running, and check its log output for deferred maintenance",
         ),
     })
 }

@@ -55,10 +55,10 @@ impl Rights {
         if !self.settings {
             sql.extend(RELAY_SETTINGS.map(|set| format!("alter role outbox_relay set {set}")));
         }
-        let migrate = format!("let {} run `outbox migrate`", self.owner);
+        let migrate = format!("run `outbox migrate` as {}", self.owner);
         match sql.as_slice() {
             [] => migrate,
-            sql => format!("let a superuser run `{}`, then {migrate}", sql.join("; ")),
+            sql => format!("as a superuser, run `{}`, then {migrate}", sql.join("; ")),
         }
     }
 }
@@ -80,12 +80,13 @@ pub(super) async fn rights(
 
 fn roles(found: &Rights) -> Finding {
     match found.missing.as_slice() {
-        [] => ok("roles", "the roles of outbox are there"),
+        [] => ok("roles", "all outbox roles exist"),
         missing => bad(
             Severity::Warning,
             "roles",
             format!(
-                "missing roles: {}; whoever uses the outbox needs the rights of the owner of its tables",
+                "missing roles: {}. Without them, clients need the privileges of the owner of \
+                 the outbox's tables",
                 missing.join(", ")
             ),
             found.cure(),
@@ -96,13 +97,13 @@ fn roles(found: &Rights) -> Finding {
 fn row_security(found: &Rights) -> Finding {
     let tables = found.hiding.as_slice();
     match tables {
-        [] => ok("row_security", "no table hides rows"),
+        [] => ok("row_security", "no table has row-level security"),
         tables => bad(
             Severity::Error,
             "row_security",
             format!(
-                "row-level security is enabled for {}: a message that a relay is not shown would be lost, \
-                 so it refuses to run",
+                "row-level security is enabled for {}. Messages hidden from a relay would be \
+                 lost, so relays will not run",
                 tables.join(", ")
             ),
             statements(tables, |table| {
@@ -116,7 +117,7 @@ fn relay_settings(found: &Rights) -> Finding {
     match found.settings {
         true => ok(
             "relay_settings",
-            "outbox_relay fails on hidden rows and plans for itself",
+            "role outbox_relay has row_security = off and plan_cache_mode = force_custom_plan",
         ),
         false => bad(
             Severity::Warning,
@@ -136,14 +137,14 @@ fn function_rights(found: &Rights) -> Finding {
     match (found.open.as_slice(), found.taken.as_slice()) {
         ([], []) => ok(
             check,
-            format!("the functions run with the rights of {keeper}, whom the tables belong to"),
+            format!("the functions run with the privileges of {keeper}, the owner of the tables"),
         ),
         ([], taken) => bad(
             Severity::Warning,
             check,
             format!(
-                "{} run with other rights than those of {keeper}, whom the tables belong to: its triggers there \
-                 would have them",
+                "{} run with the privileges of a role other than {keeper}, the owner of the \
+                 tables. That owner's triggers on the tables would gain those privileges",
                 taken.join(", ")
             ),
             statements(taken, |function| {
@@ -153,7 +154,7 @@ fn function_rights(found: &Rights) -> Finding {
         (open, _) => bad(
             Severity::Error,
             check,
-            format!("everybody may execute {}", open.join(", ")),
+            format!("PUBLIC can execute {}", open.join(", ")),
             statements(open, |function| {
                 format!("revoke execute on function {function} from public")
             }),
@@ -164,7 +165,7 @@ fn function_rights(found: &Rights) -> Finding {
 /// One statement for each name.
 fn statements(names: &[String], statement: impl Fn(&String) -> String) -> String {
     let all: Vec<String> = names.iter().map(statement).collect();
-    format!("let a superuser run `{}`", all.join("; "))
+    format!("as a superuser, run `{}`", all.join("; "))
 }
 
 #[cfg(test)]
@@ -182,11 +183,12 @@ mod tests {
             settings: true,
             owner: "shop".to_owned(),
         };
-        assert_eq!(found.cure(), "let shop run `outbox migrate`");
+        assert_eq!(found.cure(), "run `outbox migrate` as shop");
         found.missing = vec!["outbox_reader".to_owned()];
         assert_eq!(
             found.cure(),
-            "let a superuser run `create role outbox_reader nologin`, then let shop run `outbox migrate`"
+            "as a superuser, run `create role outbox_reader nologin`, then run `outbox migrate` \
+             as shop"
         );
     }
 }

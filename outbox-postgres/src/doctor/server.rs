@@ -62,8 +62,8 @@ fn version(number: i32, name: &str) -> Finding {
         n if n >= VERSION_END => bad(
             Severity::Warning,
             check,
-            format!("PostgreSQL {name} is newer than any that outbox was tested with"),
-            "look for a newer outbox",
+            format!("PostgreSQL {name} is newer than the versions that outbox was tested with"),
+            "check for a newer outbox release",
         ),
         _ => ok(check, format!("PostgreSQL {name}")),
     }
@@ -75,8 +75,8 @@ fn recovery(recovering: bool) -> Finding {
         true => bad(
             Severity::Error,
             "recovery",
-            "the server is a standby: no relay can run on it",
-            "name the primary in the store's url",
+            "the server is a standby: relays cannot run on it",
+            "point store.url at the primary",
         ),
     }
 }
@@ -87,14 +87,14 @@ fn durability(fsync: bool, full_pages: bool, synchronous: bool) -> Finding {
         (false, _) => bad(
             Severity::Error,
             check,
-            "fsync or full_page_writes is off: a crash of the machine may lose everything",
+            "fsync or full_page_writes is off: a machine crash can lose all data",
             "set fsync = on and full_page_writes = on in postgresql.conf and reload",
         ),
         (_, false) => bad(
             Severity::Warning,
             check,
-            "synchronous_commit is off by default: a crash takes back transactions that had \
-             committed (none of their messages is sent before it is durable)",
+            "synchronous_commit is off by default: a crash can roll back committed transactions \
+             (their messages are not sent until they are durable)",
             "set synchronous_commit = on for the enqueuing roles",
         ),
         _ => ok(check, "commits are durable"),
@@ -113,8 +113,8 @@ fn autovacuum(running: bool, switched_off: Option<String>) -> Finding {
         (true, Some(tables)) => bad(
             Severity::Warning,
             check,
-            format!("autovacuum is switched off for {tables}"),
-            "alter table … reset (autovacuum_enabled) for each of them",
+            format!("autovacuum is disabled for {tables}"),
+            "run `alter table … reset (autovacuum_enabled)` for each of them",
         ),
         (true, None) => ok(check, "autovacuum is on"),
     }
@@ -128,7 +128,7 @@ fn clock(before: DateTime<Utc>, there: DateTime<Utc>, after: DateTime<Utc>) -> F
         _ => TimeDelta::zero(),
     };
     let text = format!(
-        "the server's clock and this machine's differ by {} ms at least",
+        "the clocks of the server and this machine differ by at least {} ms",
         skew.num_milliseconds()
     );
     match skew > CLOCK_SKEW_MAX {
@@ -137,7 +137,7 @@ fn clock(before: DateTime<Utc>, there: DateTime<Utc>, after: DateTime<Utc>) -> F
             Severity::Warning,
             "clock_skew",
             text,
-            "run a time service on both machines",
+            "synchronize both clocks, for example with NTP",
         ),
     }
 }
@@ -167,7 +167,7 @@ mod tests {
             let found = at(skewed);
             assert_eq!(found.severity, Severity::Warning, "{skewed} ms");
             assert!(found.text.contains("2001 ms"), "{found:?}");
-            assert!(found.cure.contains("time service"), "{found:?}");
+            assert!(found.cure.contains("synchronize both clocks"), "{found:?}");
         }
     }
 

@@ -33,7 +33,7 @@ pub(crate) async fn adoption(store: &SqliteStore) -> Result<Adoption, StoreError
     let home = Home::read(store, &mut tx).await?;
     let last = last_seq(&mut tx).await?;
     let set_back = (last < handed_out).then(|| {
-        format!("the sequence stands at {last}, and messages up to {handed_out} were handed out")
+        format!("the sequence is at {last}, but messages up to seq {handed_out} were already read")
     });
     Ok(Adoption {
         was: Some(format!("store {}, file {}", home.store_id, home.stored)),

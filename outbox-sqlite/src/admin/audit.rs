@@ -19,7 +19,9 @@ pub(crate) async fn note(
     let note = sqlx::query(NOTE).bind(now()).bind(action);
     let note = note.bind(subject.to_owned()).bind(messages.cast_signed());
     let noted = note.execute(tx).await;
-    noted.map(drop).map_err(|e| failed("note a decision", e))
+    noted
+        .map(drop)
+        .map_err(|e| failed("write an audit record", e))
 }
 
 /// Records that a destination was paused or resumed.
@@ -45,7 +47,7 @@ pub(crate) async fn read(
         .bind(filter.before.unwrap_or(i64::MAX))
         .bind(filter.limit);
     let rows = read.fetch_all(tx).await;
-    let rows = rows.map_err(|e| failed("read what was decided", e))?;
+    let rows = rows.map_err(|e| failed("read the audit log", e))?;
     rows.iter().map(decision).collect()
 }
 

@@ -102,5 +102,5 @@ pub(crate) async fn apply(
 }
 
 fn headers(text: &str) -> Result<Headers, StoreError> {
-    serde_json::from_str(text).map_err(|_| corrupt("headers that were edited", text))
+    serde_json::from_str(text).map_err(|_| corrupt("edited headers", text))
 }

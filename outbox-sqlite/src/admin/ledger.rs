@@ -12,7 +12,7 @@ use crate::routes::Routes;
 use crate::row::{Strings, from_micros, get, shown, to_micros, uuid};
 use crate::store::{SqliteStore, last_seq};
 
-const CONTEXT: &str = "read what was committed";
+const CONTEXT: &str = "read committed messages";
 
 /// Times grow with seqs, for writers take turns.
 const FROM: &str = "SELECT seq FROM outbox_message WHERE created_at >= ? ORDER BY seq LIMIT 1";
@@ -98,7 +98,7 @@ fn committed(row: &SqliteRow, topics: &mut Strings) -> Result<Committed, StoreEr
         id: uuid(row, 1).unwrap_or_default(),
         topic: topics.shared(&shown(row, 2)?.unwrap_or_default()),
         created_at: from_micros(get(row, 3)?).unwrap_or_default(),
-        fate: Fate::from_word(word).ok_or_else(|| corrupt("the state", word))?,
+        fate: Fate::from_word(word).ok_or_else(|| corrupt("state", word))?,
     })
 }
 

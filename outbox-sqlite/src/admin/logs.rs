@@ -21,7 +21,7 @@ pub(crate) async fn note_log(
          FROM outbox_destination d JOIN outbox_lease l ON l.destination = d.name WHERE d.name = ?";
     const NOTE: &str = "UPDATE outbox_destination \
          SET log = ?, log_address = json_extract(config, '$.broker') WHERE name = ?";
-    const CONTEXT: &str = "note which log it is";
+    const CONTEXT: &str = "record the broker log's identity";
     let mut tx = store.write().await?;
     check_name(&mut tx, destination).await?;
     let row = sqlx::query(NOTED).bind(destination.to_owned());

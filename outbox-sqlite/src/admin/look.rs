@@ -53,7 +53,7 @@ pub(crate) async fn exceptions(
         .bind(exception_limit(filter) as i64 + 1)
         .fetch_all(tx)
         .await;
-    let rows = rows.map_err(|e| failed("read the exceptions", e))?;
+    let rows = rows.map_err(|e| failed("list delivery records", e))?;
     let rows: Result<_, _> = rows.iter().map(exception_row).collect();
     Ok(exception_page(filter, rows?))
 }

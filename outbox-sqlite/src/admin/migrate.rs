@@ -142,7 +142,9 @@ pub(crate) async fn check_version(tx: &mut SqliteConnection) -> Result<(), Store
     let found = version(tx).await?;
     if found < SQLITE_VERSION {
         return Err(StoreError::Schema {
-            problem: format!("it is at version {found}, this program needs {SQLITE_VERSION}"),
+            problem: format!(
+                "the schema is at version {found}, but this binary needs version {SQLITE_VERSION}"
+            ),
             cure: MIGRATE.to_owned(),
         });
     }
@@ -151,7 +153,10 @@ pub(crate) async fn check_version(tx: &mut SqliteConnection) -> Result<(), Store
 
 fn newer(found: i64) -> StoreError {
     StoreError::Schema {
-        problem: format!("it is at version {found}, this program knows only {SQLITE_VERSION}"),
-        cure: "run a newer version of this program".to_owned(),
+        problem: format!(
+            "the schema is at version {found}, but this binary supports only up to version \
+             {SQLITE_VERSION}"
+        ),
+        cure: "upgrade to a newer outbox release".to_owned(),
     }
 }

@@ -16,7 +16,7 @@ use crate::routes::Routes;
 use crate::row::{get, now};
 use crate::store::{SqliteStore, commit, last_seq};
 
-const CONTEXT: &str = "decide about a destination";
+const CONTEXT: &str = "update a destination";
 
 /// The relay that holds each lease, and since when anything is as it is.
 const SERVED: &str = "SELECT d.config, d.paused, l.owner, r.beat_at, \

@@ -12,7 +12,7 @@ use crate::routes::Routes;
 use crate::row::{get, now, to_micros};
 use crate::store::{SqliteStore, commit};
 
-const CONTEXT: &str = "leave a request";
+const CONTEXT: &str = "queue an operator request";
 
 /// Nobody is sent what somebody has given up, though the relay has not come to that yet.
 const DEAD: &str = "SELECT d.seq FROM outbox_delivery d JOIN outbox_message m ON m.seq = d.seq \

@@ -45,7 +45,7 @@ enum CommandError {
         program: String,
         source: std::io::Error,
     },
-    #[error("run {program:?}: it ended with {status}")]
+    #[error("run {program:?}: it exited with {status}")]
     Status {
         program: String,
         status: std::process::ExitStatus,

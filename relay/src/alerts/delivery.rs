@@ -32,7 +32,12 @@ pub(super) async fn deliver(sink: Arc<dyn AlertSink>, mut alerts: mpsc::Receiver
     while let Some(alert) = alerts.recv().await {
         if let Err(error) = send(&*sink, &alert).await {
             metrics::counter!(telemetry::ALERT_FAILURES).increment(1);
-            tracing::warn!(sink = sink.name(), %error, alert = %alert.text, "an alert was not delivered");
+            tracing::warn!(
+                sink = sink.name(),
+                %error,
+                alert = %alert.text,
+                "failed to deliver an alert"
+            );
         }
     }
 }
@@ -56,7 +61,7 @@ async fn send(sink: &dyn AlertSink, alert: &Alert) -> Result<(), String> {
         };
         let asked = asked.unwrap_or_default().min(limits::SINK_RETRY_MAX);
         let delay = asked.max(BACKOFF.delay(tries));
-        tracing::warn!(sink = sink.name(), %error, ?delay, "an alert was not delivered; retrying");
+        tracing::warn!(sink = sink.name(), %error, ?delay, "failed to deliver an alert; retrying");
         sleep(delay).await;
     }
 }

@@ -31,7 +31,10 @@ impl Event {
         let text = match self.count {
             0 | 1 => self.text,
             _ if self.kind == AlertKind::Dead => {
-                format!("{} messages are dead; the last: {}", self.count, self.text)
+                format!(
+                    "{} messages are dead; most recent: {}",
+                    self.count, self.text
+                )
             }
             _ => self.text,
         };
@@ -165,7 +168,7 @@ impl Groups {
             {
                 let hours = now.saturating_sub(*since).as_secs() / 3_600;
                 self.ready.push(Event {
-                    text: format!("for {hours} hours now: {}", event.text),
+                    text: format!("still firing after {hours} hours: {}", event.text),
                     ..event.clone()
                 });
                 group.said_at = now;
@@ -262,8 +265,11 @@ mod tests {
         assert!(groups.due(day - MINUTE).is_empty());
         let told = groups.due(day);
         assert_eq!(told.len(), 1);
-        assert_eq!(told[0].text, "for 24 hours now: 1");
-        assert_eq!(groups.due(day * 2)[0].text, "for 48 hours now: 1");
+        assert_eq!(told[0].text, "still firing after 24 hours: 1");
+        assert_eq!(
+            groups.due(day * 2)[0].text,
+            "still firing after 48 hours: 1"
+        );
         groups.add(
             event(AlertKind::Outage, AlertState::Resolved, 1),
             day * 2 + MINUTE,

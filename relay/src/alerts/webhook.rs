@@ -37,10 +37,10 @@ pub struct WebhookSink {
 #[derive(Debug, thiserror::Error)]
 pub enum InvalidWebhook {
     /// Not a URL.
-    #[error("use the webhook: its url cannot be read ({0})")]
+    #[error("use the webhook: its URL is invalid ({0})")]
     Url(String),
     /// Not a web address.
-    #[error("use the webhook: its url begins with {0:?}, allowed are http and https")]
+    #[error("use the webhook: its URL scheme is {0:?}, but must be http or https")]
     Scheme(String),
     /// No TLS, or no client.
     #[error("use the webhook: {0}")]
@@ -49,7 +49,7 @@ pub enum InvalidWebhook {
 
 /// The webhook answered, and did not take the alert.
 #[derive(Debug, thiserror::Error)]
-#[error("post the alert: the webhook answered {status}, which is no success")]
+#[error("post the alert: the webhook returned {status}")]
 pub(super) struct NotTaken {
     status: reqwest::StatusCode,
     pub retry_after: Option<Duration>,

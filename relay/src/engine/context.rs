@@ -112,7 +112,10 @@ impl Context {
         if !self.is_failing() {
             self.alerts
                 .resolve(AlertKind::Outage, Some(&self.name), || {
-                    format!("all messages of {:?} go through again", self.name)
+                    format!(
+                        "destination {:?}: all messages are being delivered again",
+                        self.name
+                    )
                 });
         }
     }
@@ -120,8 +123,9 @@ impl Context {
     /// A message is dead.
     pub(crate) fn died(&self, message: &Pending, attempts: u32, error: &str) {
         let text = format!(
-            "message {} (topic {:?}, seq {}) is dead at {:?} after {attempts} attempt(s): {}. See \
-             `outbox dead list --destination {}`, then resend or discard",
+            "message {} (topic {:?}, seq {}) is dead at destination {:?} after {attempts} \
+             attempt(s): {}. Hint: run `outbox dead list --destination {}`, then resend or \
+             discard it",
             message.id,
             message.topic,
             message.seq,
@@ -129,7 +133,14 @@ impl Context {
             super::changes::cut(error),
             self.name,
         );
-        tracing::warn!(destination = %self.name, seq = message.seq, id = %message.id, attempts, error, "a message is dead");
+        tracing::warn!(
+            destination = %self.name,
+            seq = message.seq,
+            id = %message.id,
+            attempts,
+            error,
+            "message dead-lettered"
+        );
         self.alerts.count(AlertKind::Dead, &self.name, 1, text);
     }
 
@@ -137,11 +148,18 @@ impl Context {
     pub(crate) fn unexpected_duplicates(&self, first: &Pending, count: u64) {
         let (name, seq) = (&self.name, first.seq);
         self.meters.unexpected.increment(count);
-        tracing::warn!(destination = %name, seq, id = %first.id, count, "the broker took new messages for duplicates");
+        tracing::warn!(
+            destination = %name,
+            seq,
+            id = %first.id,
+            count,
+            "the broker reported new messages as duplicates"
+        );
         let text = format!(
-            "the broker of {name:?} took {count} message(s) for duplicates, from seq {seq} (id {}) on, \
-             that this relay had not sent before. Does a copy of the store, or another relay, publish \
-             under its name? Look for the id in the log: `outbox log find --id {}`",
+            "destination {name:?}: the broker reported {count} message(s) as duplicates that \
+             this relay had not sent before, starting at seq {seq} (id {}). A copy of the store, \
+             or another relay, may be publishing under the same name. Hint: search the broker \
+             log with `outbox log find --id {}`",
             first.id, first.id
         );
         self.alerts
@@ -162,9 +180,9 @@ impl Context {
         if page.gaps_open > 0 && page.gap_age_max >= self.options.alerts.gap_after {
             self.alerts.fire(kind, Some(&self.name), || {
                 format!(
-                    "{} open gap(s) at {:?}, the oldest for {:?}: a transaction holds a seq \
-                     without committing. Its own messages wait, nothing else does. `outbox \
-                     doctor` names it",
+                    "{} open gap(s) at destination {:?}, the oldest for {:?}: a transaction has \
+                     taken a seq and has not committed. Only its own messages are delayed. Hint: \
+                     run `outbox doctor` to identify it",
                     page.gaps_open, self.name, page.gap_age_max
                 )
             });
@@ -183,7 +201,7 @@ impl Context {
     fn no_old_gap(&self) {
         self.alerts
             .resolve(AlertKind::StuckGap, Some(&self.name), || {
-                format!("no gap at {:?} is old any more", self.name)
+                format!("destination {:?} no longer has a stuck gap", self.name)
             });
     }
 
@@ -196,11 +214,11 @@ impl Context {
         self.meters.unrouted.increment(count);
         let others = match topics.len() - 1 {
             0 => String::new(),
-            others => format!(", and those of {others} more topics,"),
+            others => format!(", and messages of {others} more topics,"),
         };
         let text = format!(
-            "{} message(s) of topic {:?} (seq {} to {}){others} are covered by no route: a mistyped topic, or a \
-             destination that is missing",
+            "{} message(s) of topic {:?} (seq {} to {}){others} match no destination. Hint: \
+             check for a mistyped topic or a missing destination",
             most.count, most.topic, most.first, most.last
         );
         self.alerts
@@ -218,7 +236,8 @@ impl Context {
         if lag >= limit {
             self.alerts.fire(AlertKind::Lag, Some(&self.name), || {
                 format!(
-                    "{:?} lags: its oldest message waits for {} s, more than {} s",
+                    "destination {:?} is lagging: its oldest message has waited {} s (threshold: \
+                     {} s)",
                     self.name,
                     lag.as_secs(),
                     limit.as_secs()
@@ -226,7 +245,7 @@ impl Context {
             });
         } else if lag < limit / 2 {
             self.alerts.resolve(AlertKind::Lag, Some(&self.name), || {
-                format!("{:?} has caught up", self.name)
+                format!("destination {:?} has caught up", self.name)
             });
         }
     }

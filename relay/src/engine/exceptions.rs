@@ -157,11 +157,15 @@ impl Engine {
             if self.keys.marker(key).is_some() {
                 return Err(super::unexpected(
                     "read parked messages",
-                    "a key with a marker has neither rows nor a stretch to re-read",
+                    "a key has a marker, but no parked rows and no range to re-read",
                 ));
             }
             // Somebody removed the rows: the count must not keep the key, and spin the loop.
-            tracing::warn!(topic = %key.topic, key = %key.key, "no parked rows, though some were counted");
+            tracing::warn!(
+                topic = %key.topic,
+                key = %key.key,
+                "a key's parked messages were counted, but their rows are missing"
+            );
             self.keys.no_rows_parked(key);
         }
         let now = self.context.clock.now();

@@ -44,8 +44,9 @@ impl Context {
         if since.elapsed() >= patience && self.health.hears(self.clock.boot(), patience) {
             self.alerts.fire(AlertKind::Outage, Some(&self.name), || {
                 format!(
-                    "{:?} stands still: {text}. Its store answers otherwise, and may say more in its own log. The cursor \
-                     waits; nothing is lost and no attempt is burnt",
+                    "destination {:?} is stalled: {text}. The store responds to other calls; its \
+                     log output may show the cause. The cursor does not advance; no messages are \
+                     lost and no retry attempts are used",
                     self.name
                 )
             });

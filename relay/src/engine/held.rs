@@ -85,7 +85,7 @@ impl Context {
         if is_total {
             self.meters.outages.increment(u64::from(!was_total));
             self.meters.outage.set(1.0);
-            let text = format!("its broker rejects every message: {}", held.last);
+            let text = format!("the broker rejects every message: {}", held.last);
             self.health.set(&self.name, Led::Outage { text });
         } else if was_total {
             self.meters.outage.set(0.0);
@@ -98,8 +98,9 @@ impl Context {
         }
         self.alerts.fire(AlertKind::Outage, Some(&self.name), || {
             format!(
-                "the broker of {:?} does not take some messages now, the last one of {}. They wait with \
-                 those of their keys, and burn no attempt; all others go on",
+                "destination {:?}: the broker is rejecting some messages, most recently for {}. \
+                 They and later messages with the same keys are held without using retry \
+                 attempts; all other messages are delivered",
                 self.name, held.last
             )
         });

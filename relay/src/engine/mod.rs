@@ -478,6 +478,6 @@ fn unexpected(context: &str, what: &str) -> Ended {
 fn publisher_died() -> Ended {
     unexpected(
         "publish",
-        "the publisher's task ended (a broker adapter panicked?)",
+        "the publisher task ended, possibly because a broker adapter panicked",
     )
 }

@@ -65,7 +65,7 @@ impl Context {
         let (text, now) = (cut(call.text), Instant::now());
         let mut guard = self.progress.outage.lock();
         let outage = guard.get_or_insert_with(|| {
-            tracing::warn!(destination = %self.name, error = text, "outage: the broker takes no messages");
+            tracing::warn!(destination = %self.name, error = text, "outage: broker unavailable");
             self.meters.outages.increment(1);
             Ongoing {
                 since: call.began,
@@ -94,7 +94,7 @@ impl Context {
         outage.text.clone_from(&text);
         drop(guard);
         self.meters.outage.set(1.0);
-        let text = format!("its broker takes none: {text}");
+        let text = format!("broker unavailable: {text}");
         self.health.set(&self.name, Led::Outage { text });
         self.watch_outage();
     }
@@ -106,7 +106,7 @@ impl Context {
         if let Some(Ongoing { text, .. }) = outage.as_ref().filter(lasts) {
             self.alerts.fire(AlertKind::Outage, Some(&self.name), || {
                 format!(
-                    "the broker of {:?} takes no messages: {text}. No messages are lost and no \
+                    "destination {:?}: broker unavailable: {text}. No messages are lost and no \
                      retry attempts are used",
                     self.name
                 )
@@ -119,7 +119,7 @@ impl Context {
         if self.progress.outage.lock().take().is_none() {
             return;
         }
-        tracing::info!(destination = %self.name, "the broker takes messages again");
+        tracing::info!(destination = %self.name, "broker available again");
         self.meters.outage.set(0.0);
         if !self.is_failing() {
             self.health.set(&self.name, Led::Running);

@@ -108,7 +108,7 @@ impl Context {
         self.progress.history().handovers += 1;
         let cause = self.health.outage_of(&self.name).unwrap_or_default();
         let cause = cause.trim_start_matches(GAVE_UP);
-        tracing::warn!(destination = %self.name, cause, "no progress: giving up the lease");
+        tracing::warn!(destination = %self.name, cause, "no progress: releasing the lease");
         let text = format!("{GAVE_UP}{cause}");
         self.alerts.fire(AlertKind::Outage, Some(&self.name), || {
             format!("destination {:?}: {text}", self.name)
@@ -117,7 +117,7 @@ impl Context {
     }
 }
 
-const GAVE_UP: &str = "the relay made no progress and gave up its lease: ";
+const GAVE_UP: &str = "the relay made no progress and released its lease: ";
 
 /// A call of the store, given up after `limit`. Whatever it was part of must be dropped then.
 pub(crate) async fn bounded_by<T>(
@@ -128,7 +128,7 @@ pub(crate) async fn bounded_by<T>(
     match tokio::time::timeout(limit, call).await {
         Ok(answer) => answer,
         Err(_) => Err(StoreError::Outage(
-            format!("`{what}` gave no answer within {limit:?}").into(),
+            format!("`{what}` timed out after {limit:?}").into(),
         )),
     }
 }

@@ -60,7 +60,7 @@ impl Engine {
             request = request.id,
             action = request.action.as_str(),
             messages = request.messages.len(),
-            "applied a request"
+            "applied an operator request"
         );
         self.commit_changes(changes);
         self.ledger.applied(request.id);

@@ -108,8 +108,8 @@ impl Planner<'_> {
 }
 
 /// What is said of an expired message of which nobody knows.
-const MAY_BE_SENT: &str =
-    "the relay before this one may have sent it in time: it died before it could say so";
+const MAY_BE_SENT: &str = "the previous relay may have sent it before it expired: that relay \
+     stopped before recording the result";
 
 /// Messages as they go to the broker; `None` of none.
 pub(crate) fn batch(

@@ -50,8 +50,8 @@ fn failure(flaw: &str) -> Failure {
     Failure {
         class: Class::Permanent,
         text: format!(
-            "{flaw}, so this row of the store is no message: it was not written by the outbox's functions. \
-             Discard it, or mend the row and resend it"
+            "invalid message row: {flaw}. The outbox's functions did not write it. Hint: discard \
+             it, or fix the row and resend it"
         ),
     }
 }

@@ -79,7 +79,7 @@ impl Listener for BoundedListener {
                     }
                 }
                 Err(error) => {
-                    tracing::warn!(%error, "an HTTP connection could not be accepted");
+                    tracing::warn!(%error, "failed to accept an HTTP connection");
                     sleep(HTTP_ACCEPT_PAUSE).await;
                 }
             }

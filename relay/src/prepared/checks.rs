@@ -47,7 +47,11 @@ impl Checker {
                 Ok(PREPARED_CHECKS_AT_ONCE) => continue,
                 Ok(_) => {}
                 Err(error) => {
-                    tracing::warn!(client = self.client.name(), %error, "nobody could be asked about prepared messages");
+                    tracing::warn!(
+                        client = self.client.name(),
+                        %error,
+                        "failed to check prepared messages"
+                    );
                 }
             }
             tokio::time::sleep(pause).await;
@@ -59,7 +63,7 @@ impl Checker {
         let name = self.client.name();
         let store = &self.options.store;
         let due = store.questions(name, PREPARED_CHECKS_AT_ONCE, PREPARED_CLAIM);
-        let questions = bounded_by(STORE_CALL_MAX, "look for undecided messages", due).await?;
+        let questions = bounded_by(STORE_CALL_MAX, "find undecided messages", due).await?;
         let count = questions.len();
         let mut asked = JoinSet::new();
         for question in questions {
@@ -68,7 +72,12 @@ impl Checker {
         while let Some(answered) = asked.join_next().await {
             // One that panicked is asked again like any other.
             if let Ok(Err(error)) = answered {
-                tracing::warn!(client = name, %error, "an answer about a prepared message was not noted; it is asked again");
+                tracing::warn!(
+                    client = name,
+                    %error,
+                    "failed to record the result of a prepared message's check; the check will be \
+                     repeated"
+                );
             }
         }
         Ok(count)
@@ -87,13 +96,15 @@ impl Checker {
         let problem = match answer {
             Ok(verdict) => match self.decide(&question, verdict).await {
                 Ok(()) => return Ok(()),
-                Err(error) => format!("it answered {word}, and we failed to {error}"),
+                Err(error) => {
+                    format!("the check URL returned {word}, but the relay failed to {error}")
+                }
             },
             Err(problem) => problem,
         };
         let put_off = self.put_off(&question, &problem);
         let noted = self.options.store.put_off(question.id, &put_off);
-        bounded_by(STORE_CALL_MAX, "note an answer", noted).await
+        bounded_by(STORE_CALL_MAX, "record a check URL's response", noted).await
     }
 
     async fn decide(&self, question: &Question, verdict: Verdict) -> Result<(), StoreError> {
@@ -103,7 +114,12 @@ impl Checker {
         if decided == Some(Verdict::Committed) {
             self.bell.ring();
         }
-        tracing::info!(client = self.client.name(), id = %question.id, answer = verdict.as_str(), "asked about a prepared message");
+        tracing::info!(
+            client = self.client.name(),
+            id = %question.id,
+            answer = verdict.as_str(),
+            "checked a prepared message"
+        );
         Ok(())
     }
 
@@ -112,7 +128,12 @@ impl Checker {
         let retry = &self.options.retry;
         let (checks, now) = (question.checks.max(1), Utc::now());
         let next = retry.next_attempt(checks, question.prepared_at, now, &mut rand::rng());
-        tracing::debug!(client = self.client.name(), id = %question.id, problem, "no verdict");
+        tracing::debug!(
+            client = self.client.name(),
+            id = %question.id,
+            problem,
+            "prepared message is still undecided"
+        );
         PutOff {
             wait: match next {
                 Some(_) => retry.jittered(checks, &mut rand::rng()),

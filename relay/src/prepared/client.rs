@@ -45,20 +45,21 @@ pub(super) struct Turn {
 pub enum InvalidPreparedClient {
     /// It could be guessed.
     #[error(
-        "token is {bytes} bytes long, at least {PREPARED_TOKEN_BYTES_MIN} are needed: `openssl rand -hex 32` makes one"
+        "token is {bytes} bytes long, but must be at least {PREPARED_TOKEN_BYTES_MIN}. Hint: \
+         generate one with `openssl rand -hex 32`"
     )]
     Token {
         /// Its length.
         bytes: usize,
     },
     /// It does not say for which message it is asked, or lets the id choose the host.
-    #[error("check_url needs {ID} in its path or query, where the id of the message goes")]
+    #[error("check_url needs {ID} in its path or query, as the placeholder for the message id")]
     NoId,
     /// Not a web address.
-    #[error("check_url is not a web address: it must start with https:// or http://")]
+    #[error("check_url is not a valid URL: it must start with https:// or http://")]
     Url,
     /// No TLS, or no client.
-    #[error("check_url cannot be asked: {0}")]
+    #[error("cannot create an HTTP client for check_url: {0}")]
     Client(String),
 }
 
@@ -120,7 +121,7 @@ impl PreparedClient {
     /// Waits until the store does less than [`PREPARED_REQUESTS_AT_ONCE`] things for it.
     pub(super) async fn store_turn(&self) -> OwnedSemaphorePermit {
         let turn = self.turns.clone().acquire_owned().await;
-        turn.expect("nobody closes it")
+        turn.expect("the semaphore is never closed")
     }
 
     /// Whether `token` is its own, in a time that tells nothing of where the two differ.
@@ -144,17 +145,17 @@ impl PreparedClient {
             .map_err(|e| unanswered(&e))?;
         let status = response.status();
         if !status.is_success() {
-            return Err(format!("it answered {status}"));
+            return Err(format!("the check URL returned {status}"));
         }
         let body = body(response).await?;
         let answer: Answer = serde_json::from_slice(&body).map_err(|_| {
-            "it answered something else than {\"state\": \"committed\", \"rolled_back\" or \"unknown\"}"
+            "the response is not {\"state\": \"committed\", \"rolled_back\" or \"unknown\"}"
                 .to_owned()
         })?;
         match answer.state {
             State::Committed => Ok(Verdict::Committed),
             State::RolledBack => Ok(Verdict::RolledBack),
-            State::Unknown => Err("it does not know yet".to_owned()),
+            State::Unknown => Err("the check URL returned the state \"unknown\"".to_owned()),
         }
     }
 }
@@ -205,7 +206,7 @@ async fn body(mut response: Response) -> Result<Vec<u8>, String> {
         body.extend_from_slice(&part);
         if body.len() > PREPARED_ANSWER_BYTES_MAX {
             return Err(format!(
-                "its answer is longer than {PREPARED_ANSWER_BYTES_MAX} bytes"
+                "the response is longer than {PREPARED_ANSWER_BYTES_MAX} bytes"
             ));
         }
     }
@@ -215,13 +216,13 @@ async fn body(mut response: Response) -> Result<Vec<u8>, String> {
 /// The URL is no part of the text.
 fn unanswered(error: &reqwest::Error) -> String {
     if error.is_timeout() {
-        return format!("no answer within {PREPARED_ANSWER_TIMEOUT:?}");
+        return format!("no response within {PREPARED_ANSWER_TIMEOUT:?}");
     }
     let mut cause: &dyn Error = error;
     while let Some(source) = cause.source() {
         cause = source;
     }
-    format!("no answer: {cause}")
+    format!("no response: {cause}")
 }
 
 #[cfg(test)]

@@ -47,7 +47,7 @@ impl PrepareRequest {
         match (Duration::from_secs(1)..=PREPARED_CHECK_AFTER_MAX).contains(&wait) {
             true => Ok(wait),
             false => Err(format!(
-                "check_after is {} seconds, allowed are 1 to {}",
+                "check_after is {} seconds, but must be 1 to {}",
                 wait.as_secs(),
                 PREPARED_CHECK_AFTER_MAX.as_secs()
             )),
@@ -65,7 +65,7 @@ impl PrepareRequest {
         ] {
             if let Some(time) = time.filter(|time| !(1970..=9999).contains(&time.year())) {
                 return Err(format!(
-                    "{name} is in the year {}, allowed are 1970 to 9999",
+                    "{name} is in the year {}, but must be in 1970 to 9999",
                     time.year()
                 ));
             }
@@ -80,7 +80,11 @@ impl PrepareRequest {
                 let bytes = bytes.map_err(|e| format!("payload_base64 is not base64: {e}"))?;
                 Message::bytes(self.topic, bytes)
             }
-            _ => return Err("give either payload, which is any JSON, or payload_base64".to_owned()),
+            _ => {
+                return Err(
+                    "set exactly one of payload (any JSON value) and payload_base64".to_owned(),
+                );
+            }
         };
         Ok(Message {
             id: self.id.unwrap_or(message.id),

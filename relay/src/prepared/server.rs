@@ -82,7 +82,7 @@ impl Server {
         let listener = BoundedListener::new(self.listener, PREPARED_CONNECTIONS_MAX);
         let served = axum::serve(listener, app).with_graceful_shutdown(stop.cancelled_owned());
         if let Err(error) = served.await {
-            tracing::error!(%error, "the HTTP server for prepared messages ended");
+            tracing::error!(%error, "the HTTP server for prepared messages stopped");
         }
     }
 }
@@ -105,13 +105,14 @@ impl FromRequestParts<Arc<Api>> for Caller {
             false => known,
         });
         let client = known.cloned().ok_or_else(|| {
-            let text = "no client has this token: send `Authorization: Bearer TOKEN`, with the token of a \
-                        [[prepared.client]] in the relay's configuration";
+            let text = "missing or unknown token. Hint: send `Authorization: Bearer TOKEN` with \
+                 the token of a [[prepared.client]] in the relay's configuration";
             Refusal::new(StatusCode::UNAUTHORIZED, text)
         })?;
         let turn = client.turn().await.ok_or_else(|| {
             let text = format!(
-                "client {:?} has {PREPARED_REQUESTS_MAX} requests here already: send it again when some are answered",
+                "client {:?} already has {PREPARED_REQUESTS_MAX} requests in progress. Hint: \
+                 retry when some have completed",
                 client.name()
             );
             Refusal::new(StatusCode::TOO_MANY_REQUESTS, text)
@@ -129,8 +130,10 @@ impl FromRequest<Arc<Api>> for Body {
     async fn from_request(request: Request, api: &Arc<Api>) -> Result<Self, Refusal> {
         let body = timeout(PREPARED_BODY_TIMEOUT, Bytes::from_request(request, api)).await;
         let body = body.map_err(|_| {
-            let text =
-                format!("the body took more than {PREPARED_BODY_TIMEOUT:?}: send it at once");
+            let text = format!(
+                "the request body did not arrive within {PREPARED_BODY_TIMEOUT:?}. Hint: \
+                     send it without pauses"
+            );
             Refusal::new(StatusCode::REQUEST_TIMEOUT, text)
         })?;
         body.map(Self).map_err(unread)
@@ -187,7 +190,7 @@ async fn to_the_end<T: Send + 'static>(
         work.await
     });
     worked.await.unwrap_or_else(|panic| {
-        let context = "answer a request".to_owned();
+        let context = "handle a request".to_owned();
         let source = panic.into();
         Err(StoreError::Other { context, source }.into())
     })
@@ -201,8 +204,8 @@ impl Api {
     /// What a client wants prepared, if it may have it.
     fn read(&self, client: &PreparedClient, body: &[u8]) -> Result<Prepare, Refusal> {
         let bad = |text: String| Refusal::new(StatusCode::BAD_REQUEST, text);
-        let request: PrepareRequest = serde_json::from_slice(body)
-            .map_err(|e| bad(format!("the body is not as it should be: {e}")))?;
+        let request: PrepareRequest =
+            serde_json::from_slice(body).map_err(|e| bad(format!("invalid request body: {e}")))?;
         let check_after = request.check_after().map_err(bad)?;
         let message = request.into_message().map_err(bad)?;
         message.validate().map_err(|error| match error {
@@ -236,13 +239,17 @@ impl Api {
             Preparation::Known(verdict) => Ok((StatusCode::OK, told(id, verdict))),
             Preparation::Taken => Err(Refusal::new(
                 StatusCode::CONFLICT,
-                format!("another message has the id {id}: give each its own, or none"),
+                format!(
+                    "a different message already has the id {id}. Hint: use a unique id for each \
+                     message, or omit the id"
+                ),
             )),
             Preparation::Full => Err(Refusal::new(
                 StatusCode::TOO_MANY_REQUESTS,
                 format!(
-                    "client {:?} has {} undecided messages, which is the limit: commit or roll back some, see that its \
-                     check URL answers, or raise prepared.undecided_max",
+                    "client {:?} has reached the limit of {} undecided messages. Hint: commit or \
+                     roll back some, make sure that its check URL responds, or raise \
+                     prepared.undecided_max",
                     client.name(),
                     prepare.undecided_max
                 ),
@@ -258,7 +265,8 @@ impl Api {
     ) -> Result<Json<Told>, Refusal> {
         let unknown = || {
             let text = format!(
-                "client {:?} has no prepared message {id:?}: look at the id; decided ones are forgotten after three days",
+                "client {:?} has no prepared message {id:?}. Hint: check the id. Committed and \
+                 rolled-back messages are deleted after three days",
                 client.name()
             );
             Refusal::new(StatusCode::NOT_FOUND, text)
@@ -270,7 +278,8 @@ impl Api {
         if verdict != wanted {
             let (is, not) = (verdict.as_str(), wanted.as_str());
             let text = format!(
-                "message {id} is {is} already, and cannot be {not} any more: its client said so before, or its check URL did"
+                "message {id} is already {is} and cannot be {not}: an earlier request or the \
+                 client's check URL decided it"
             );
             return Err(Refusal::new(StatusCode::CONFLICT, text));
         }
@@ -288,7 +297,7 @@ fn may_prepare(client: &PreparedClient, message: &Message) -> Result<(), Refusal
     }
     let allowed: Vec<&str> = topics.iter().map(TopicPattern::as_str).collect();
     let text = format!(
-        "client {:?} may not prepare messages of topic {:?}, only of {}: prepared.client.topics says so",
+        "client {:?} may not prepare messages of topic {:?}: prepared.client.topics allows only {}",
         client.name(),
         message.topic,
         allowed.join(", ")
@@ -299,15 +308,15 @@ fn may_prepare(client: &PreparedClient, message: &Message) -> Result<(), Refusal
 fn unread(rejection: BytesRejection) -> Refusal {
     if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE {
         let text = format!(
-            "the body is longer than {PREPARED_BODY_BYTES_MAX} bytes: put what is large elsewhere, and its place into the \
-             message"
+            "the request body is longer than {PREPARED_BODY_BYTES_MAX} bytes. Hint: store large \
+             data elsewhere, and put a reference to it in the message"
         );
         return Refusal::new(StatusCode::PAYLOAD_TOO_LARGE, text);
     }
     // Not the client's mistake, and it may send it again.
     Refusal::new(
         StatusCode::REQUEST_TIMEOUT,
-        "the body did not come whole: send it again",
+        "the request body is incomplete. Hint: send the request again",
     )
 }
 
@@ -327,9 +336,9 @@ impl Refusal {
 /// What the store says is for the relay's log: a client can only ask again.
 impl From<StoreError> for Refusal {
     fn from(error: StoreError) -> Self {
-        tracing::warn!(%error, "a request about a prepared message was not done");
-        let text = "the relay's store does not do this now, and the relay's log says why: send the request again, with \
-                    the same id";
+        tracing::warn!(%error, "a prepared-message request failed");
+        let text = "the relay's store cannot handle the request now; the relay's log output shows \
+             why. Hint: send the request again with the same id";
         Self::new(StatusCode::SERVICE_UNAVAILABLE, text)
     }
 }

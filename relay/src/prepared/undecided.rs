@@ -37,7 +37,7 @@ pub(super) async fn watch(
                     }
                 }
             }
-            Err(error) => tracing::debug!(%error, "nobody knows what is undecided"),
+            Err(error) => tracing::debug!(%error, "failed to count undecided messages"),
         }
         tokio::time::sleep(PREPARED_SURVEY.max(poll_idle)).await;
     }
@@ -73,20 +73,22 @@ fn tell(options: &PreparedOptions, alerts: &Alerts, undecided: &Undecided) {
     match (is_known, count, overdue) {
         (false, 1.., _) => alerts.fire(kind, of, || {
             format!(
-                "{count} prepared message(s) of client {client:?} are undecided, and it is not in the configuration any \
-                 more: nobody asks about them. Put it back until they are decided"
+                "{count} prepared message(s) of client {client:?} are undecided, and the relay \
+                 cannot check them because the client is no longer configured. Hint: restore the \
+                 client's configuration until they are decided"
             )
         }),
         (true, _, 1..) => alerts.fire(kind, of, || {
             format!(
-                "{overdue} prepared message(s) of client {client:?} stay undecided, the oldest for {age:.0} s: its check URL \
-                 does not say what became of them ({}). Nothing is lost, and it is asked on. See that it answers, or \
-                 commit or roll them back by hand",
-                last_answer.as_deref().unwrap_or("no answer")
+                "{overdue} prepared message(s) of client {client:?} are still undecided, the \
+                 oldest for {age:.0} s: the check URL has not reported an outcome ({}). No \
+                 messages are lost, and the relay keeps checking. Hint: fix the check URL, or \
+                 commit or roll back the messages manually",
+                last_answer.as_deref().unwrap_or("no response")
             )
         }),
         _ => alerts.resolve(kind, of, || {
-            format!("no message of client {client:?} is overdue any more")
+            format!("client {client:?} no longer has overdue prepared messages")
         }),
     }
 }

@@ -165,15 +165,15 @@ impl Triage {
         // A dropped `publish` leaves unknown what was stored. The same messages are tried again.
         let Ok(answer) = timeout(deadline, self.broker.publish(batch)).await else {
             self.state().window.timed_out(size, bytes);
-            return outage(format!("no answer within {deadline:.1?}"), true);
+            return outage(format!("no response within {deadline:.1?}"), true);
         };
         let given = answer.outcomes.len();
         if given != size {
-            let text = format!("the broker adapter gave {given} outcomes for {size} messages");
+            let text = format!("the broker adapter returned {given} outcomes for {size} messages");
             return outage(text, false);
         }
         if answer.stopped.is_none() && answer.outcomes.iter().all(|o| *o == Outcome::Untried) {
-            let text = format!("it took no message within {:?}", batch.patience);
+            let text = format!("the broker accepted no message within {:?}", batch.patience);
             return outage(text, true);
         }
         self.state()

@@ -62,7 +62,11 @@ async fn a_destination_that_lags_is_told_once_and_so_is_its_recovery() {
     pass(Duration::from_secs(900)).await;
     let told = firing(&bed, AlertKind::Lag);
     assert_eq!(told.len(), 1, "{told:?}");
-    assert!(told[0].text.contains("more than 300 s"), "{}", told[0].text);
+    assert!(
+        told[0].text.contains("threshold: 300 s"),
+        "{}",
+        told[0].text
+    );
     bed.broker.state().outage = false;
     bed.done().await;
     pass(AN_INTERVAL).await;
@@ -222,7 +226,7 @@ async fn a_consumer_that_does_not_apply_what_was_sent_is_told_of_by_one_relay() 
     let told = firing(&bed, AlertKind::Unapplied);
     assert_eq!(told.len(), 2, "{told:?}");
     assert!(
-        told[1].text.contains("nobody knows how far"),
+        told[1].text.contains("has been unknown for"),
         "{}",
         told[1].text
     );
@@ -382,7 +386,11 @@ async fn duplicates_that_nobody_has_sent_are_told_of_with_their_seq() {
     pass(AN_INTERVAL).await;
     let told = firing(&bed, kind);
     assert_eq!(told.iter().map(|a| a.count).sum::<u64>(), 2, "{told:?}");
-    assert!(told[0].text.contains("from seq 2"), "{}", told[0].text);
+    assert!(
+        told[0].text.contains("starting at seq 2"),
+        "{}",
+        told[0].text
+    );
     relay.stop().await;
 }
 

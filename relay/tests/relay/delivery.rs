@@ -172,7 +172,7 @@ async fn a_message_that_the_store_cannot_read_goes_dead_alone_and_no_broker_sees
     let row = bed.store.row("d", 3).expect("dead");
     assert_eq!((row.state, row.attempts), (DeliveryState::Dead, 1));
     let error = row.last_error.unwrap_or_default();
-    assert!(error.starts_with("its headers are odd"), "{error}");
+    assert!(error.contains("its headers are odd"), "{error}");
     let alerts = bed.alerts.of(AlertKind::Dead, AlertState::Firing);
     assert_eq!(alerts.len(), 1, "{alerts:?}");
 
@@ -426,7 +426,7 @@ async fn an_expired_message_that_a_dead_relay_may_have_sent_says_so() {
     assert!(
         row.last_error
             .expect("a text")
-            .contains("may have sent it in time")
+            .contains("may have sent it before it expired")
     );
     relay.stop().await;
 }

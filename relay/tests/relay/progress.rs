@@ -51,14 +51,11 @@ async fn leader_with_a_silent_session_hands_over_and_reports_it() {
     assert_eq!(owner(&bed).as_deref(), Some("b"));
     assert_eq!(bed.broker.seqs(), [1]);
     let alerts = bed.alerts.of(AlertKind::Outage, AlertState::Firing);
-    assert!(
-        alerts[0].text.contains("`poll` gave no answer"),
-        "{alerts:?}"
-    );
+    assert!(alerts[0].text.contains("`poll` timed out"), "{alerts:?}");
     let reports = bed.store.tables().reports.clone();
     let mut leads = reports.iter().filter_map(|r| r.destinations.get("d"));
     assert!(leads.any(
-        |lead| matches!(&lead.state, LeadState::Outage { text } if text.contains("gave up its lease"))
+        |lead| matches!(&lead.state, LeadState::Outage { text } if text.contains("released its lease"))
     ));
     first.stop().await;
     second.stop().await;

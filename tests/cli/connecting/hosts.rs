@@ -57,7 +57,7 @@ async fn silent_host_is_skipped_after_a_timeout_or_a_cancelled_attempt() {
     let silent = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = silent.local_addr().expect("an address");
     let error = failure(&format!("postgres://{address}/shop?connect_timeout=1")).await;
-    assert_eq!(error, format!("{address}: no answer within 1s"));
+    assert_eq!(error, format!("{address}: no response within 1s"));
 
     let url = server.url("postgres").replace('@', &format!("@{address},"));
     let sign = if url.contains('?') { '&' } else { '?' };

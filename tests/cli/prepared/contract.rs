@@ -121,27 +121,27 @@ async fn the_openapi_document_is_what_the_server_does() {
     let prepare = "/v1/prepared";
     let decide = |id: Uuid, verdict: &str| format!("/v1/prepared/{id}/{verdict}");
     for wrong in ["", "the-token-of-the-sho", "the-token-of-the-shoP"] {
-        asker.ask(wrong, "POST", prepare, &order, "no client has this token");
+        asker.ask(wrong, "POST", prepare, &order, "missing or unknown token");
         asker.ask(
             wrong,
             "POST",
             &decide(id, "commit"),
             "",
-            "no client has this token",
+            "missing or unknown token",
         );
         asker.ask(
             wrong,
             "POST",
             &decide(id, "rollback"),
             "",
-            "no client has this token",
+            "missing or unknown token",
         );
         asker.ask(
             wrong,
             "GET",
             "/v1/openapi.json",
             "",
-            "no client has this token",
+            "missing or unknown token",
         );
     }
     asker.ask(SHOP, "GET", "/v1/openapi.json", "", "3.1.0");
@@ -151,7 +151,7 @@ async fn the_openapi_document_is_what_the_server_does() {
         "POST",
         prepare,
         &invoice,
-        "only of orders.*: prepared.client.topics",
+        "prepared.client.topics allows only orders.*",
     );
     let key = order.replace("ann", "");
     asker.ask(SHOP, "POST", prepare, &key, "key is empty");
@@ -170,7 +170,7 @@ async fn the_openapi_document_is_what_the_server_does() {
         "POST",
         prepare,
         &order.replace("ann", "bob"),
-        "another message has the id",
+        "a different message already has the id",
     );
     asker.ask(SHOP, "POST", prepare, &order_of(2).to_string(), "prepared");
     asker.ask(
@@ -178,7 +178,7 @@ async fn the_openapi_document_is_what_the_server_does() {
         "POST",
         prepare,
         &order_of(3).to_string(),
-        "has 2 undecided messages, which is the limit",
+        "has reached the limit of 2 undecided messages",
     );
 
     // Others' messages are none.
@@ -197,7 +197,7 @@ async fn the_openapi_document_is_what_the_server_does() {
         "POST",
         &decide(id, "rollback"),
         "",
-        "is committed already",
+        "is already committed",
     );
     run(&world, "update outbox.prepared set state = 'prepared'").await;
     asker.ask(SHOP, "POST", &decide(id, "rollback"), "", "rolled_back");
@@ -206,7 +206,7 @@ async fn the_openapi_document_is_what_the_server_does() {
         "POST",
         &decide(id, "commit"),
         "",
-        "is rolled_back already",
+        "is already rolled_back",
     );
 
     run(&world, "alter table outbox.prepared rename to elsewhere").await;
@@ -240,13 +240,8 @@ async fn the_openapi_document_is_what_the_server_does() {
         ("POST", &decide(id, "rollback")),
         ("GET", "/v1/openapi.json"),
     ] {
-        asker.ask(SHOP, method, path, "", "64 requests here already");
+        asker.ask(SHOP, method, path, "", "64 requests in progress");
     }
-    asker.note(
-        "POST",
-        prepare,
-        answer(first),
-        "the body took more than 10s",
-    );
+    asker.note("POST", prepare, answer(first), "did not arrive within 10s");
     assert_eq!(asker.seen, documented(&document));
 }

@@ -144,7 +144,7 @@ async fn one_client_whose_commits_are_blocked_shuts_out_no_other() {
     let (status, told) = world.post(MAIL, "/v1/prepared", &order_of(2));
     assert_eq!(status, 201, "{told}");
     assert_eq!(world.decide(id, "commit").0, 503, "it is told to ask again");
-    world.says("Cure: end the transaction that holds it");
+    world.says("Hint: end the transaction that holds the lock");
     holder.rollback().await.expect("let go");
     assert_eq!(world.decide(id, "commit"), (200, json!("committed")));
 }
@@ -188,7 +188,7 @@ async fn a_check_url_that_gives_no_verdict_decides_nothing_and_somebody_is_told(
     for (id, says) in orders.iter().zip(answers) {
         world.service.will_say(*id, says);
     }
-    world.says("stay undecided, the oldest for ");
+    world.says("are still undecided, the oldest for ");
     let undecided = "select count(*) from outbox.prepared where state = 'prepared'";
     let undecided: i64 = sqlx::query_scalar(undecided)
         .fetch_one(world.database.pool())
@@ -198,7 +198,7 @@ async fn a_check_url_that_gives_no_verdict_decides_nothing_and_somebody_is_told(
     for id in &orders {
         world.service.will_say(*id, COMMITTED);
     }
-    world.says("no message of client \"shop\" is overdue any");
+    world.says("client \"shop\" no longer has overdue");
     let arrived: HashSet<Uuid> = world.arrived(orders.len()).into_iter().collect();
     assert_eq!(arrived, orders.into_iter().collect());
 }

@@ -21,8 +21,8 @@ async fn newer_or_corrupt_schema_is_rejected_and_left_unchanged() {
         (
             after_breaking,
             "newer",
-            format!("is at version {}, newer than the {ours}", next + 1),
-            "use a newer outbox",
+            format!("is at version {}, newer than version {ours}", next + 1),
+            "upgrade to an outbox release",
         ),
         (
             "update outbox._migrations set checksum = 'x' where version = 3".to_owned(),

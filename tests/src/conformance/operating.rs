@@ -328,7 +328,10 @@ pub async fn exceptions_are_filtered_and_paged(f: &dyn Fixture) {
     assert_eq!((dead_b[1].topic.as_str(), dead_b[1].attempts), ("t", 1));
     let unknown = admin.exceptions(&of(Some("c"), None, None, 0)).await;
     let unknown = unknown.expect_err("nothing found would read as all is well");
-    assert!(unknown.to_string().contains("there are a, b"), "{unknown}");
+    assert!(
+        unknown.to_string().contains("existing destinations: a, b"),
+        "{unknown}"
+    );
     let (mut paged, mut after) = (Vec::new(), None);
     loop {
         let page = admin.exceptions(&of(Some("a"), None, after, 4)).await;

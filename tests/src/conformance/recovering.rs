@@ -45,7 +45,10 @@ async fn doctor_errors(f: &dyn Fixture) -> Vec<String> {
 #[track_caller]
 fn assert_went_back<T>(result: Result<T, StoreError>) {
     let error = result.map(drop).expect_err("the sequence went back");
-    assert!(error.to_string().contains("sequence went back"), "{error}");
+    assert!(
+        error.to_string().contains("sequence moved backwards"),
+        "{error}"
+    );
 }
 
 /// The sequence is still below the cursor when the relay returns.

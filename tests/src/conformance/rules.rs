@@ -100,7 +100,7 @@ pub async fn names_are_validated_alike_by_declare_and_rename(f: &dyn Fixture) {
     let too_long = longest + "z";
     for (name, cause) in [
         ("", "0 bytes long"),
-        (too_long.as_str(), "64 bytes long, the limits are 1 and 63"),
+        (too_long.as_str(), "64 bytes long, but must be 1 to 63"),
         ("Orders", "at byte 0"),
         ("a.b", "at byte 1"),
         ("ab\0", "at byte 2"),
@@ -122,7 +122,7 @@ pub async fn rename_reports_its_errors_in_one_order(f: &dyn Fixture) {
     for (old, new, cause) in [
         ("unknown", "taken", "does not exist"),
         ("led", "taken", "already"),
-        ("led", "former", "now called \"taken\""),
+        ("led", "former", "renamed to \"taken\""),
         ("led", "free", "relay \"first\" leads"),
     ] {
         let error = f.admin().rename(old, new).await.expect_err("rejected");

@@ -72,7 +72,7 @@ async fn a_schema_of_another_version_prints_the_cure() {
         "INSERT INTO outbox_migrations VALUES (999, 'future', 0)",
     )
     .await;
-    let newer = "run a newer version of this program";
+    let newer = "upgrade to a newer outbox release";
     assert_schema(&f.store.check().await.expect_err("newer"), newer);
     assert_schema(&f.store.migrate().await.expect_err("newer"), newer);
     assert_schema(

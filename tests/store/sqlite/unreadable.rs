@@ -10,7 +10,10 @@ use super::fixture;
 
 /// Columns `id, topic, key, headers, created_at, expires_at`, and what is said of them.
 const ROWS: [(&str, &str); 7] = [
-    ("x'01', 't', 'k', null, 1, null", "its id has not 16 bytes"),
+    (
+        "x'01', 't', 'k', null, 1, null",
+        "its id is not 16 bytes long",
+    ),
     (
         "zeroblob(16), 't', cast(x'ff' as text), null, 1, null",
         "its key is not UTF-8",
@@ -21,11 +24,11 @@ const ROWS: [(&str, &str); 7] = [
     ),
     (
         "zeroblob(16), 't', 'k', '[1]', 1, null",
-        "its headers are no JSON object whose values are texts",
+        "its headers are not a JSON object of strings",
     ),
     (
         "zeroblob(16), 't', 'k', 'odd', 1, null",
-        "its headers are no JSON object whose values are texts",
+        "its headers are not a JSON object of strings",
     ),
     (
         "zeroblob(16), 't', 'k', null, -9223372036854775808, null",

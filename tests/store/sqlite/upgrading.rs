@@ -108,10 +108,11 @@ async fn assert_rejected(path: &Path, parts: &[&str]) {
 async fn newer_or_corrupt_file_is_rejected_and_left_unchanged() {
     let directory = tempfile::tempdir().expect("directory");
     let newer = release(10) + "insert into outbox_migrations values (99, '', 0)";
-    let versions = format!("version 99, this program knows only {SQLITE_VERSION}");
+    let versions =
+        format!("version 99, but this binary supports only up to version {SQLITE_VERSION}");
     assert_rejected(
         &file(&directory, &newer).await,
-        &[&versions, "run a newer version"],
+        &[&versions, "upgrade to a newer outbox"],
     )
     .await;
 
