@@ -30,7 +30,7 @@ pub async fn open(
         match ask(&*broker).await {
             Ok(()) => {}
             Err(CheckError::Unavailable(error)) => {
-                let text = "its broker takes no messages yet; starting all the same";
+                let text = "broker unavailable; starting anyway";
                 tracing::warn!(destination = name, error, "{text}");
             }
             Err(unfit) => return Err(refused(name, &unfit)),
@@ -144,7 +144,7 @@ fn check_folder(name: &str, folder: &Path) -> Result<(), Problem> {
 async fn ask(broker: &dyn Broker) -> Result<(), CheckError> {
     let checked = tokio::time::timeout(PATIENCE, broker.check()).await;
     checked.unwrap_or_else(|_| {
-        let text = format!("it does not answer within {PATIENCE:?}");
+        let text = format!("no response within {PATIENCE:?}");
         Err(CheckError::Unavailable(text))
     })
 }
@@ -162,9 +162,9 @@ fn check_exactly_once(destination: &str, capabilities: Capabilities) -> Result<(
     if capabilities.fences && capabilities.drops_duplicates {
         return Ok(());
     }
-    let text = "it has exactly_once = true, but a broker of this kind stores a message again when a relay that \
-                died sends it again. Cure: the bundled log, Kafka or a PostgreSQL table; or exactly_once = false \
-                and an inbox at its consumers";
+    let text = "exactly_once = true, but this kind of broker stores a duplicate when a relay \
+        crashes and resends a message. Hint: use the bundled broker, Kafka or a PostgreSQL \
+        table; or set exactly_once = false and use an inbox in the consumers";
     Err(Problem::new(Exit::Config, told(destination, text)))
 }
 

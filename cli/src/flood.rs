@@ -44,7 +44,7 @@ impl<S: Subscriber> Layer<S> for Flood {
             // It has a place of its own.
             tracing::warn!(
                 place = format!("{file}:{line}"),
-                "more than {LINES_MAX} lines a minute like the last one: the others are left out"
+                "more than {LINES_MAX} similar log lines in a minute: suppressing the rest"
             );
         }
         lines <= LINES_MAX

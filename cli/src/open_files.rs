@@ -18,6 +18,6 @@ pub fn raise_limit() {
         maximum: limit.maximum,
     };
     if let Err(error) = setrlimit(Resource::Nofile, raised) {
-        tracing::warn!(%error, wanted, "the limit of open files stays as it is");
+        tracing::warn!(%error, wanted, "cannot raise the limit of open files");
     }
 }

@@ -88,10 +88,10 @@ impl Output {
                   stage, done, total, ..
               }| {
             let what = match stage {
-                Stage::Checking => "looked at",
+                Stage::Checking => "checked",
                 Stage::Editing => "edited",
                 Stage::Sending => "sent",
-                Stage::Redriving => "put back",
+                Stage::Redriving => "redriven",
                 Stage::ReadingOutbox => "outbox",
                 Stage::ReadingLedger => "arrived",
                 _ => "done",

@@ -34,13 +34,13 @@ impl StoreUrl {
     /// # Errors
     /// Names the scheme that was found and those that are known.
     pub fn parse(url: &str) -> Result<Self, String> {
-        let known = "known are postgres://user@host/database and sqlite:path";
+        let known = "expected postgres://user@host/database or sqlite:path";
         if is_connection_string(url) {
             return match Connector::new(url) {
                 Ok(_) => Ok(Self::Postgres(url.to_owned())),
-                Err(ConnectError::Malformed(problem)) => {
-                    Err(format!("store.url: it is no address: {problem}: {known}"))
-                }
+                Err(ConnectError::Malformed(problem)) => Err(format!(
+                    "store.url: invalid connection string: {problem}: {known}"
+                )),
                 Err(error) => Err(format!("store.url: {error}")),
             };
         }
@@ -52,7 +52,7 @@ impl StoreUrl {
                 path => Ok(Self::Sqlite(PathBuf::from(path))),
             },
             Some((scheme, _)) if !scheme.contains('=') => {
-                Err(format!("store.url: no store is called {scheme:?}: {known}"))
+                Err(format!("store.url: unknown scheme {scheme:?}: {known}"))
             }
             _ => Err(format!(
                 "store.url: {:?} has no scheme: {known}",
@@ -172,7 +172,7 @@ mod tests {
             "postgres://h:port/x",
         ] {
             let error = StoreUrl::parse(wrong).expect_err(wrong);
-            assert!(error.contains("is no address: "), "{error}");
+            assert!(error.contains("invalid connection string: "), "{error}");
         }
     }
 

@@ -59,7 +59,8 @@ pub async fn find(
     let renamed = renamed(configuration, &stored).map(|(old, new)| Difference {
         destination: new.to_owned(),
         changes: vec![format!(
-            "it is new, and {old:?}, which has the same topics, is not in the configuration: a relay refuses to start"
+            "it is new, and {old:?}, which has the same topics, is not in the configuration, so \
+             the relay will not start"
         )],
     });
     let changes = |ours: &Destination| {

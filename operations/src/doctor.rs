@@ -52,18 +52,24 @@ async fn configuration(admin: &dyn Admin, configured: &Configuration) -> Option<
     let (severity, text, cure) = match texts.is_empty() {
         true if configured.from_file && !missing.is_empty() => {
             let missing = missing.join(", ");
-            let text = format!("nothing is delivered to {missing} until a relay starts with it");
+            let text = format!(
+                "nothing is delivered to {missing} until a relay starts with this configuration"
+            );
             (Severity::Ok, text, "")
         }
-        true => (Severity::Ok, "it says the same as the store".to_owned(), ""),
+        true => (
+            Severity::Ok,
+            "the configuration matches the store".to_owned(),
+            "",
+        ),
         false => (
             Severity::Warning,
             format!(
-                "a relay that starts with it would change {}",
+                "a relay with this configuration would change {}",
                 texts.join(". ")
             ),
-            "if this file is the newer one, start all relays with it; if it is the older one, replace it before \
-             a relay starts with it",
+            "if this file is current, restart all relays with it; if it is outdated, replace it \
+             before a relay starts with it",
         ),
     };
     Some(Finding {
@@ -116,8 +122,8 @@ fn with_cure(problem: &str) -> (&str, String) {
         Some((text, cure)) => (text, cure.to_owned()),
         None => (
             problem,
-            "mend what the broker's own words name; docs/brokers/README.md has a page for each kind, with its address, \
-             login and rights"
+            "fix the cause that the broker reports; docs/brokers/README.md describes the \
+             address, login and permissions for each broker"
                 .to_owned(),
         ),
     }

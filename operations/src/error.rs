@@ -32,7 +32,10 @@ pub enum Error {
     Reconcile(#[from] ReconcileError),
 
     /// A request selects no message.
-    #[error("{} at {destination:?}: no message matches. `outbox dead list` shows what there is", .action.as_str())]
+    #[error(
+        "{} at {destination:?}: no message matches. Hint: run `outbox dead list`",
+        .action.as_str()
+    )]
     NoMatch {
         action: RequestAction,
         destination: String,
@@ -41,7 +44,7 @@ pub enum Error {
     #[error("find message {0}: it does not exist, or is past its retention")]
     UnknownMessage(Uuid),
     /// A filter's time range is empty.
-    #[error("look for what failed between {from} and {to}: it ends before it begins")]
+    #[error("select failures between {from} and {to}: the range ends before it begins")]
     EmptyWindow {
         from: DateTime<Utc>,
         to: DateTime<Utc>,
@@ -49,7 +52,8 @@ pub enum Error {
 
     /// The text is not a JSON Patch.
     #[error(
-        "read the patch: {0}. It is a list of steps, as [{{\"op\":\"replace\",\"path\":\"/payload/amount\",\"value\":5}}]"
+        "read the patch: {0}. Hint: pass a JSON Patch array, such as \
+         [{{\"op\":\"replace\",\"path\":\"/payload/amount\",\"value\":5}}]"
     )]
     InvalidPatch(#[source] serde_json::Error),
     /// An edit cannot be applied to a message.
@@ -60,29 +64,30 @@ pub enum Error {
     NothingToEdit { destination: String },
 
     /// A trial selects no dead message.
-    #[error("try a message at {destination:?}: no dead message matches")]
+    #[error("start a trial resend at {destination:?}: no dead message matches")]
     NothingToTry { destination: String },
     /// A trial cannot start while other resends are queued.
     #[error(
-        "try a message at {destination:?}: {} others wait to be sent again. Cure: let the relay \
-         come to them, or `outbox resend --cancel`",
+        "start a trial resend at {destination:?}: {} other resends are queued. Hint: wait until \
+         the relay has processed them, or run `outbox resend --cancel`",
         thousands(*.others)
     )]
     ResendsQueued { destination: String, others: u64 },
     /// The first message of a trial was discarded during the trial.
     #[error(
-        "try message {id} at {destination:?}: somebody has discarded it meanwhile. Nothing else \
-         was sent again. Cure: repeat this"
+        "resend trial message {id} to {destination:?}: it was discarded during the trial. No \
+         other message was resent. Hint: repeat the command"
     )]
     TrialDiscarded { destination: String, id: Uuid },
     /// The first message of a trial was delivered, but the consumer did not apply it in time.
     #[error(
-        "see message {id} applied by {consumer:?}: it was sent, and is not in the inbox. `outbox \
-         dead letters` says whether it was given up. Nothing else was sent again"
+        "confirm that {consumer:?} applied message {id}: it was sent, but is not in the inbox. \
+         No other message was resent. Hint: run `outbox dead letters` to see whether it was \
+         dead-lettered"
     )]
     NotApplied { consumer: String, id: Uuid },
     /// A message of a trial failed again.
-    #[error("send message {id} to {destination:?} again: {}", line(.last_error))]
+    #[error("resend message {id} to {destination:?}: {}", line(.last_error))]
     FailedAgain {
         destination: String,
         id: Uuid,
@@ -90,24 +95,25 @@ pub enum Error {
     },
     /// No message of a trial was delivered within the timeout.
     #[error(
-        "send {} messages to {destination:?} again: nothing arrives. `outbox status` says why",
+        "resend {} messages to {destination:?}: timed out with no message delivered. Hint: run \
+         `outbox status` for the cause",
         thousands(*.left)
     )]
     Stalled { destination: String, left: u64 },
     /// A trial stopped after its first message, and cancelled the remaining resends.
-    #[error("{cause}. {} messages are left as they were", thousands(*.left))]
+    #[error("{cause}. The resend of {} messages was cancelled", thousands(*.left))]
     TrialStopped { cause: Box<Error>, left: u64 },
 
     /// A resent message is parked after a dead message with the same key.
     #[error(
-        "send message {id} to {destination:?} again: it waits behind a dead one of its key, which \
-         `outbox dead list -d {destination}` shows"
+        "resend message {id} to {destination:?}: a dead message with the same key blocks it. \
+         Hint: find that message with `outbox dead list -d {destination}`"
     )]
     KeyBlocked { destination: String, id: Uuid },
     /// A resent message is dead or expired.
     #[error(
-        "send message {id} to {destination:?} again: it is {state}: {}. `outbox dead groups` \
-         shows what else has failed",
+        "resend message {id} to {destination:?}: it is {state}: {}. Hint: run `outbox dead \
+         groups` to see other failures",
         line(.last_error)
     )]
     NotDelivered {
@@ -118,36 +124,40 @@ pub enum Error {
     },
 
     /// The dead letter is not in the inbox.
-    #[error("find dead letter {0}: `outbox dead letters --all` shows what there is")]
+    #[error("find dead letter {0}: it does not exist. Hint: run `outbox dead letters --all`")]
     UnknownLetter(i64),
     /// A dead letter's record cannot be published as an outbox message.
-    #[error("put back dead letter {id}: {reason}")]
+    #[error("redrive dead letter {id}: {reason}")]
     Unredrivable { id: i64, reason: String },
     /// The broker rejected a dead letter's record, after `redriven` others were published.
-    #[error("put back dead letter {id}: {failure}{}", others_back(*.redriven))]
+    #[error("redrive dead letter {id}: {failure}{}", others_back(*.redriven))]
     RedriveRejected {
         id: i64,
         failure: Failure,
         redriven: u64,
     },
     /// The broker stopped during a redrive, after `redriven` records were published.
-    #[error("put back dead letter {id}: {stopped}{}", others_back(*.redriven))]
+    #[error("redrive dead letter {id}: {stopped}{}", others_back(*.redriven))]
     RedriveStopped {
         id: i64,
         stopped: Stopped,
         redriven: u64,
     },
     /// A concurrent redrive used the same seq, so this record was not stored.
-    #[error("put back dead letter {id}: run it again{}", others_back(*.redriven))]
+    #[error(
+        "redrive dead letter {id}: it collided with a concurrent redrive{}. Hint: repeat the \
+         command",
+        others_back(*.redriven)
+    )]
     RedriveCollided { id: i64, redriven: u64 },
 
     /// A destination was paused for a rename and is still paused. `renaming` is set if the rename
     /// failed too.
     #[error(
-        "{}resume destination {destination:?}, which was paused to be renamed: {source}. Nothing \
-         is sent to it. Cure: `outbox destination list` says what it is called now, `outbox \
-         destination resume` lets it go on",
-        .renaming.as_ref().map_or_else(String::new, |error| format!("{error}. Then: "))
+        "{}resume destination {destination:?}, which was paused for the rename: {source}. It is \
+         still paused. Hint: find its current name with `outbox destination list`, then run \
+         `outbox destination resume`",
+        .renaming.as_ref().map_or_else(String::new, |error| format!("{error}. Then failed to "))
     )]
     NotResumed {
         destination: String,
@@ -155,39 +165,42 @@ pub enum Error {
         source: StoreError,
     },
     /// The caller cancelled the operation.
-    #[error("finish: a signal ended it. What was reported is done")]
+    #[error("finish: interrupted by a signal. Work that was already reported is complete")]
     Interrupted,
 
     /// The topic has no unrouted messages.
     #[error(
-        "find unrouted messages of topic {topic:?}: there are none. `outbox unrouted list` shows \
-         what there is"
+        "find unrouted messages of topic {topic:?}: there are none. Hint: run `outbox unrouted \
+         list`"
     )]
     NoUnrouted { topic: String },
     /// No destination covers the topic.
     #[error(
-        "send messages of topic {topic:?}: no destination covers it yet. Cure: add it to the \
-         topics of one in a relay's file, start that relay again, and repeat this; or name one \
-         with --destination"
+        "send messages of topic {topic:?}: no destination covers it yet. Hint: add it to a \
+         destination's `topics`, restart the relay and retry; or pass --destination"
     )]
     Uncovered { topic: String },
 
     /// The store has no destination to reconcile.
-    #[error("compare anything: the store has no destination yet. Cure: start `outbox relay`")]
+    #[error("reconcile: the store has no destinations yet. Hint: start `outbox relay`")]
     NoDestination,
     /// The destination to reconcile does not exist.
-    #[error("find destination {name:?}: there are {}", .known.join(", "))]
+    #[error("find destination {name:?}: the known destinations are {}", .known.join(", "))]
     UnknownDestination { name: String, known: Vec<String> },
     /// The store has several destinations and none was named.
-    #[error("choose a destination: name one with -d, of {}", .known.join(", "))]
+    #[error(
+        "choose a destination: the store has several. Hint: pass -d with one of {}",
+        .known.join(", ")
+    )]
     AmbiguousDestination { known: Vec<String> },
     /// The inbox has no consumer. The text follows the name of the inbox.
     #[error(
-        "no consumer has applied anything here. Cure: if one should have, name it with --consumer"
+        "no consumer has applied a message here. Hint: if one should have, pass its name with \
+         --consumer"
     )]
     NoConsumer,
     /// The inbox does not know the consumer. The text follows the name of the inbox.
-    #[error("it has no consumer {name:?}; there are {}", .known.join(", "))]
+    #[error("unknown consumer {name:?}; the known consumers are {}", .known.join(", "))]
     UnknownConsumer { name: String, known: Vec<String> },
 }
 
@@ -299,8 +312,8 @@ fn of_reconcile(error: &ReconcileError) -> ErrorKind {
 fn inbox_hint(error: &InboxAdminError) -> &'static str {
     match error {
         InboxAdminError::Missing(_) => {
-            ": no inbox is there. Cure: name the consumer's database with --store (and its schema \
-             with --schema); its inbox makes the tables by migrate()"
+            ": this database has no inbox. Hint: pass the consumer's database with --store, and \
+             its schema with --schema. The inbox's migrate() creates the tables"
         }
         _ => "",
     }
@@ -309,6 +322,6 @@ fn inbox_hint(error: &InboxAdminError) -> &'static str {
 fn others_back(redriven: u64) -> String {
     match redriven {
         0 => String::new(),
-        count => format!(" ({} others are back)", thousands(count)),
+        count => format!(" ({} others were redriven)", thousands(count)),
     }
 }

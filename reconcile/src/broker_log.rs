@@ -104,7 +104,8 @@ impl BrokerLog {
             self.heard = Instant::now();
         } else if self.heard.elapsed() > SILENCE_MAX {
             let text = format!(
-                "partition {} of {:?} gives nothing behind offset {from}, and does not say that it has ended",
+                "partition {} of {:?} returns no records after offset {from}, and does not \
+                 report its end",
                 partition.partition, partition.topic
             );
             return Err(SourceError::Outage(text));

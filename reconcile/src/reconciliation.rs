@@ -127,7 +127,8 @@ pub enum ReconcileError {
     },
     /// What does not fit into memory is sorted on the disk.
     #[error(
-        "sort messages in {folder}: {0}. Cure: let TMPDIR name a folder with room for 100 bytes a message",
+        "sort messages in {folder}: {0}. Hint: set TMPDIR to a directory with 100 bytes free per \
+         message",
         folder = std::env::temp_dir().display()
     )]
     Disk(#[from] io::Error),
@@ -178,19 +179,22 @@ impl Reconciliation {
             problem,
         };
         if since > extent.now || until > extent.now {
-            return Err(wrong(format!("it is {} now", extent.now)));
+            return Err(wrong(format!(
+                "the range extends past the store's current time, {}",
+                extent.now
+            )));
         }
         if since >= until {
-            return Err(wrong("it ends before it begins".to_owned()));
+            return Err(wrong("the range ends before it begins".to_owned()));
         }
         let mut notes = Vec::new();
         let retained = extent.retained_since.filter(|retained| *retained > since);
         if let Some(retained) = retained {
-            let gone = format!("the outbox retains nothing from before {retained}");
+            let gone = format!("the outbox retains no messages from before {retained}");
             if retained >= until {
                 return Err(wrong(gone));
             }
-            notes.push(format!("{gone}: what is older was not compared"));
+            notes.push(format!("{gone}, so older messages were not compared"));
         }
         let since = retained.unwrap_or(since);
         let late = TimeDelta::from_std(plan.late).unwrap_or(TimeDelta::MAX);
@@ -339,8 +343,8 @@ impl Reconciliation {
                 [] => continue,
             };
             self.notes.push(format!(
-                "{name} may miss messages{of} from before {held}: of what is not there and older, nobody can tell whether it \
-                 was removed or never came"
+                "{name} may have pruned messages{of} from before {held}, so older messages that \
+                 are absent count as unknown, not missing"
             ));
         }
         all

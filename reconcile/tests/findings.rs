@@ -223,7 +223,7 @@ async fn a_broker_has_at_once_what_was_sent_and_may_have_forgotten_the_oldest() 
         "{found:?}"
     );
     assert!(
-        careful.notes[0].contains("may miss messages from before"),
+        careful.notes[0].contains("may have pruned messages from before"),
         "{careful:?}"
     );
     let never_pruned = Plan {
@@ -251,7 +251,7 @@ async fn what_was_forgotten_of_one_topic_hides_no_loss_of_another() {
     assert_eq!(report.verdict(), Verdict::Ill);
     let note = &report.notes[0];
     assert!(
-        note.contains("may miss messages of topic odd from before"),
+        note.contains("may have pruned messages of topic odd from before"),
         "{note}"
     );
 }
@@ -322,7 +322,10 @@ async fn what_the_outbox_no_longer_retains_is_not_compared() {
     };
     let refused = Reconciliation::begin(early, &outbox, |_, _| {}).await;
     let refused = refused.err().expect("nothing is left of that").to_string();
-    assert!(refused.contains("retains nothing from before"), "{refused}");
+    assert!(
+        refused.contains("retains no messages from before"),
+        "{refused}"
+    );
     let half = reconcile(plan(), &mut outbox, true, Arrived::default())
         .await
         .report;

@@ -59,7 +59,7 @@ fn command_env_takes_names_and_never_repeats_a_value() {
 fn a_value_out_of_bounds_is_named_with_the_bounds() {
     check("[relay]\npage_rows = 0\n")
         .ended_with(CONFIG)
-        .complained("outbox.toml:2:13: page_rows is 0, allowed are 1 to 65536");
+        .complained("outbox.toml:2:13: page_rows is 0, but must be 1 to 65536");
     let largest = [("OUTBOX_RELAY_PAGE_ROWS", "65536")];
     Place::new()
         .run_with(&largest, &["config", "check"])
@@ -80,15 +80,15 @@ fn a_value_of_the_broker_out_of_bounds_is_named_with_the_bounds() {
     for (line, complaint) in [
         (
             "partitions = 0",
-            "2:14: partitions is 0, allowed are 1 to 100000",
+            "2:14: partitions is 0, but must be 1 to 100000",
         ),
         (
             "retention = \"1ms\"",
-            "2:13: retention is 1ms, allowed are 1s to 315360000s",
+            "2:13: retention is 1ms, but must be 1s to 315360000s",
         ),
         (
             "retention_bytes = 0",
-            "2:19: retention_bytes is 0, allowed are 1 to ",
+            "2:19: retention_bytes is 0, but must be 1 to ",
         ),
         (
             "advertise = \"http://localhost:9092\"",
@@ -100,19 +100,19 @@ fn a_value_of_the_broker_out_of_bounds_is_named_with_the_bounds() {
         ),
         (
             "connections_max = 0",
-            "2:19: connections_max is 0, allowed are 1 to 1000000",
+            "2:19: connections_max is 0, but must be 1 to 1000000",
         ),
         (
             "request_bytes_max = 1",
-            "2:21: request_bytes_max is 1, allowed are 65536 to 2147483647",
+            "2:21: request_bytes_max is 1, but must be 65536 to 2147483647",
         ),
         (
             "transaction_timeout_max = \"25d\"",
-            "2:27: transaction_timeout_max is 2160000s, allowed are 1s to 2073600s",
+            "2:27: transaction_timeout_max is 2160000s, but must be 1s to 2073600s",
         ),
         (
             "transactional_id_expiry = \"0s\"",
-            "2:27: transactional_id_expiry is 0ns, allowed are 1s to 315360000s",
+            "2:27: transactional_id_expiry is 0ns, but must be 1s to 315360000s",
         ),
         (
             "producer_expiry = \"1\"",
@@ -128,7 +128,7 @@ fn a_value_of_the_broker_out_of_bounds_is_named_with_the_bounds() {
     place
         .run_with(&variable, &["broker"])
         .ended_with(CONFIG)
-        .complained("OUTBOX_BROKER_PRODUCER_EXPIRY: producer_expiry is 5ms, allowed are 1s to");
+        .complained("OUTBOX_BROKER_PRODUCER_EXPIRY: producer_expiry is 5ms, but must be 1s to");
     place
         .run(&["broker", "--retention", "0s"])
         .ended_with(CONFIG)
@@ -140,7 +140,7 @@ fn two_destinations_of_one_name_are_refused_at_the_second() {
     let one = "[[destination]]\nname = \"a\"\ntopics = [\"*\"]\nbroker = \"log:./log\"\n";
     check(&format!("{one}{one}"))
         .ended_with(CONFIG)
-        .complained("outbox.toml:6:8: a second destination is named \"a\"");
+        .complained("outbox.toml:6:8: duplicate destination name \"a\"");
 }
 
 #[test]
@@ -170,10 +170,10 @@ fn a_wrong_variable_or_flag_is_named() {
         .complained("OUTBOX_RELAY_LISTEN: \"9187\" is not an address");
     let ran = place.run(&["relay", "--lease-ttl", "1ms"]);
     ran.ended_with(CONFIG)
-        .complained("--lease-ttl: lease_ttl is 1ms, allowed are 200ms to 600s");
+        .complained("--lease-ttl: lease_ttl is 1ms, but must be 200ms to 600s");
     let ran = place.run(&["status", "--store", "mysql://app:hunter2@localhost:1/x"]);
     ran.ended_with(CONFIG)
-        .complained("no store is called \"mysql\"");
+        .complained("unknown scheme \"mysql\"");
     assert!(!ran.stderr.contains("hunter2"), "{ran:?}");
 }
 
@@ -184,7 +184,7 @@ fn an_address_of_a_store_that_cannot_be_read_is_told_without_its_password() {
         let ran = place.run(&["status", "--store", url]);
         ran.ended_with(CONFIG)
             .complained("failed to read the configuration: store.url: ")
-            .complained("is no address: ");
+            .complained("invalid connection string: ");
         assert!(!ran.stderr.contains("hunter2"), "{ran:?}");
     }
 }
@@ -224,9 +224,8 @@ fn exactly_once_at_a_broker_that_cannot_is_told_by_whoever_is_asked() {
     let destination = "[[destination]]\nname = \"orders\"\ntopics = [\"*\"]\nexactly_once = true\n";
     let file = format!("{destination}broker = \"https://localhost:1/{{topic}}\"\n");
     place.write("outbox.toml", file);
-    let told =
-        "failed to open the broker of destination \"orders\": it has exactly_once = true, but";
-    let cure = "the bundled log, Kafka or a PostgreSQL table; or exactly_once = false";
+    let told = "failed to open the broker of destination \"orders\": exactly_once = true, but";
+    let cure = "use the bundled broker, Kafka or a PostgreSQL table; or set exactly_once = false";
     for command in [
         &["config", "check"][..],
         &["config", "check", "--connect"],
@@ -238,7 +237,7 @@ fn exactly_once_at_a_broker_that_cannot_is_told_by_whoever_is_asked() {
     let doctor = place.run(&["doctor"]);
     let found = &doctor.ended_with(1).stdout;
     assert!(
-        found.contains(told) && found.contains(&format!("cure: {cure}")),
+        found.contains(told) && found.contains(&format!("hint: {cure}")),
         "{found}"
     );
     let able = [
@@ -261,7 +260,10 @@ fn a_new_name_for_a_topic_that_no_pattern_covers_is_refused() {
     place
         .run(&["config", "check"])
         .ended_with(CONFIG)
-        .complained("destination \"a\": rename has topic \"odres.paid\", which none of its topics covers: orders.*");
+        .complained(
+            "destination \"a\": rename lists topic \"odres.paid\", which matches none of \
+            the destination's topics: orders.*",
+        );
     place.write("outbox.toml", file.replace("odres", "orders"));
     place.run(&["config", "check"]).ended_with(0);
 }
@@ -325,8 +327,8 @@ fn what_a_broker_would_refuse_is_refused_before_it_is_started() {
     place.write("outbox.toml", format!("{user}{rule}"));
     let checked = place.run(&["config", "check"]);
     let said = &checked.ended_with(0).stdout;
-    assert!(said.contains("user of the broker: shop"), "{said}");
-    let rule = "rule of the broker: shop: write; topics orders.*";
+    assert!(said.contains("broker user: shop"), "{said}");
+    let rule = "broker rule: shop: write; topics orders.*";
     assert!(said.contains(rule), "{said}");
 }
 
@@ -346,11 +348,11 @@ fn an_address_that_no_start_would_listen_to_is_refused_by_the_check() {
         ),
         (
             "[broker]\nhttp_listen = \"127.0.0.1:9092\"\n",
-            "listen on 127.0.0.1:9092: it is both broker.listen and broker.http_listen",
+            "listen on 127.0.0.1:9092: it is used by both broker.listen and broker.http_listen",
         ),
         (
             "[relay]\nlisten = \"[::1]:9187\"\n[prepared]\nlisten = \"[::1]:9187\"\n",
-            "listen on [::1]:9187: it is both relay.listen and prepared.listen",
+            "listen on [::1]:9187: it is used by both relay.listen and prepared.listen",
         ),
     ] {
         let place = Place::new();
@@ -403,7 +405,7 @@ fn every_setting_may_be_a_variable_and_means_the_same_as_in_the_file() {
         (
             "OUTBOX_RELAY_POLL_IDLE",
             "2h",
-            "poll_idle is 7200s, allowed are 50ms to 3600s",
+            "poll_idle is 7200s, but must be 50ms to 3600s",
         ),
         (
             "OUTBOX_BROKER_PARTITIONS",

@@ -426,7 +426,7 @@ fn a_check_tells_of_users_whom_no_rule_allows_anything() {
         place.write("outbox.toml", all);
         let checked = place.run(&["config", "check"]);
         let lines = checked.ended_with(0).stderr.lines();
-        let lines = lines.filter(|line| line.contains("may do nothing"));
+        let lines = lines.filter(|line| line.contains("has no permissions"));
         lines.map(|line| line.contains("bob")).collect::<Vec<_>>()
     };
     assert_eq!(told(Some("ada")), [true]);
@@ -452,14 +452,14 @@ fn users_are_taken_over_from_the_configuration_without_a_restart() {
     list("grace").ended_with(7).complained("grace");
     place.write("outbox.toml", user("ada") + "nonsense");
     served.broker.signal(rustix::process::Signal::HUP);
-    logged(&place, "all stays as it was");
+    logged(&place, "the previous one stays in effect");
     place.write("outbox.toml", user("ada"));
     list("ada").ended_with(0);
     let partitions = "[broker]\npartitions = 3\n".to_owned();
     place.write("outbox.toml", partitions + &user("ada") + &user("grace"));
     served.broker.signal(rustix::process::Signal::HUP);
     logged(&place, "reloaded users, rules and ");
-    let told = logged(&place, "only a restart takes it over ");
+    let told = logged(&place, "takes effect only after a restart ");
     assert_eq!(told, "setting=\"broker.partitions\"");
     list("grace").ended_with(0);
     served.terminate().ended_with(0);
@@ -501,7 +501,7 @@ fn publishers_are_listed_released_and_forgotten_over_the_network_and_in_the_fold
     assert_eq!(listed(served.run(&["publisher", "list"])), [Some(0)]);
     folder(&["forget", PUBLISHER])
         .ended_with(7)
-        .complained("Cure: stop the broker");
+        .complained("Hint: stop that broker");
     served
         .run(&["publisher", "release", PUBLISHER])
         .ended_with(0);

@@ -101,7 +101,7 @@ fn an_outage_is_seen_in_the_store_and_its_end_too() {
     );
     let text = place.run(&["status"]).stdout;
     assert!(
-        text.contains("OUTAGE: \"d\" stands still: broker unavailable"),
+        text.contains("OUTAGE: \"d\" is stalled: broker unavailable"),
         "{text}"
     );
     assert_complains(&place, "waiting", "broker unavailable");

@@ -127,7 +127,7 @@ fn a_broker_that_is_not_there_or_not_known_is_told() {
     place
         .run(&arguments("kafka://127.0.0.1:1"))
         .ended_with(3)
-        .complained("the demo needs the bundled log");
+        .complained("the demo needs the bundled broker");
 }
 
 /// Whoever runs it sees the very commands that mend it.
@@ -141,7 +141,7 @@ fn what_a_restored_consumer_has_lost_is_found_and_sent_again() {
         "restored from a backup",
         "$ outbox reconcile --since 1h",
         "--resend --yes",
-        "none of them twice",
+        "with no duplicates",
     ] {
         assert!(text.contains(line), "no {line:?} in {text}");
     }

@@ -94,7 +94,7 @@ fn the_doctor_tells_of_a_broker_that_is_away_in_its_own_words_and_where_to_read_
         .split_once("failed to open the broker of destination \"orders\": ")
         .expect(found);
     assert!(
-        cure.contains("cure: mend what the broker's own words name; docs/brokers/README.md"),
+        cure.contains("hint: fix the cause that the broker reports; docs/brokers/README.md"),
         "{found}"
     );
 }

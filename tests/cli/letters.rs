@@ -216,7 +216,7 @@ async fn those_of_one_cause_are_put_back_or_forgotten_together() {
     assert!(
         put["left"][0]["reason"]
             .to_string()
-            .contains("no message id"),
+            .contains("no message ID"),
         "{put}"
     );
     assert_eq!(counts(), [of(slow, 50), of(orders, 1)]);

@@ -83,7 +83,8 @@ fn tail_shows_the_last_records_while_the_log_is_open() {
     assert!(text.contains("orders.placed-0 offset 4"), "{text}");
     assert!(text.contains("value: order 8"), "{text}");
     let none = place.run(&["log", "tail", "--topic", "nothing"]);
-    none.ended_with(8).complained("none of that name");
+    none.ended_with(8)
+        .complained("does not exist in the broker log");
     let beyond = [
         "log",
         "tail",
@@ -92,7 +93,10 @@ fn tail_shows_the_last_records_while_the_log_is_open() {
         "--partition",
         "2",
     ];
-    place.run(&beyond).ended_with(8).complained("it has 2");
+    place
+        .run(&beyond)
+        .ended_with(8)
+        .complained("the topic has 2 partitions");
     drop(log);
 }
 
@@ -130,7 +134,7 @@ fn verify_tells_whether_the_folder_is_whole() {
     let place = Place::new();
     let log = fill(&place);
     let open = place.run(&["log", "verify"]);
-    open.ended_with(7).complained("Cure: stop the broker");
+    open.ended_with(7).complained("Hint: stop that broker");
     drop(log);
     let document = place.run(&["log", "verify", "--json"]).ended_with(0).json();
     assert_eq!(document["records"], 10);
@@ -148,7 +152,7 @@ fn verify_tells_whether_the_folder_is_whole() {
     assert!(path.ends_with("1/00000000000000000000.log"), "{path}");
     assert_eq!(document["damage"][0]["byte"], 0);
     let text = place.run(&["log", "verify"]).ended_with(1).stdout.clone();
-    assert!(text.contains("DAMAGED") && text.contains("cure"), "{text}");
+    assert!(text.contains("DAMAGED") && text.contains("hint"), "{text}");
     let nowhere = place.run(&["log", "verify", "--dir", "nowhere"]);
     nowhere.ended_with(8).complained("nowhere");
     for command in ["verify", "repair"] {

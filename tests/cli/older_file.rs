@@ -23,7 +23,7 @@ fn a_relay_that_changes_what_others_have_declared_says_so_and_a_person_can_ask_b
     });
     let doctor = place.run(&["doctor"]).stdout;
     assert!(
-        doctor.contains("configuration: it says the same"),
+        doctor.contains("configuration: the configuration matches"),
         "{doctor}"
     );
 
@@ -33,7 +33,7 @@ fn a_relay_that_changes_what_others_have_declared_says_so_and_a_person_can_ask_b
     let check = place.run(&["config", "check", "--connect"]);
     let told = &check.ended_with(0).stdout;
     assert!(
-        told.contains("NOT AS IN THE STORE") && told.contains(TAKEN),
+        told.contains("DIFFERS FROM THE STORE") && told.contains(TAKEN),
         "{told}"
     );
 
@@ -45,7 +45,7 @@ fn a_relay_that_changes_what_others_have_declared_says_so_and_a_person_can_ask_b
     });
     assert!(warning.contains("WARN"), "{warning}");
     assert!(
-        warning.contains("not that of the relays that run"),
+        warning.contains("differs from that of the running relays"),
         "{warning}"
     );
     first.terminate().ended_with(0);
@@ -98,7 +98,7 @@ fn a_destination_with_a_new_name_is_told_before_a_relay_starts() {
     configure("bills");
     for told in [&["doctor"][..], &["config", "check", "--connect"]] {
         let told = place.run(told).stdout;
-        assert!(told.contains("a relay refuses to start"), "{told}");
+        assert!(told.contains("the relay will not start"), "{told}");
     }
     place
         .run(&["relay"])

@@ -127,7 +127,7 @@ fn a_destination_is_paused_renamed_and_removed_under_its_relay() {
     place
         .run(&["relay"])
         .ended_with(REFUSED)
-        .complained("call it \"new\" there");
+        .complained("restore the name \"new\"");
     configure(&place, "newer", "[\"*\"]");
     place
         .run(&["relay"])
@@ -195,7 +195,7 @@ fn a_large_resend_says_its_number_first() {
     place
         .run(&resend)
         .ended_with(REFUSED)
-        .complained("send 30 messages to \"d\" again");
+        .complained("resend 30 messages to \"d\"");
     let preview = json(&place, &[&resend[..], &["--dry-run"]].concat());
     assert_eq!(
         (&preview["messages"], &preview["dry_run"]),

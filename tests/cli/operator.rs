@@ -45,7 +45,7 @@ fn a_store_is_adopted_only_when_somebody_says_so() {
     }
     let ran = place.run(&["adopt", "--yes"]);
     let said = &ran.ended_with(0).stdout;
-    assert!(said.contains("was at home in: store "), "{said}");
+    assert!(said.contains("previous location: store "), "{said}");
     assert!(said.contains("adopted"), "{said}");
 }
 

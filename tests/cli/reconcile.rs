@@ -233,7 +233,7 @@ async fn a_relay_compares_on_a_schedule_and_the_status_tells_what_is_missing() {
     let found = &status["destinations"][0]["reconciled"];
     assert_eq!(found["missing"], 7, "{status}");
     let status = place.run(&["status"]).ended_with(0).stdout.clone();
-    assert!(status.contains("7 messages were missing"), "{status}");
+    assert!(status.contains("had 7 missing"), "{status}");
     // What it names as the cure makes the same comparison.
     let again = place.run(&["reconcile", "--scheduled", "--json"]);
     assert_eq!(again.ended_with(1).json()["ledgers"][0]["missing"], 7);
@@ -276,20 +276,20 @@ fn what_another_system_lists_is_compared_and_a_stranger_is_told() {
         (
             &["--ids", "wrong.csv"][..],
             INPUT,
-            "line 2 of wrong.csv: \"abc\" is no UUID",
+            "line 2 of wrong.csv: \"abc\" is not a UUID",
         ),
         (
             &["--since", "1h", "--until", "2h"],
             CONFIG,
-            "it ends before it begins",
+            "the range ends before it begins",
         ),
-        (&["--since", "2100-01-01T00:00:00Z"], CONFIG, "now"),
+        (&["--since", "2100-01-01T00:00:00Z"], CONFIG, "current time"),
         (
             &["--inbox", "mysql://a@b/c"],
             CONFIG,
-            "no store is called \"mysql\"",
+            "unknown scheme \"mysql\"",
         ),
-        (&["-d", "refunds"], NOT_FOUND, "there are orders"),
+        (&["-d", "refunds"], NOT_FOUND, "destinations are orders"),
     ] {
         reconcile(&place, arguments)
             .ended_with(exit)

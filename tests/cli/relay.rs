@@ -45,7 +45,7 @@ fn without_any_configuration_it_delivers_to_the_log_in_its_own_folder() {
     );
     assert!(
         destination(&place).expect("a destination")["owner"].is_null(),
-        "handed over"
+        "leases released"
     );
 }
 

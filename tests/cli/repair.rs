@@ -182,7 +182,7 @@ async fn only_those_are_given_up_whose_number_was_shown() {
     let sent = "delete from outbox_delivery where seq > 12";
     sqlx::query(sent).execute(&pool).await.expect("written");
     let mut asked = place.start_at_a_terminal(&["dead", "discard", "-d", "orders", "--all"]);
-    asked.says("Give up 12 messages at \"orders\" for good? [y/N]");
+    asked.says("Permanently discard 12 messages at \"orders\"? [y/N]");
     let more = format!("{FAILED} where seq > 12");
     sqlx::query(sqlx::AssertSqlSafe(more))
         .execute(&pool)
@@ -226,7 +226,7 @@ async fn failures_are_picked_by_time_topic_key_and_text() {
         (
             &["--failed-between", "1h", "2h"],
             CONFIG,
-            "it ends before it begins",
+            "the range ends before it begins",
         ),
         (&["--failed-between", "1h"], USAGE, "2 values required"),
         (&["--since", "1h"], USAGE, "required"),
@@ -329,7 +329,7 @@ fn one_message_is_tried_before_the_others_which_stop_when_the_error_returns() {
     let slowly = place.run(&[&trial[..], &["--rate", "1"]].concat());
     slowly
         .ended_with(FAILED_AGAIN)
-        .complained("messages are left as they were");
+        .complained("messages was cancelled");
     assert_eq!(dead(), 6);
 
     receiver.takes.store(usize::MAX, Ordering::SeqCst);

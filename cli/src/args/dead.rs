@@ -22,40 +22,40 @@ pub enum Dead {
 /// The sub-commands about messages of the outbox.
 #[derive(Debug, Subcommand)]
 pub enum DeadMessages {
-    /// List messages that did not go through
+    /// List undelivered messages: dead, retrying, parked, scheduled, expired or discarded
     List(DeadList),
     /// Show one message and its state at every destination
     Show {
-        /// The message's id
+        /// Message ID
         id: Uuid,
     },
-    /// Tell why messages are dead: one line for each cause
+    /// Group dead messages by cause, one line for each
     Groups(DeadGroups),
-    /// Give dead messages a fresh set of attempts
+    /// Resend dead messages with a new set of retry attempts
     Resend(DeadResend),
-    /// Give dead messages up; their keys go on
+    /// Discard dead messages and unblock their keys
     Discard(DeadSelection),
-    /// Leave dead messages dead, but let their keys go on
+    /// Unblock the keys of dead messages; the messages stay dead
     Unblock(DeadSelection),
-    /// Mend what is wrong in dead messages, and send them again; the messages themselves stay as they are
+    /// Resend dead messages with an edited payload or headers; the originals are unchanged
     Edit(DeadEdit),
 }
 
 /// The sub-commands about records that a consumer gave up.
 #[derive(Debug, Subcommand)]
 pub enum Letters {
-    /// List the records that consumers gave up, from the inbox in the store
+    /// List consumers' dead letters; pass the consumer's database as --store
     #[command(name = "letters")]
     List(LettersList),
-    /// Show one of them, with what it says
+    /// Show one dead letter with its key, headers and payload
     #[command(name = "letter")]
     Show {
-        /// Its id, from the list
+        /// Dead letter ID, from `outbox dead letters`
         id: i64,
     },
-    /// Put records back at the end of their topics, and forget their dead letters
+    /// Republish dead letters at the end of their topics, then delete the letters
     Redrive(Redrive),
-    /// Forget dead letters with what they say; their records are not applied
+    /// Delete dead letters permanently, without applying them
     Forget(LetterSelection),
 }
 
@@ -63,19 +63,19 @@ pub enum Letters {
 #[derive(Debug, Default, Args)]
 #[group(id = "letter_filter", multiple = true)]
 pub struct LetterFilter {
-    /// Of this consumer only
+    /// Only this consumer
     #[arg(long)]
     pub consumer: Option<String>,
-    /// Those of one cause, as `outbox dead letters --groups` names it
+    /// Only this cause group, from `outbox dead letters --groups`
     #[arg(long)]
     pub group: Option<String>,
-    /// Of these topics, as orders.*
+    /// Only topics that match this pattern, such as 'orders.*'
     #[arg(long, value_name = "PATTERN")]
     pub topic: Option<TopicPattern>,
-    /// With this text in their error
+    /// Only letters whose error contains this text
     #[arg(long, value_name = "TEXT")]
     pub error: Option<String>,
-    /// That were given up within this time, as in --failed-between 3h 2h
+    /// Only letters that failed in this time range, such as --failed-between 3h 2h
     #[arg(long, num_args = 2, value_names = ["FROM", "TO"])]
     pub failed_between: Vec<Moment>,
 }
@@ -83,10 +83,10 @@ pub struct LetterFilter {
 /// Which dead letters.
 #[derive(Debug, Args)]
 pub struct LetterSelection {
-    /// Their ids, from the list
+    /// Dead letter IDs, from `outbox dead letters`
     #[arg(required_unless_present_any = ["all", "letter_filter"], conflicts_with_all = ["all", "letter_filter"])]
     pub ids: Vec<i64>,
-    /// Every one whose message was not applied since
+    /// Every dead letter whose message has not been applied since
     #[arg(long)]
     pub all: bool,
     /// Those that have this in common
@@ -103,7 +103,7 @@ pub struct Redrive {
     /// Which ones
     #[command(flatten)]
     pub selection: LetterSelection,
-    /// The log that the consumer reads: log:path or log://host:port
+    /// Broker that the consumer reads, such as log:path or log://host:port
     #[arg(long, value_name = "URL")]
     pub broker: String,
 }
@@ -114,16 +114,16 @@ pub struct LettersList {
     /// Which ones
     #[command(flatten)]
     pub filter: LetterFilter,
-    /// Not each of them, but why: one line for each cause
+    /// Group the letters by cause, one line for each
     #[arg(long, conflicts_with_all = ["after", "limit"])]
     pub groups: bool,
-    /// Also those whose message was sent again and applied since
+    /// Include letters whose message has since been resent and applied
     #[arg(long)]
     pub all: bool,
-    /// Behind this id: the last one of the page before
+    /// Start after this ID, the last one of the previous page
     #[arg(long, value_name = "ID", default_value_t = 0)]
     pub after: i64,
-    /// At most so many
+    /// Maximum number of letters
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub limit: u32,
 }
@@ -131,16 +131,16 @@ pub struct LettersList {
 /// `outbox dead list`
 #[derive(Debug, Args)]
 pub struct DeadList {
-    /// Of this destination only
+    /// Only this destination
     #[arg(long, short)]
     pub destination: Option<String>,
-    /// Which ones
+    /// Only messages in this state
     #[arg(long, value_enum, default_value_t = State::Dead)]
     pub state: State,
-    /// Behind this row, as SEQ/DESTINATION: what the page before says
+    /// Start after this row (SEQ/DESTINATION), as printed by the previous page
     #[arg(long, value_name = "ROW")]
     pub after: Option<ExceptionCursor>,
-    /// At most so many
+    /// Maximum number of rows
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub limit: u32,
 }
@@ -148,19 +148,19 @@ pub struct DeadList {
 /// States of a delivery row, and all of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum State {
-    /// Failed for good
+    /// Failed permanently
     Dead,
-    /// Tried again later
+    /// Waiting for the next retry
     Retrying,
-    /// Waits behind an earlier message of its key
+    /// Waiting for an earlier message with the same key
     Parked,
     /// Not due yet
     Scheduled,
-    /// Not delivered in time
+    /// Not delivered before its expiry
     Expired,
-    /// Given up by an operator
+    /// Discarded by an operator
     Discarded,
-    /// All of these
+    /// Any of these states
     All,
 }
 
@@ -182,7 +182,7 @@ impl State {
 /// `outbox dead groups`
 #[derive(Debug, Args)]
 pub struct DeadGroups {
-    /// Of this destination only
+    /// Only this destination
     #[arg(long, short)]
     pub destination: Option<String>,
     /// Which ones
@@ -194,19 +194,19 @@ pub struct DeadGroups {
 #[derive(Debug, Default, Args)]
 #[group(id = "filter", multiple = true)]
 pub struct DeadFilter {
-    /// Those of one cause, as `outbox dead groups` names it
+    /// Only this cause group, from `outbox dead groups`
     #[arg(long)]
     pub group: Option<String>,
-    /// Of these topics, as orders.*
+    /// Only topics that match this pattern, such as 'orders.*'
     #[arg(long, value_name = "PATTERN")]
     pub topic: Option<TopicPattern>,
-    /// Of this key
+    /// Only messages with this key
     #[arg(long)]
     pub key: Option<String>,
-    /// With this text in their last error
+    /// Only messages whose last error contains this text
     #[arg(long, value_name = "TEXT")]
     pub error: Option<String>,
-    /// That failed for good within this time, as in --failed-between 3h 2h
+    /// Only messages that became dead in this time range, such as --failed-between 3h 2h
     #[arg(long, num_args = 2, value_names = ["FROM", "TO"])]
     pub failed_between: Vec<Moment>,
 }
@@ -217,22 +217,22 @@ pub struct DeadResend {
     /// Which ones
     #[command(flatten)]
     pub selection: DeadSelection,
-    /// One first, and the others once that one has arrived; stop when the error returns
+    /// Resend one message first and the rest once it is delivered; stop if one fails again
     #[arg(long, conflicts_with_all = ["ids", "dry_run"])]
     pub trial: bool,
-    /// With --trial: and was applied, by the inbox in postgres://… or sqlite:…
+    /// With --trial: also wait until this inbox (postgres://… or sqlite:…) has applied it
     #[arg(long, value_name = "URL", requires = "trial", requires = "consumer")]
     pub inbox: Option<String>,
-    /// Schema of the inbox on Postgres [default: that of the store]
+    /// PostgreSQL schema of the inbox [default: the store's schema]
     #[arg(long, value_name = "NAME", requires = "inbox")]
     pub inbox_schema: Option<String>,
-    /// The consumer that is to apply it
+    /// With --inbox: the consumer that must apply the first message
     #[arg(long, value_name = "NAME", requires = "inbox")]
     pub consumer: Option<String>,
-    /// With --trial: of the others at most so many a second [default: 100]
+    /// With --trial: maximum messages per second after the first [default: 100]
     #[arg(long, requires = "trial", value_name = "MESSAGES", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub rate: Option<u32>,
-    /// With --trial: so long nothing may arrive
+    /// With --trial: abort if no message is delivered for this long
     #[arg(long, requires = "trial", value_name = "TIME", default_value = "5m")]
     pub patience: Span,
 }
@@ -243,8 +243,8 @@ pub struct DeadEdit {
     /// Which ones
     #[command(flatten)]
     pub selection: DeadSelection,
-    /// What to change, as a JSON Patch of {"payload":…,"headers":…}, or @FILE with one [default: one message is opened
-    /// in $VISUAL or $EDITOR]
+    /// JSON Patch for {"payload":…,"headers":…}, or @FILE [default: open one message in $VISUAL or
+    /// $EDITOR]
     #[arg(long, value_name = "STEPS")]
     pub patch: Option<String>,
 }
@@ -252,25 +252,25 @@ pub struct DeadEdit {
 /// Which dead messages.
 #[derive(Debug, Args)]
 pub struct DeadSelection {
-    /// At this destination
+    /// Destination name
     #[arg(long, short)]
     pub destination: String,
-    /// These messages
+    /// Message IDs
     #[arg(required_unless_present_any = ["all", "filter"], conflicts_with_all = ["all", "filter"])]
     pub ids: Vec<Uuid>,
-    /// Every dead one of the destination
+    /// Every dead message of the destination
     #[arg(long)]
     pub all: bool,
     /// Those that have this in common
     #[command(flatten)]
     pub filter: DeadFilter,
-    /// Of those only what was created since, as 1h or 2026-01-31T12:00:00Z
+    /// Only messages created since this time, such as 1h or 2026-01-31T12:00:00Z
     #[arg(long, conflicts_with = "ids", value_name = "TIME")]
     pub since: Option<Moment>,
-    /// Of those only what was created before
+    /// Only messages created before this time
     #[arg(long, conflicts_with = "ids", value_name = "TIME")]
     pub until: Option<Moment>,
-    /// Expired ones as well
+    /// Include expired messages
     #[arg(long, conflicts_with = "ids")]
     pub expired: bool,
     /// How to go about it: a discard of more than single messages asks

@@ -24,7 +24,7 @@ pub use remote::{
     TopicAlter, TopicCommand, TopicCreate,
 };
 
-/// Transactional outbox: commits a message with your row, delivers it, applies it once.
+/// Transactional outbox: commit a message with your data, deliver it, apply it once.
 #[derive(Debug, Parser)]
 #[command(
     name = "outbox",
@@ -44,16 +44,16 @@ pub struct Cli {
 /// Options of every command.
 #[derive(Debug, Args)]
 pub struct Global {
-    /// Configuration file [default: outbox.toml when it is there; variable: OUTBOX_CONFIG]
+    /// Configuration file [default: outbox.toml if it exists; variable: OUTBOX_CONFIG]
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Store, as postgres://user@host/database or sqlite:path [variable: OUTBOX_STORE_URL]
+    /// Database URL: postgres://user@host/db or sqlite:path [variable: OUTBOX_STORE_URL]
     #[arg(long, global = true, value_name = "URL")]
     pub store: Option<String>,
-    /// Schema of the outbox's tables on Postgres [variable: OUTBOX_STORE_SCHEMA]
+    /// PostgreSQL schema of the outbox tables [variable: OUTBOX_STORE_SCHEMA]
     #[arg(long, global = true, value_name = "NAME")]
     pub schema: Option<String>,
-    /// Print one JSON document instead of text; errors become JSON on stderr
+    /// Print one JSON document instead of text, and errors as JSON on stderr
     #[arg(long, global = true)]
     pub json: bool,
 }
@@ -61,73 +61,73 @@ pub struct Global {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a little system in this process, kill its relay on the way, and show the ledger
+    /// Run a self-contained demo that kills its relay and checks that nothing is lost
     Demo(Demo),
-    /// Deliver what is pending, until SIGTERM or SIGINT
+    /// Deliver pending messages to their brokers until SIGTERM or SIGINT
     Relay(Relay),
-    /// Serve the bundled log to Kafka clients, until SIGTERM or SIGINT
+    /// Run the bundled Kafka-compatible broker until SIGTERM or SIGINT
     Broker(Broker),
-    /// List, create, change and delete topics of a running broker
+    /// List, create, describe, alter or delete topics
     Topic(Topic),
-    /// Look at consumer groups of a running broker, move or delete them
+    /// Inspect, reset, drain or delete consumer groups
     Group(Group),
-    /// Look at the publishers of a log (the relays' destinations), lift a fence, or forget one
+    /// List, release or delete publishers (the broker's state for each destination)
     Publisher(Publisher),
-    /// Create or upgrade the schema
+    /// Create or upgrade the database schema
     Migrate(Migrate),
-    /// Enqueue a file of JSON lines, a JSON array or CSV; when repeated, resume where it stopped
+    /// Enqueue messages from a JSON or CSV file; a repeated run resumes where it stopped
     Send(Send),
-    /// Show backlog, age and exceptions of each destination
+    /// Show the backlog, throughput and failures of each destination
     Status,
-    /// Look at messages that did not go through, and decide about them
+    /// Inspect, resend, edit or discard dead messages and consumers' dead letters
     #[command(subcommand)]
     Dead(Dead),
-    /// Send messages again, whatever became of them: single ones, or a stretch of history
+    /// Resend messages by ID or replay a time range, even if already delivered
     #[command(visible_alias = "replay")]
     Resend(Resend),
-    /// Compare what was committed with what has arrived, and send exactly what is missing
+    /// Find committed messages that did not arrive, and optionally resend them
     Reconcile(Reconcile),
-    /// Look at the store's destinations; pause, rename or remove one
+    /// List, pause, resume, rename or remove destinations
     #[command(subcommand)]
     Destination(Destination),
-    /// Look at messages that no destination covered, and decide about them
+    /// List, deliver or dismiss messages whose topic no destination covered
     #[command(subcommand)]
     Unrouted(Unrouted),
-    /// Show who has decided what: resends, discards, pauses and the like
+    /// Show the audit log of resends, discards, pauses and other operator actions
     Audit(Audit),
-    /// Declare that this store, a copy or promotion, is now the one
+    /// Make this copied or promoted store the authoritative one
     Adopt(Consent),
-    /// Look for everything that is known to hurt
+    /// Check the store, relays and brokers for known problems
     Doctor,
-    /// Ask the relay or broker of this machine whether it is alive: the health check of a container
+    /// Check that the local relay or broker is alive, for container health checks
     Health(Health),
-    /// Look into the folder of the bundled log, and repair it
+    /// Inspect, verify or repair the broker's data directory
     #[command(subcommand)]
     Log(LogCommand),
-    /// Look at the configuration
+    /// Validate and show the configuration
     #[command(subcommand)]
     Config(Config),
-    /// Print the script by which a shell completes commands and flags
+    /// Print a shell completion script
     Completions(Completions),
 }
 
 /// `outbox demo`
 #[derive(Debug, Args)]
 pub struct Demo {
-    /// Order transactions to try
+    /// Number of order transactions
     #[arg(long, default_value_t = 1_500, value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub orders: u32,
-    /// Deliver to the broker there, as log://127.0.0.1:9092, into a topic of the demo's own which is
-    /// deleted in the end [default: a log in this process]
+    /// Use a temporary topic on a running broker, such as log://127.0.0.1:9092 [default: an
+    /// in-process broker log]
     #[arg(long, value_name = "URL")]
     pub broker: Option<String>,
-    /// Seed of customers, amounts, roll-backs and kills [default: random, printed]
+    /// Random seed for customers, amounts, rollbacks and kills [default: random, printed]
     #[arg(long)]
     pub seed: Option<u64>,
-    /// Another story: a consumer's database is set back, and what it has lost is found and sent again
+    /// Restore a consumer's database from a backup, then detect and resend the lost messages
     #[arg(long, conflicts_with = "broker")]
     pub incident: bool,
-    /// Leave its files there, in a new folder, to try the commands on them
+    /// With --incident: keep the files in this new directory, to try commands on them
     #[arg(long, value_name = "FOLDER", requires = "incident")]
     pub keep: Option<PathBuf>,
 }
@@ -135,22 +135,22 @@ pub struct Demo {
 /// `outbox relay`
 #[derive(Debug, Default, Args)]
 pub struct Relay {
-    /// Name of this relay among its peers [default: host and a random part]
+    /// Unique name of this relay [default: host name and a random suffix]
     #[arg(long)]
     pub name: Option<String>,
-    /// Serve /livez, /readyz and /metrics here, such as 127.0.0.1:9464
+    /// Serve /livez, /readyz and /metrics at this address, such as 127.0.0.1:9187
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
-    /// A relay that did not beat for so long is dead [default: 5s]
+    /// Other relays take over after this long without a heartbeat [default: 5s]
     #[arg(long, value_name = "TIME")]
     pub lease_ttl: Option<String>,
-    /// Most messages of a page
+    /// Maximum messages per page (one read from the store)
     #[arg(long, value_name = "ROWS")]
     pub page_rows: Option<String>,
-    /// Most payload bytes of a page
+    /// Maximum payload bytes per page
     #[arg(long, value_name = "BYTES")]
     pub page_bytes: Option<String>,
-    /// How long messages stay readable once delivered [default: 7d]
+    /// How long delivered messages are kept [default: 7d]
     #[arg(long, value_name = "TIME")]
     pub retention: Option<String>,
 }
@@ -158,25 +158,25 @@ pub struct Relay {
 /// `outbox broker`
 #[derive(Debug, Default, Args)]
 pub struct Broker {
-    /// Folder of the log; created when it is not there [default: ./outbox-data/log]
+    /// Data directory; created if it does not exist [default: ./outbox-data/log]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<String>,
-    /// Where clients connect; port 0 takes a free one [default: 127.0.0.1:9092]
+    /// Listen address for clients; port 0 picks a free port [default: 127.0.0.1:9092]
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
-    /// Host and port that clients are told to connect to [default: the address of --listen]
+    /// Host and port advertised to clients [default: the --listen address]
     #[arg(long, value_name = "HOST:PORT")]
     pub advertise: Option<String>,
-    /// Partitions of a topic when the client names no number [default: 16]
+    /// Default number of partitions of a new topic [default: 16]
     #[arg(long, value_name = "COUNT")]
     pub partitions: Option<String>,
-    /// How long a topic keeps records when the client names no time [default: for ever]
+    /// Default retention time of a new topic [default: unlimited]
     #[arg(long, value_name = "TIME")]
     pub retention: Option<String>,
-    /// Serve /livez, /readyz and /metrics here, such as 127.0.0.1:9464
+    /// Serve /livez, /readyz and /metrics at this address, such as 127.0.0.1:9464
     #[arg(long, value_name = "ADDRESS")]
     pub http_listen: Option<String>,
-    /// Serve anybody who reaches an address other than a loopback one, without authentication
+    /// Allow unauthenticated clients on a non-loopback address
     #[arg(long)]
     pub allow_anonymous_network: bool,
 }
@@ -184,13 +184,14 @@ pub struct Broker {
 /// `outbox migrate`
 #[derive(Debug, Args)]
 pub struct Migrate {
-    /// Change nothing: print the SQL for PostgreSQL, to be run by psql or another tool in one transaction
+    /// Print the PostgreSQL script instead of running it; run the script in one transaction
     #[arg(long)]
     pub print: bool,
-    /// With --print: from this version of the schema on, as a script for an upgrade [default: 0, from nothing]
+    /// With --print: the schema version to upgrade from; 0 creates a new schema
     #[arg(long, requires = "print", value_name = "VERSION", default_value_t = 0)]
     pub from: u32,
-    /// Go on although the schema, or something in it, belongs to this role: what it has put there runs with your rights
+    /// Continue although this role owns the schema or objects in it; their code runs with your
+    /// privileges
     #[arg(long, value_name = "ROLE")]
     pub trust_owner: Option<String>,
 }
@@ -211,16 +212,16 @@ pub struct Send {
     /// Field that holds each message's topic; /a/b for a nested one
     #[arg(long, value_name = "FIELD")]
     pub topic_field: Option<String>,
-    /// Stands before what --topic-field holds
+    /// Prefix for the value of --topic-field
     #[arg(long, value_name = "TEXT", requires = "topic_field")]
     pub topic_prefix: Option<String>,
-    /// Makes what --topic-field holds lower-case
+    /// Convert the value of --topic-field to lower case
     #[arg(long, requires = "topic_field")]
     pub topic_lowercase: bool,
-    /// Field that holds each message's key; null is no key; /a/b for a nested one
+    /// Field that holds each message's key; null means no key; /a/b for a nested one
     #[arg(long, value_name = "FIELD")]
     pub key_field: Option<String>,
-    /// A value of --key-field that stands for "no key", such as NA
+    /// Value of --key-field that means "no key", such as NA
     #[arg(long, value_name = "VALUE", requires = "key_field")]
     pub key_none: Option<String>,
     /// Field that holds each message's ID; a value that is not a UUID gives a stable UUID
@@ -254,13 +255,13 @@ fn delimiter(text: &str) -> Result<u8, &'static str> {
 /// `outbox log`
 #[derive(Debug, Subcommand)]
 pub enum LogCommand {
-    /// Print the last records of a topic, as of now
+    /// Print the latest records of a topic
     Tail(LogTail),
-    /// Look for the records of a message or a key
+    /// Find records by message ID or key
     Find(LogFind),
-    /// Check every byte of a log that is not open
+    /// Check every byte of a broker log; the broker must be stopped
     Verify(LogFolder),
-    /// Bring back what is whole of a log that is damaged
+    /// Recover the intact data of a corrupt broker log
     Repair(LogFolder),
 }
 
@@ -278,7 +279,7 @@ impl LogCommand {
 /// Where a log is.
 #[derive(Debug, Args)]
 pub struct LogFolder {
-    /// The log's folder [default: broker.data_dir]
+    /// Data directory of the broker log [default: broker.data_dir]
     #[arg(long, value_name = "FOLDER")]
     pub dir: Option<PathBuf>,
 }
@@ -288,13 +289,13 @@ pub struct LogFolder {
 pub struct LogTail {
     #[command(flatten)]
     pub folder: LogFolder,
-    /// Of this topic
+    /// Topic name
     #[arg(long, short)]
     pub topic: String,
-    /// Of this partition only
+    /// Only this partition
     #[arg(long, short)]
     pub partition: Option<u32>,
-    /// So many records
+    /// Number of records
     #[arg(long, short = 'n', default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub lines: u32,
 }
@@ -304,19 +305,19 @@ pub struct LogTail {
 pub struct LogFind {
     #[command(flatten)]
     pub folder: LogFolder,
-    /// The message's id: the header ce_id
+    /// Message ID (the ce_id header)
     #[arg(long, required_unless_present = "key", conflicts_with = "key")]
     pub id: Option<String>,
-    /// The record's key
+    /// Record key
     #[arg(long)]
     pub key: Option<String>,
-    /// In this topic only
+    /// Only this topic
     #[arg(long, short)]
     pub topic: Option<String>,
-    /// Not older than this, as 1h or 2026-01-31T12:00:00Z
+    /// Only records since this time, such as 1h or 2026-01-31T12:00:00Z
     #[arg(long, value_name = "TIME")]
     pub since: Option<Moment>,
-    /// At most so many
+    /// Maximum number of records
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub limit: u32,
 }
@@ -324,7 +325,7 @@ pub struct LogFind {
 /// `outbox health`
 #[derive(Debug, Args)]
 pub struct Health {
-    /// Where it serves /livez, whatever is configured [default: relay.listen, or else broker.http_listen]
+    /// Address that serves /livez [default: relay.listen, or else broker.http_listen]
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<Address>,
 }
@@ -332,21 +333,21 @@ pub struct Health {
 /// `outbox completions`
 #[derive(Debug, Args)]
 pub struct Completions {
-    /// For this shell
+    /// Shell to print the script for
     pub shell: Shell,
 }
 
 /// `outbox config`
 #[derive(Debug, Subcommand)]
 pub enum Config {
-    /// Read every layer and print what is in force
+    /// Validate the configuration and print the effective settings
     Check(ConfigCheck),
 }
 
 /// `outbox config check`
 #[derive(Debug, Args)]
 pub struct ConfigCheck {
-    /// Also ask the store and each broker, as a relay would, whether it could start
+    /// Also connect to the store and each broker to check that a relay could start
     #[arg(long)]
     pub connect: bool,
 }

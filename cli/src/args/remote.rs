@@ -9,22 +9,22 @@ use crate::time::Moment;
 /// Which running broker, and as whom.
 #[derive(Debug, Args)]
 pub struct Remote {
-    /// Address of the broker [default: the one that `outbox broker` would advertise]
+    /// Broker address [default: broker.advertise, or else broker.listen]
     #[arg(long, global = true, value_name = "HOST:PORT")]
     pub broker: Option<String>,
-    /// Encrypt the connection
+    /// Use TLS
     #[arg(long, global = true)]
     pub tls: bool,
-    /// Encrypt it, and trust the authorities of this file instead of the system's
+    /// Use TLS, and trust the CA certificates in this file instead of the system's
     #[arg(long, global = true, value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Encrypt it, and show the broker the certificate in this file
+    /// Use TLS with the client certificate in this file
     #[arg(long, global = true, value_name = "FILE", requires = "private_key")]
     pub certificate: Option<PathBuf>,
-    /// The key of that certificate
+    /// Private key of the client certificate
     #[arg(long, global = true, value_name = "FILE", requires = "certificate")]
     pub private_key: Option<PathBuf>,
-    /// Log in as this user, with the password in OUTBOX_BROKER_PASSWORD or outbox.toml
+    /// Log in as this user, with the password from OUTBOX_BROKER_PASSWORD or outbox.toml
     #[arg(long, global = true, value_name = "NAME")]
     pub user: Option<String>,
 }
@@ -49,14 +49,14 @@ pub enum TopicCommand {
     Create(TopicCreate),
     /// Show a topic's partitions, offsets and settings
     Describe {
-        /// The topic's name
+        /// Topic name
         topic: String,
     },
-    /// Change a topic's settings, or give it more partitions
+    /// Change a topic's settings, or add partitions
     Alter(TopicAlter),
     /// Delete a topic with all its records
     Delete {
-        /// The topic's name
+        /// Topic name
         topic: String,
     },
 }
@@ -64,12 +64,12 @@ pub enum TopicCommand {
 /// `outbox topic create`
 #[derive(Debug, Args)]
 pub struct TopicCreate {
-    /// The topic's name
+    /// Topic name
     pub topic: String,
-    /// How many partitions [default: the broker's]
+    /// Number of partitions [default: the broker's default]
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
-    /// A setting, such as retention.ms=604800000; may be repeated
+    /// Topic setting, such as retention.ms=604800000; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<KeyValue>,
 }
@@ -80,19 +80,19 @@ pub struct TopicCreate {
     ["set", "unset", "partitions"]
 ))]
 pub struct TopicAlter {
-    /// The topic's name
+    /// Topic name
     pub topic: String,
-    /// A setting, such as retention.ms=604800000; may be repeated
+    /// Topic setting, such as retention.ms=604800000; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub set: Vec<KeyValue>,
-    /// A setting that goes back to its default; may be repeated
+    /// Reset this setting to its default; may be repeated
     #[arg(long, value_name = "KEY")]
     pub unset: Vec<String>,
-    /// As many partitions from now on; keys go to other ones then
+    /// New number of partitions; this changes which partition a key goes to
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pub partitions: Option<i32>,
-    /// More partitions though a group has not read all of the topic: records of one key may be applied
-    /// out of order then
+    /// Add partitions even if a group has unread records; records of one key may then be applied
+    /// out of order
     #[arg(long, requires = "partitions")]
     pub despite_backlog: bool,
 }
@@ -113,18 +113,18 @@ pub struct Group {
 pub enum GroupCommand {
     /// List all groups
     List,
-    /// Show a group's members, and how far behind it is
+    /// Show a group's members, offsets and lag
     Describe {
-        /// The group's id
+        /// Consumer group ID
         group: String,
     },
-    /// Put a group without members somewhere else in a topic
+    /// Reset a group's offsets in a topic; the group must have no members
     ResetOffsets(GroupReset),
-    /// Move a group's backlog to a topic with more partitions, for more consumers
+    /// Move a group's backlog to a topic with more partitions, so more consumers can read it
     Drain(GroupDrain),
-    /// Delete a group without members, with all that it committed
+    /// Delete a group and its committed offsets; the group must have no members
     Delete {
-        /// The group's id
+        /// Consumer group ID
         group: String,
     },
 }
@@ -135,27 +135,27 @@ pub enum GroupCommand {
     ["to_earliest", "to_latest", "to_offset", "to_time"]
 ))]
 pub struct GroupReset {
-    /// The group's id
+    /// Consumer group ID
     pub group: String,
-    /// In this topic
+    /// Topic name
     #[arg(long)]
     pub topic: String,
-    /// In this partition only [default: all]
+    /// Only this partition [default: all]
     #[arg(long, value_parser = clap::value_parser!(i32).range(0..))]
     pub partition: Option<i32>,
-    /// At the first record held
+    /// Reset to the oldest retained record
     #[arg(long)]
     pub to_earliest: bool,
-    /// Behind the last record
+    /// Reset to the end of the partition
     #[arg(long)]
     pub to_latest: bool,
-    /// At this offset, or the nearest one that there is
+    /// Reset to this offset, or the nearest valid one
     #[arg(long, value_name = "OFFSET")]
     pub to_offset: Option<i64>,
-    /// At the first record since, as 1h or 2026-01-31T12:00:00Z
+    /// Reset to the first record since this time, such as 1h or 2026-01-31T12:00:00Z
     #[arg(long, value_name = "TIME")]
     pub to_time: Option<Moment>,
-    /// Show what would be done, and do nothing
+    /// Show what would be done and change nothing
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -163,15 +163,15 @@ pub struct GroupReset {
 /// `outbox group drain`
 #[derive(Debug, Args)]
 pub struct GroupDrain {
-    /// The group's id
+    /// Consumer group ID
     pub group: String,
-    /// The topic that it is behind in
+    /// Topic that has the backlog
     #[arg(long)]
     pub topic: String,
-    /// The topic that its consumers read meanwhile; it is made if it is not there
+    /// Topic that the consumers read during the drain; created if it does not exist
     #[arg(long, value_name = "TOPIC")]
     pub to_topic: String,
-    /// The partitions of that topic: so many consumers can be at work
+    /// Number of partitions of --to-topic, and so the maximum number of consumers
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..))]
     pub partitions: u32,
 }
@@ -182,7 +182,7 @@ pub struct Publisher {
     /// Which broker.
     #[command(flatten)]
     pub remote: Remote,
-    /// The log's folder, instead of a running broker
+    /// Use this data directory instead of a running broker
     #[arg(long, global = true, value_name = "FOLDER", conflicts_with_all = ["broker", "user"])]
     pub dir: Option<PathBuf>,
     /// What to do.
@@ -193,16 +193,16 @@ pub struct Publisher {
 /// What to do with publishers.
 #[derive(Debug, Subcommand)]
 pub enum PublisherCommand {
-    /// List all publishers, with the user that each belongs to
+    /// List publishers and the user that owns each
     List,
-    /// Lift a publisher's fence and take it from its user; it remembers what it has stored
+    /// Clear a publisher's epoch fence and owner; its duplicate detection is kept
     Release {
-        /// The publisher's id, from the list
+        /// Publisher ID, from `outbox publisher list`
         publisher: String,
     },
-    /// Forget a publisher and what it has stored: what it sends again is stored again
+    /// Delete a publisher and its duplicate detection; messages that it resends are stored again
     Forget {
-        /// The publisher's id, from the list
+        /// Publisher ID, from `outbox publisher list`
         publisher: String,
     },
 }

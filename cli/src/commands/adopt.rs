@@ -23,9 +23,9 @@ pub async fn run(args: &Consent, admin: &dyn Admin, output: Output) -> Result<Ex
     }
     let adopted = plan.execute(admin).await?;
     output.emit(&adopted, |a| match &a.adopted[..] {
-        [] => "adopted: it has no destinations yet".to_owned(),
+        [] => "adopted: the store has no destinations yet".to_owned(),
         names => format!(
-            "adopted: {}. Relays that stopped go on within 15 s",
+            "adopted: {}. Stopped relays resume within 15 s",
             names.join(", ")
         ),
     })?;
@@ -37,30 +37,30 @@ fn confirm(before: &Adoption, output: Output) -> Result<(), Problem> {
     const DOING: &str = "adopt the store";
     ask::somebody(DOING, output)?;
     output.emit(before, describe)?;
-    ask::confirm(DOING, "Adopt it?", output)
+    ask::confirm(DOING, "Adopt this store?", output)
 }
 
 fn describe(adoption: &Adoption) -> String {
     let was = adoption
         .was
         .as_deref()
-        .unwrap_or("no relay has opened it yet");
+        .unwrap_or("(no relay has opened it yet)");
     let problem = match &adoption.problem {
-        Some(problem) => format!("Relays do not open it: {problem}."),
+        Some(problem) => format!("Relays reject this store: {problem}."),
         None => {
-            "Relays open it here by themselves. Adopt it only if it was restored from a backup, or \
-                 if a broker refuses it."
+            "Relays already accept this store. Adopt it only if it was restored from a backup, \
+             or if a broker rejects it."
                 .to_owned()
         }
     };
-    let mut rows = table(["DESTINATION", "GOES ON BEHIND SEQ"]);
+    let mut rows = table(["DESTINATION", "RESUMES AFTER SEQ"]);
     for destination in &adoption.destinations {
         rows.add_row([destination.name.clone(), destination.cursor.to_string()]);
     }
     format!(
-        "was at home in: {was}\nis now in:      {}\n\n{problem}\n\n{rows}\n\nAs a store of its own it \
-         sends again what was sent since the copy or backup was made; an inbox drops that. The original \
-         must not publish any more.",
+        "previous location: {was}\ncurrent location:  {}\n\n{problem}\n\n{rows}\n\nAfter \
+         adoption, messages that were sent since the copy or backup was made are sent again. An \
+         inbox drops these duplicates. The original store must not publish any more.",
         adoption.is
     )
 }

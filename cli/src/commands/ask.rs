@@ -11,7 +11,8 @@ pub(super) fn somebody(doing: &str, output: Output) -> Result<(), Problem> {
         return Ok(());
     }
     let text = format!(
-        "{doing}: nobody is there to be asked. --dry-run shows what would be done; if it is right, say --yes"
+        "{doing}: confirmation required in non-interactive mode. Hint: preview with --dry-run, \
+         then pass --yes"
     );
     Err(Problem::new(Exit::Refused, text))
 }
@@ -23,9 +24,9 @@ pub(super) fn confirm(doing: &str, question: &str, output: Output) -> Result<(),
     let _ = write!(std::io::stderr(), "{question} [y/N] ");
     let refused = |why: &str| Problem::new(Exit::Refused, format!("{doing}: {why}"));
     let read = std::io::stdin().read_line(&mut answer);
-    read.map_err(|error| refused(&format!("no answer: {error}")))?;
+    read.map_err(|error| refused(&format!("cannot read the confirmation: {error}")))?;
     match answer.trim().to_ascii_lowercase().as_str() {
         "y" | "yes" => Ok(()),
-        _ => Err(refused("the answer was no. Nothing was changed")),
+        _ => Err(refused("not confirmed. Nothing was changed")),
     }
 }

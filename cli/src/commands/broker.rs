@@ -32,7 +32,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     }
     if settings.file.is_none() {
         // Whoever is in the wrong folder would find an empty log that is open to all.
-        tracing::info!("no outbox.toml here: defaults, flags and variables are in force");
+        tracing::info!("no outbox.toml found: using defaults, flags and environment variables");
     }
     let broker = Broker::start(options(settings)).await.map_err(problem)?;
     let addr = broker.local_addr().to_string();
@@ -61,7 +61,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
         stopped: true,
         addr,
     };
-    output.emit(&stopped, |_| "stopped: the log is closed".to_owned())?;
+    output.emit(&stopped, |_| "stopped: the broker log is closed".to_owned())?;
     Ok(Exit::Ok)
 }
 
@@ -89,7 +89,7 @@ async fn reload(broker: &Broker, started: &Settings) {
         Err(problem) => {
             tracing::error!(
                 problem = problem.text,
-                "the configuration cannot be read: all stays as it was"
+                "reload failed: cannot read the configuration; the previous one stays in effect"
             );
             return;
         }
@@ -99,13 +99,19 @@ async fn reload(broker: &Broker, started: &Settings) {
         key.starts_with("broker.") && before.get(key) != Some(value)
     };
     for (setting, _) in settings.in_force().into_iter().filter(waits) {
-        tracing::warn!(setting, "changed, but only a restart takes it over");
+        tracing::warn!(
+            setting,
+            "this setting changed, but takes effect only after a restart"
+        );
     }
     if let Err(error) = broker.reload(settings.broker.security).await {
         let problem = error
             .source()
             .map_or_else(|| error.to_string(), ToString::to_string);
-        tracing::error!(problem, "users, rules and certificates stay as they were");
+        tracing::error!(
+            problem,
+            "reload failed: the previous users, rules and certificates stay in effect"
+        );
     }
 }
 
@@ -123,7 +129,7 @@ impl Monitored for Watched {
     fn readiness(&self) -> (bool, serde_json::Value) {
         let problem = match self.log.upgrade() {
             Some(log) => log.accepting().err().map(|error| error.to_string()),
-            None => Some("the log is closed".to_owned()),
+            None => Some("the broker log is closed".to_owned()),
         };
         let ready = problem.is_none();
         (ready, json!({"ready": ready, "problem": problem}))

@@ -70,7 +70,8 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
     for user in security.strangers() {
         tracing::warn!(
             user,
-            "a rule of the broker names a user who is not in this file: only Kafka's tools can have made him"
+            "a broker rule names a user that is not in this file; it applies only if the user \
+             was created with Kafka's tools"
         );
     }
     for finding in security.ineffective_rules() {
@@ -79,7 +80,8 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
     for user in security.powerless() {
         tracing::warn!(
             user,
-            "no rule in this file names a user of the broker: he may do nothing, unless an ACL of Kafka's tools allows it"
+            "no rule in this file names this broker user; it has no permissions unless an ACL \
+             created with Kafka's tools grants some"
         );
     }
     let (exit, connections, differences) = match args.connect {
@@ -129,9 +131,12 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
 fn tls(options: &outbox_broker::TlsOptions) -> Vec<String> {
     let (certificate, key) = (options.certificate.display(), options.key.display());
     let clients = match (&options.client_ca, options.common_name_is_user) {
-        (None, _) => "clients need no certificate".to_owned(),
-        (Some(ca), false) => format!("clients need a certificate of {}", ca.display()),
-        (Some(ca), true) => format!("clients are whom a certificate of {} names", ca.display()),
+        (None, _) => "client certificates are not required".to_owned(),
+        (Some(ca), false) => format!("clients need a certificate signed by {}", ca.display()),
+        (Some(ca), true) => format!(
+            "clients are identified by the common name of a certificate signed by {}",
+            ca.display()
+        ),
     };
     vec![format!("{certificate} with the key {key}"), clients]
 }
@@ -156,7 +161,7 @@ fn check_ports(settings: &Settings) -> Result<(), Problem> {
         let taken = one.filter(|address| other == one && address.0.port() != 0);
         if let Some(address) = taken {
             let text = format!(
-                "listen on {}: it is both {names}. Cure: give each a port of its own",
+                "listen on {}: it is used by both {names}. Hint: give each its own port",
                 address.0
             );
             return Err(Problem::new(Exit::Config, text));
@@ -214,7 +219,7 @@ fn human(checked: &Checked) -> String {
     let file = checked
         .file
         .as_deref()
-        .unwrap_or("no outbox.toml here: defaults");
+        .unwrap_or("no outbox.toml found, using defaults");
     let mut text = format!("valid: {file}\n\n{settings}\n\n{destinations}\n");
     for (what, said) in [
         ("user", &checked.users),
@@ -222,7 +227,7 @@ fn human(checked: &Checked) -> String {
         ("TLS", &checked.tls),
     ] {
         for said in said {
-            text.push_str(&format!("\n{what} of the broker: {said}"));
+            text.push_str(&format!("\nbroker {what}: {said}"));
         }
     }
     for connection in checked.connections.iter().flatten() {
@@ -234,7 +239,7 @@ fn human(checked: &Checked) -> String {
     }
     for difference in checked.differences.iter().flatten() {
         text.push_str(&format!(
-            "\n\nNOT AS IN THE STORE: a relay that starts with this would change {difference}"
+            "\n\nDIFFERS FROM THE STORE: a relay with this configuration would change {difference}"
         ));
     }
     text

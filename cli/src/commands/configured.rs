@@ -33,7 +33,7 @@ impl Brokers for Settings {
         let configured = find(self, name)?;
         let held = async { endpoint(&configured.address()?)?.held().await };
         held.await.map_err(|error: ConnectError| {
-            let text = format!("look into the broker of destination {name:?}: {error}");
+            let text = format!("read the broker of destination {name:?}: {error}");
             classified(Problem::new((&error).into(), text))
         })
     }
@@ -41,12 +41,15 @@ impl Brokers for Settings {
 
 fn find<'a>(settings: &'a Settings, name: &str) -> Result<&'a DestinationSettings, BrokerError> {
     let mut configured = settings.destinations.iter();
-    configured.find(|d| d.destination.name == name).ok_or_else(|| {
-        BrokerError::Misconfigured(format!(
-            "look into the broker of destination {name:?}: this configuration does not have it. Cure: name the file \
-             of its relay with --config, or compare with --inbox alone"
-        ))
-    })
+    configured
+        .find(|d| d.destination.name == name)
+        .ok_or_else(|| {
+            BrokerError::Misconfigured(format!(
+                "read the broker of destination {name:?}: the destination is not in this \
+             configuration. Hint: pass its relay's file with --config, or compare with --inbox \
+             only"
+            ))
+        })
 }
 
 fn classified(problem: Problem) -> BrokerError {

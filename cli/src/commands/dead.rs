@@ -38,7 +38,8 @@ pub async fn run(
         DeadMessages::Groups(args) => {
             let destination = args.destination.as_deref();
             let grouped = dead::groups(admin, destination, &filter(&args.filter)).await?;
-            let act = "`outbox dead resend -d DESTINATION --group GROUP` sends those of one again";
+            let act =
+                "Hint: resend one group with `outbox dead resend -d DESTINATION --group GROUP`";
             output.emit(&grouped, |grouped| groups::human(grouped, act))?;
         }
         DeadMessages::Edit(args) => edit::run(args, admin, output).await?,
@@ -64,7 +65,7 @@ async fn request(
     if args.ids.is_empty() && action == RequestAction::Discard && !args.consent.yes {
         let count = thousands(plan.preview(admin).await?.messages);
         let doing = format!("discard {count} messages at {destination:?}");
-        let question = format!("Give up {count} messages at {destination:?} for good?");
+        let question = format!("Permanently discard {count} messages at {destination:?}?");
         ask::confirm(&doing, &question, output)?;
     }
     tell(&plan.execute(admin).await?, output)
@@ -88,7 +89,7 @@ async fn trial(
     let tried = plan.execute(admin, &options, &output.bars()).await?;
     output.emit(&tried, |tried| {
         let (messages, trial) = (thousands(tried.messages), tried.trial);
-        format!("{messages} messages are sent to {destination} again, {trial} first")
+        format!("resent {messages} messages to {destination}, starting with {trial}")
     })
 }
 

@@ -16,12 +16,12 @@ pub async fn run(args: &Destination, admin: &dyn Admin, output: Output) -> Resul
         Destination::List => output.emit(&destination::list(admin).await?, human_list)?,
         Destination::Pause { name } => {
             let text =
-                "paused: its relay stops within a second, and retention keeps everything for it";
+                "paused. Its relay stops sending within a second, and its messages are retained";
             tell(&destination::pause(admin, name).await?, text, output)?;
         }
         Destination::Resume { name } => {
             let resumed = destination::resume(admin, name).await?;
-            tell(&resumed, "goes on where it stands", output)?;
+            tell(&resumed, "resumed", output)?;
         }
         Destination::Remove { name, consent } => remove(name, consent, admin, output).await?,
         Destination::Rename { old, new } => rename(old, new, admin, output).await?,
@@ -42,46 +42,49 @@ async fn remove(
     let plan = destination::plan_removal(admin, name).await?;
     let removal = plan.preview().removal.clone().unwrap_or_default();
     let lost = format!(
-        "{} messages that were not sent yet, {} that wait for another attempt or their time, {} dead ones",
+        "{} pending, {} retrying, parked or scheduled, and {} dead messages",
         thousands(removal.pending),
         thousands(removal.waiting),
         thousands(removal.dead)
     );
     if consent.dry_run {
-        return output.emit(plan.preview(), |_| format!("{name} would give up {lost}"));
+        return output.emit(plan.preview(), |_| {
+            format!("removing {name} would discard {lost}")
+        });
     }
     if !consent.yes {
-        let question = format!("Remove destination {name:?}, and give up {lost}?");
+        let question = format!("Remove destination {name:?} and discard {lost}?");
         ask::confirm(&format!("remove destination {name:?}"), &question, output)?;
     }
-    let text = "removed. A relay that still has it in its file declares it anew when it starts";
+    let text =
+        "removed. A relay that still has it in its configuration creates it again at startup";
     tell(&plan.execute(admin).await?, text, output)
 }
 
 async fn rename(old: &str, new: &str, admin: &dyn Admin, output: Output) -> Result<(), Problem> {
     let renamed = destination::rename(admin, old, new, &signals::shutdown(output)?).await?;
     let paused = match renamed.still_paused {
-        true => format!(". It is still paused: `outbox destination resume {new}`"),
+        true => format!(". It is still paused: run `outbox destination resume {new}`"),
         false => String::new(),
     };
     let text = format!(
-        "is called {new} now: call it so in the relay's file, and start the relay again{paused}"
+        "renamed to {new}. Use that name in the relay's configuration and restart the relay{paused}"
     );
     tell(&renamed, &text, output)
 }
 
 fn human_list(listed: &Listed) -> String {
     if listed.destinations.is_empty() {
-        return "none: `outbox relay` declares those of its configuration".to_owned();
+        return "none: `outbox relay` creates the configured destinations at startup".to_owned();
     }
     let mut table = table(["DESTINATION", "SERVED BY", "TOPICS"]);
     for d in &listed.destinations {
         let idle = short(d.idle_seconds.unwrap_or_default());
         let served = match (&d.led_by, d.paused) {
             (Some(relay), false) => relay.clone(),
-            (Some(relay), true) => format!("{relay}, until it has stopped"),
+            (Some(relay), true) => format!("{relay} (pausing)"),
             (None, true) => format!("(paused for {idle})"),
-            (None, false) => format!("(nobody for {idle})"),
+            (None, false) => format!("(no relay for {idle})"),
         };
         table.add_row([d.name.clone(), served, d.patterns.join(" ")]);
     }

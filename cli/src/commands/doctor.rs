@@ -35,7 +35,7 @@ fn human(examined: &Examined) -> String {
         };
         let cure = match finding.cure.as_str() {
             "" => String::new(),
-            cure => format!("\n         cure: {cure}"),
+            cure => format!("\n         hint: {cure}"),
         };
         format!("{word}  {}: {}{cure}\n", finding.check, finding.text)
     });

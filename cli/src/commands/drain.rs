@@ -50,8 +50,8 @@ pub async fn run(
                 bar.set_position(moved);
                 bar.set_message("moved");
             }
-            DrainStep::Waiting(unread) => bar.set_message(format!("moved; {unread} not read yet,")),
-            DrainStep::Away => bar.set_message("the broker does not answer; moved"),
+            DrainStep::Waiting(unread) => bar.set_message(format!("moved; {unread} unread,")),
+            DrainStep::Away => bar.set_message("broker unavailable; moved"),
             DrainStep::Over => over = true,
         }
     }
@@ -78,12 +78,12 @@ fn human(drained: &Drained<'_>) -> String {
     } = drained;
     match over {
         true => format!(
-            "moved {moved} records from {topic} to {to_topic}, and {group} has read them: let its consumers read {topic} \
-             again"
+            "moved {moved} records from {topic} to {to_topic}, and {group} has read them. Switch \
+             its consumers back to {topic}"
         ),
         false => format!(
-            "moved {moved} records from {topic} to {to_topic}, where {group} has more to read: leave its consumers there, the same \
-             command goes on"
+            "moved {moved} records from {topic} to {to_topic}, and {group} has not read them \
+             all. Leave its consumers on that topic, and repeat the command to resume"
         ),
     }
 }

@@ -186,7 +186,8 @@ fn human_reset(reset: &Reset<'_>) -> String {
     if reset.offsets.iter().all(|offset| offset.before.is_none()) {
         let (group, topic) = (line(reset.group), line(reset.topic));
         notes += &format!(
-            "\ngroup {group} had committed nothing of {topic} before: is it the right one?\n"
+            "\ngroup {group} had no committed offsets for {topic}. Check the group and topic \
+             names\n"
         );
     }
     if reset.dry_run {

@@ -39,7 +39,7 @@ pub(super) fn human(grouped: &Grouped, act: &str) -> String {
     }
     let others = match grouped.others {
         0 => String::new(),
-        others => format!("\n{} more, of further causes\n", thousands(others)),
+        others => format!("\n{} more with other causes\n", thousands(others)),
     };
     format!("{table}\n{others}\n{act}\n")
 }

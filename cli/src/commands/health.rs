@@ -36,9 +36,9 @@ pub async fn run(args: &Health, settings: &Settings, output: Output) -> Result<E
     let address = reachable(address);
     let asked = tokio::time::timeout(PATIENCE, ask(address)).await;
     let status = asked
-        .unwrap_or_else(|_| Err(io::Error::other(format!("no answer within {PATIENCE:?}"))))
+        .unwrap_or_else(|_| Err(io::Error::other(format!("no response within {PATIENCE:?}"))))
         .map_err(|error| {
-            let text = format!("ask who listens at {address} whether it is alive: {error}");
+            let text = format!("check the health of {address}: {error}");
             Problem::new(Exit::Unreachable, text)
         })?;
     let answer = Answer {
@@ -48,7 +48,7 @@ pub async fn run(args: &Health, settings: &Settings, output: Output) -> Result<E
     };
     output.emit(&answer, |a| match a.alive {
         true => format!("alive: {}", a.address),
-        false => format!("NOT ALIVE: {} answers {:?}", a.address, a.status),
+        false => format!("NOT ALIVE: {} returned {:?}", a.address, a.status),
     })?;
     Ok(match answer.alive {
         true => Exit::Ok,
@@ -62,8 +62,8 @@ fn configured(settings: &Settings) -> Result<SocketAddr, Problem> {
     match address.filter(|address| address.0.port() != 0) {
         Some(address) => Ok(address.0),
         None => {
-            let text = "find the daemon: neither relay.listen nor broker.http_listen names a port. Cure: set the one \
-                        of the daemon that runs here, or say --listen ADDRESS";
+            let text = "find the daemon: neither relay.listen nor broker.http_listen has a port. \
+                Hint: set the one that the local daemon uses, or pass --listen ADDRESS";
             Err(Problem::new(Exit::Config, text))
         }
     }
@@ -96,7 +96,7 @@ async fn ask(address: SocketAddr) -> io::Result<String> {
         .and_then(|rest| rest.lines().next());
     status
         .map(str::to_owned)
-        .ok_or_else(|| io::Error::other("what it answers is not HTTP"))
+        .ok_or_else(|| io::Error::other("the response is not HTTP"))
 }
 
 #[cfg(test)]

@@ -39,7 +39,7 @@ async fn list(args: &LettersList, inbox: &dyn InboxAdmin, output: Output) -> Res
     filter.applied_since = args.all;
     if args.groups {
         let grouped = letters::groups(inbox, &filter).await?;
-        let act = "`outbox dead redrive --group GROUP --broker URL` puts those of one back";
+        let act = "Hint: republish one group with `outbox dead redrive --group GROUP --broker URL`";
         return output.emit(&grouped, |grouped| groups::human(grouped, act));
     }
     let listed = letters::list(inbox, &filter, args.after, args.limit as usize).await?;
@@ -53,14 +53,14 @@ async fn redrive(
 ) -> Result<Exit, Problem> {
     let plan = redrive::plan(inbox, &selected(&args.selection)).await?;
     if args.selection.consent.dry_run {
-        tell(&plan.preview(), "put back", output)?;
+        tell(&plan.preview(), "redriven", output)?;
         return Ok(Exit::Ok);
     }
     let broker = outbox_broker_adapters::connect(&args.broker).await;
     let broker = broker.map_err(|error| {
         Problem::new(
             (&error).into(),
-            format!("open the log of --broker: {error}"),
+            format!("open the broker given by --broker: {error}"),
         )
     })?;
     let done = plan.execute(inbox, &*broker, &output.bars()).await?;
@@ -78,18 +78,16 @@ async fn forget(
 ) -> Result<(), Problem> {
     let plan = letters::plan_forget(inbox, &selected(args)).await?;
     if args.consent.dry_run {
-        return tell(&plan.preview(), "forgotten", output);
+        return tell(&plan.preview(), "deleted", output);
     }
     let count = thousands(plan.preview().letters as u64);
     if args.ids.is_empty() && !args.consent.yes {
-        let doing = format!("forget {count} dead letters");
-        let question = format!("Forget {count} dead letters, with what they say, for good?");
+        let doing = format!("delete {count} dead letters");
+        let question = format!("Permanently delete {count} dead letters and their payloads?");
         ask::confirm(&doing, &question, output)?;
     }
     let forgotten = plan.execute(inbox).await?;
-    output.emit(&forgotten, |_| {
-        format!("{count} dead letters are forgotten")
-    })
+    output.emit(&forgotten, |_| format!("deleted {count} dead letters"))
 }
 
 /// A filter leaves out what was applied since: the inbox would only drop it.

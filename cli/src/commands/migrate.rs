@@ -49,7 +49,7 @@ fn human(migrated: &Migrated) -> String {
         migrated.store, migrated.schema_version
     );
     for finding in &migrated.undone {
-        text += &format!("not done: {}\n    cure: {}\n", finding.text, finding.cure);
+        text += &format!("not done: {}\n    hint: {}\n", finding.text, finding.cure);
     }
     text
 }
@@ -58,8 +58,8 @@ fn print(args: &Migrate, settings: &Settings, output: Output) -> Result<Exit, Pr
     let from = i64::from(args.from);
     if from >= POSTGRES_VERSION {
         let text = format!(
-            "print a script from version {from}: this program ends at version {POSTGRES_VERSION}, so there is \
-             nothing to upgrade"
+            "print a script from version {from}: the latest schema version in this binary is \
+             {POSTGRES_VERSION}, so there is nothing to upgrade"
         );
         return Err(Problem::new(Exit::Usage, text));
     }

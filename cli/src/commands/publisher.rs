@@ -86,7 +86,7 @@ fn found(publisher: &str, result: Result<bool, AppendError>) -> Result<(), Probl
     match result {
         Ok(true) => Ok(()),
         Ok(false) => {
-            let text = format!("find publisher {publisher:?}: the log has none of that name");
+            let text = format!("find publisher {publisher:?}: it does not exist in the broker log");
             Err(Problem::new(Exit::NotFound, text))
         }
         Err(error) => Err(Problem::new(Exit::Failed, error.to_string())),

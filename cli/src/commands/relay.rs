@@ -73,7 +73,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
         stopped: true,
         destinations: destinations.into_iter().map(|d| d.name).collect(),
     };
-    output.emit(&stopped, |_| "stopped: leases are handed over".to_owned())?;
+    output.emit(&stopped, |_| "stopped: leases released".to_owned())?;
     Ok(Exit::Ok)
 }
 
@@ -84,10 +84,10 @@ fn refuse_new_name(settings: &Settings, stored: &[Destination]) -> Result<(), Pr
         return Ok(());
     };
     let text = format!(
-        "start destination {new:?}: it is new, and {old:?}, which has the same topics, is not in the configuration any \
-         more. If they are one, call it {old:?} there, or run `outbox destination rename {old} {new}`: it goes on where it \
-         stands. If not, say where the new one begins: `start = \"beginning\"` sends everything that is retained, `start = \"end\"` \
-         what is new"
+        "start destination {new:?}: it is new, and {old:?}, which has the same topics, is no \
+         longer in the configuration. Hint: if it was renamed, restore the name {old:?} or run \
+         `outbox destination rename {old} {new}` to keep its cursor. Otherwise set `start = \
+         \"beginning\"` to send all retained messages, or `start = \"end\"` to send only new ones"
     );
     Err(Problem::new(Exit::Refused, text))
 }
@@ -113,8 +113,8 @@ async fn warn_of_others(differences: Vec<Difference>, admin: &dyn Admin) -> Resu
                 destination,
                 changes,
                 running = running.join(", "),
-                "this relay's configuration is not that of the relays that run, and is in force from now on, for \
-                 them too. If it is the older one, correct it and start this relay again"
+                "this relay's configuration differs from that of the running relays, and now \
+                 applies to them too. Hint: if it is outdated, correct it and restart this relay"
             ),
         }
     }

@@ -38,13 +38,13 @@ pub fn options(remote: &Remote, settings: &Settings) -> Result<ClientOptions, Pr
             given => Ok(given),
         };
         let password = password.map_err(|why| {
-            let text = format!("log in as {user:?}: {why}. Cure: set {BROKER_PASSWORD_VARIABLE}");
+            let text = format!("log in as {user:?}: {why}. Hint: set {BROKER_PASSWORD_VARIABLE}");
             Problem::new(Exit::Config, text)
         })?;
         let password = password.ok_or_else(|| {
             let text = format!(
-                "log in as {user:?}: no password. Cure: set {BROKER_PASSWORD_VARIABLE}, or name \
-                 the user in outbox.toml; where a certificate says who it is, leave --user out"
+                "log in as {user:?}: no password. Hint: set {BROKER_PASSWORD_VARIABLE}, or add \
+                 the user to outbox.toml. Omit --user if a client certificate identifies the user"
             );
             Problem::new(Exit::Config, text)
         })?;

@@ -79,8 +79,8 @@ fn named_ids(args: &args::Resend) -> Result<Vec<Uuid>, Problem> {
 /// Asks the user to confirm a resend of `count` messages.
 pub(super) fn confirm(count: u64, destination: &str, output: Output) -> Result<(), Problem> {
     let count = thousands(count);
-    let doing = format!("send {count} messages to {destination:?} again");
-    let question = format!("Send {count} messages to {destination:?} again?");
+    let doing = format!("resend {count} messages to {destination:?}");
+    let question = format!("Resend {count} messages to {destination:?}?");
     ask::confirm(&doing, &question, output)
 }
 
@@ -89,14 +89,21 @@ pub(super) fn tell(requested: &Requested, output: Output) -> Result<Exit, Proble
     output.emit(requested, |r| {
         let (action, messages) = (r.action.as_str(), thousands(r.messages));
         let said = match (r.dry_run, r.done) {
-            (true, _) => format!("{action} would name {messages} messages at {}", r.destination),
-            (_, true) => format!("{action} of {messages} messages at {} is done", r.destination),
+            (true, _) => format!(
+                "{action} would affect {messages} messages at {}",
+                r.destination
+            ),
+            (_, true) => format!(
+                "{action} of {messages} messages at {} is done",
+                r.destination
+            ),
             _ => format!(
-                "{action} of {messages} messages at {} is requested; the relay that leads it does it at once, unless it is paused",
+                "{action} of {messages} messages at {} is requested; its relay applies it \
+                 immediately, unless the destination is paused",
                 r.destination
             ),
         };
-        let unknown = r.unknown.iter().map(|id| format!("\nnot there: {id}"));
+        let unknown = r.unknown.iter().map(|id| format!("\nnot found: {id}"));
         unknown.fold(said, |said, line| said + &line)
     })?;
     Ok(match requested.unknown.is_empty() {
@@ -110,7 +117,7 @@ async fn cancel(destination: &str, admin: &dyn Admin, output: Output) -> Result<
     output.emit(&cancelled, |c| {
         let messages = thousands(c.cancelled);
         format!(
-            "{}: {messages} messages are not sent again after all",
+            "{}: cancelled the resend of {messages} messages",
             c.destination
         )
     })?;

@@ -23,12 +23,12 @@ fn human(told: &Overview) -> String {
     let mut last = thousands(u64::try_from(status.last_seq).unwrap_or(0));
     if told.arrived_per_second >= 1.0 {
         let arrived = thousands(told.arrived_per_second as u64);
-        last.push_str(&format!(", with {arrived} new messages a second"));
+        last.push_str(&format!(", {arrived} new messages per second"));
     }
     if status.destinations.is_empty() {
         return format!(
-            "the log stands at seq {last}\n\nno destination yet: `outbox relay` declares those of its \
-             configuration, and delivers what is there\n"
+            "last seq: {last}\n\nno destinations yet: `outbox relay` creates the configured ones \
+             and delivers pending messages\n"
         );
     }
     let mut table = table([
@@ -52,7 +52,7 @@ fn human(told: &Overview) -> String {
         let empty_in = told.empty_in_seconds.get(&destination.name);
         table.add_row(row(destination, empty_in.copied()));
     }
-    let mut text = format!("the log stands at seq {last}\n\n{table}\n");
+    let mut text = format!("last seq: {last}\n\n{table}\n");
     for destination in &status.destinations {
         if let Some(problem) = problem(destination) {
             text.push_str(&format!("\n{problem}\n"));
@@ -95,10 +95,10 @@ fn reconciled(d: &DestinationStatus) -> Option<String> {
     let found = d.reconciled.as_ref()?;
     let (name, at) = (&d.name, found.at.to_rfc3339_opts(SecondsFormat::Secs, true));
     Some(match found.is_well() {
-        true => format!("\nreconciled: nothing was missing at {name:?} at {at}\n"),
+        true => format!("\nreconciled: nothing was missing for {name:?} at {at}\n"),
         false => format!(
-            "\nLOSSES: at {name:?} {} messages were missing, {} dead and {} unexpected at {at}: \
-             `outbox reconcile --scheduled -d {name}` names them\n",
+            "\nLOSSES: {name:?} had {} missing, {} dead and {} unexpected messages at {at}. \
+             Hint: list them with `outbox reconcile --scheduled -d {name}`\n",
             thousands(found.missing),
             thousands(found.dead),
             thousands(found.unexpected)
@@ -174,10 +174,10 @@ fn state(d: &DestinationStatus) -> &'static str {
 fn problem(d: &DestinationStatus) -> Option<String> {
     match &d.lead.as_ref()?.state {
         LeadState::Outage { text } => {
-            Some(format!("OUTAGE: {:?} stands still: {}", d.name, line(text)))
+            Some(format!("OUTAGE: {:?} is stalled: {}", d.name, line(text)))
         }
         LeadState::Stopped { text } => Some(format!(
-            "STOPPED: {:?} needs a person: failed to {}",
+            "STOPPED: {:?} needs operator action: failed to {}",
             d.name,
             line(text)
         )),
@@ -230,10 +230,7 @@ mod tests {
         ] {
             assert!(text.contains(words), "no {words:?} in {text}");
         }
-        assert!(
-            text.contains("OUTAGE: \"a\" stands still: refused"),
-            "{text}"
-        );
+        assert!(text.contains("OUTAGE: \"a\" is stalled: refused"), "{text}");
     }
 
     #[test]
@@ -264,7 +261,7 @@ mod tests {
         assert_eq!(told.empty_in_seconds, expected);
         let text = human(&told);
         for words in [
-            "100 new messages a second",
+            "100 new messages per second",
             " 50s ",
             "billing ",
             " 2h ",

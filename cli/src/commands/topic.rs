@@ -89,9 +89,9 @@ async fn refuse_backlog(topic: &str, partitions: i32, admin: &mut Admin) -> Resu
     }
     let groups = backlog.iter().map(|b| format!("{} ({})", b.group, b.lag));
     let text = format!(
-        "give topic {topic:?} {partitions} partitions: groups have not read all of it, and would apply \
-         records of one key out of order: {}. Nothing was changed. Cure: pause what publishes to it, \
-         repeat this when they have caught up, and go on; or say --despite-backlog",
+        "grow topic {topic:?} to {partitions} partitions: these groups have unread records, and \
+         would apply records of one key out of order: {}. Nothing was changed. Hint: pause the \
+         producers, retry when the groups have caught up, then resume; or pass --despite-backlog",
         groups.collect::<Vec<_>>().join(", ")
     );
     Err(Problem::new(Exit::Refused, text))

@@ -19,7 +19,7 @@ pub async fn run(args: &Unrouted, admin: &dyn Admin, output: Output) -> Result<E
             let done = unrouted::forget(admin, topic).await?;
             let messages = thousands(done.messages);
             output.emit(&done, |_| {
-                format!("{topic}: {messages} messages are forgotten")
+                format!("{topic}: removed {messages} messages from the unrouted list")
             })?;
         }
     }
@@ -30,12 +30,12 @@ fn human_resent(done: &Done) -> String {
     let gone = match done.gone {
         0 => String::new(),
         gone => format!(
-            "; {} are past their retention, or were sent already",
+            "; {} are past their retention or were already sent",
             thousands(gone)
         ),
     };
     format!(
-        "{}: {} messages are sent to {}{gone}",
+        "{}: queued {} messages for {}{gone}",
         done.topic,
         thousands(done.messages),
         done.destinations.join(", ")
@@ -51,11 +51,11 @@ fn human_list(listed: &Listed) -> String {
         "MESSAGES",
         "FIRST SEQ",
         "LAST SEQ",
-        "COVERED BY NOW",
+        "NOW COVERED BY",
     ]);
     for topic in &listed.unrouted {
         let covered_by = match topic.covered_by.is_empty() {
-            true => "(nobody)".to_owned(),
+            true => "(none)".to_owned(),
             false => topic.covered_by.join(" "),
         };
         table.add_row([

@@ -101,7 +101,7 @@ impl UserSection {
     /// # Errors
     /// When it is not there, or when the user has none or two.
     fn secret(&mut self, variable: impl Fn(&str) -> Option<String>) -> Result<UserSecret, String> {
-        let setting = format!("the secret of the broker's user {:?}", self.name);
+        let setting = format!("the secret of broker user {:?}", self.name);
         let fetched = |secret: &mut Secret| {
             secret.fetch(&setting, &variable)?;
             Ok::<_, String>(secret.expose().to_owned())
@@ -110,11 +110,11 @@ impl UserSection {
             (Some(password), None) => fetched(password).map(UserSecret::Password),
             (None, Some(verifier)) => fetched(verifier).map(UserSecret::Verifier),
             (None, None) => Err(format!(
-                "the broker's user {:?} needs a password or a verifier",
+                "broker user {:?} needs a password or a verifier",
                 self.name
             )),
             (Some(_), Some(_)) => Err(format!(
-                "the broker's user {:?} has a password and a verifier: remove one of them",
+                "broker user {:?} has both a password and a verifier. Hint: remove one of them",
                 self.name
             )),
         }

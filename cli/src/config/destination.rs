@@ -80,8 +80,9 @@ impl DestinationSettings {
         let endpoint = endpoint(&self.address().map_err(wrong)?).map_err(wrong)?;
         if self.destination.order == Order::Key && !endpoint.keeps_order() {
             return Err(format!(
-                "destination {:?}: it has order = \"key\", which is the default, and {address} keeps no order. Cure: \
-                 order = \"none\", or a place that keeps it (at Amazon, one whose name ends with .fifo)",
+                "destination {:?}: order = \"key\" (the default) needs an ordered target, but \
+                 {address} does not preserve order. Hint: set order = \"none\", or use an \
+                 ordered target (on AWS, a queue or topic whose name ends with .fifo)",
                 self.destination.name
             ));
         }
@@ -96,7 +97,8 @@ impl DestinationSettings {
         match self.rename.keys().find(|topic| !is_covered(topic)) {
             None => Ok(()),
             Some(topic) => Err(format!(
-                "destination {:?}: rename has topic {topic:?}, which none of its topics covers: {}",
+                "destination {:?}: rename lists topic {topic:?}, which matches none of the \
+                 destination's topics: {}",
                 self.destination.name,
                 patterns
                     .iter()
@@ -246,7 +248,7 @@ pub(super) fn topics<'de, D: Deserializer<'de>>(
     match (1..=limit).contains(&count) {
         true => Ok(topics),
         false => Err(D::Error::custom(format!(
-            "has {count} patterns, allowed are 1 to {limit}"
+            "has {count} patterns, but must have 1 to {limit}"
         ))),
     }
 }

@@ -103,7 +103,7 @@ impl Document<'_> {
             let name = destination.get_ref().as_table()?.get("name")?;
             let text = name.get_ref().as_str()?;
             let second = !names.insert(text.to_owned());
-            let problem = || format!("a second destination is named {text:?}");
+            let problem = || format!("duplicate destination name {text:?}");
             second.then(|| self.error(name.span().start, problem()))
         })
     }

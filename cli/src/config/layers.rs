@@ -62,7 +62,7 @@ impl Layers {
     pub fn text(&mut self, origin: &str, key: &str, text: &str) -> Result<(), String> {
         let (section, name) = key.split_once('.').unwrap_or_default();
         let checked = if text.is_empty() {
-            Err("is empty: give a value, or leave it out".to_owned())
+            Err("is empty. Hint: set a value, or omit it".to_owned())
         } else {
             let mut alone = Self::default();
             alone.put(section, name, Written::Text(text.to_owned()), origin);

@@ -240,7 +240,7 @@ fn web_address(key: &str, url: &Secret) -> Result<(), String> {
     match url.expose().starts_with("http://") || url.expose().starts_with("https://") {
         true => Ok(()),
         false => Err(format!(
-            "{key} is not a web address: it must start with https:// or http://"
+            "{key} is not an HTTP URL: it must start with https:// or http://"
         )),
     }
 }

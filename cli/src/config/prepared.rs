@@ -80,15 +80,17 @@ impl PreparedSettings {
         match (self.listen, self.client.is_empty()) {
             (Some(_), true) => {
                 return Err(
-                    "prepared.listen is set, and nobody may prepare messages there: add a \
-                            [[prepared.client]]"
+                    "prepared.listen is set, but no client is configured. Hint: add a \
+                     [[prepared.client]]"
                         .to_owned(),
                 );
             }
             (None, false) => {
-                return Err("there is a [[prepared.client]], and prepared.listen does not say where it connects: \
-                            write listen = \"127.0.0.1:9188\""
-                    .to_owned());
+                return Err(
+                    "a [[prepared.client]] is configured, but prepared.listen is not set. \
+                    Hint: set listen = \"127.0.0.1:9188\" in [prepared]"
+                        .to_owned(),
+                );
             }
             _ => {}
         }
@@ -100,7 +102,8 @@ impl PreparedSettings {
                 || !tokens.insert(section.token.expose().to_owned())
             {
                 return Err(format!(
-                    "client {:?} of [prepared] has the name or the token of another one: each needs its own",
+                    "client {:?} of [prepared] has the same name or token as another client. \
+                     Hint: give each client its own",
                     section.name.0
                 ));
             }

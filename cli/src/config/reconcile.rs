@@ -74,7 +74,8 @@ impl ReconcileSettings {
             && !destinations.contains(name)
         {
             return Err(format!(
-                "a [[reconcile]] is for destination {name:?}; there are {}",
+                "a [[reconcile]] names the unknown destination {name:?}; the configured \
+                 destinations are {}",
                 destinations.join(", ")
             ));
         }

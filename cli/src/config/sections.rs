@@ -148,8 +148,8 @@ fn schema<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error
     let all_well = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_';
     if bytes > SCHEMA_BYTES_MAX || !starts_well || !text.chars().all(all_well) {
         return Err(D::Error::custom(format!(
-            "is {text:?} ({bytes} bytes): allowed are 1 to {SCHEMA_BYTES_MAX} of a-z 0-9 _, not \
-             starting with a digit"
+            "is {text:?} ({bytes} bytes), but must be 1 to {SCHEMA_BYTES_MAX} characters of a-z \
+             0-9 _, not starting with a digit"
         )));
     }
     Ok(text)
@@ -172,7 +172,7 @@ pub(super) fn command<'de, D: Deserializer<'de>>(
     let command = Vec::<String>::deserialize(deserializer)?;
     match command.is_empty() {
         true => Err(D::Error::custom(
-            "is empty: give a program and its arguments",
+            "is empty. Hint: list a program and its arguments",
         )),
         false => Ok(Some(command)),
     }

@@ -114,8 +114,8 @@ impl<'de> Deserialize<'de> for StartAt {
         };
         start.map(Self).ok_or_else(|| {
             de::Error::custom(format!(
-                "{text:?} is not a start: write \"beginning\", \"end\", or a time such as \
-                 \"2026-01-31T12:00:00Z\""
+                "{text:?} is not a valid start. Hint: write \"beginning\", \"end\", or a time \
+                 such as \"2026-01-31T12:00:00Z\""
             ))
         })
     }

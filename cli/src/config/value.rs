@@ -252,7 +252,7 @@ impl fmt::Display for Span {
 
 impl<'de> Deserialize<'de> for Span {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        from_text(deserializer, "a length of time such as \"10s\"")
+        from_text(deserializer, "a duration such as \"10s\"")
     }
 }
 
@@ -324,7 +324,7 @@ where
     match (min..=max).contains(&value) {
         true => Ok(()),
         false => {
-            let text = format!("is {value:?}, allowed are {min:?} to {max:?}");
+            let text = format!("is {value:?}, but must be {min:?} to {max:?}");
             Err(E::custom(text))
         }
     }
@@ -341,14 +341,16 @@ impl FromStr for Name {
         let (bytes, limit) = (text.len(), limits::NAME_BYTES_MAX);
         if text.is_empty() || bytes > limit {
             return Err(format!(
-                "name {text:?} is {bytes} bytes long, allowed are 1 to {limit}"
+                "name {text:?} is {bytes} bytes long, but must be 1 to {limit}"
             ));
         }
         let allowed =
             |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '_' | '-');
         match text.chars().find(|&c| !allowed(c)) {
             None => Ok(Self(text.to_owned())),
-            Some(c) => Err(format!("name {text:?} has {c:?}: allowed are a-z 0-9 _ -")),
+            Some(c) => Err(format!(
+                "name {text:?} has {c:?}, but only a-z 0-9 _ - are allowed"
+            )),
         }
     }
 }
@@ -464,7 +466,7 @@ mod tests {
         assert!(
             long.parse::<Name>()
                 .unwrap_err()
-                .contains("64 bytes long, allowed are 1 to 63")
+                .contains("64 bytes long, but must be 1 to 63")
         );
         assert!("".parse::<Name>().is_err());
     }

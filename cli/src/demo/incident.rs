@@ -108,7 +108,7 @@ impl Incident<'_> {
         self.runtime.block_on(self.back_up())?;
         let (committed, billed) = self.serve(&open, after)?;
         self.say(format!(
-            "A shop takes orders, and its billing applies each once: {} orders, {} bills.",
+            "A shop takes orders, and a billing consumer applies each once: {} orders, {} bills.",
             thousands(committed),
             thousands(billed)
         ));
@@ -117,8 +117,9 @@ impl Incident<'_> {
         let open = self.open(self.restored()?)?;
         let restored = self.runtime.block_on(open.shop.counts())?.applied;
         self.say(format!(
-            "\nBilling's database is lost, and restored from a backup: {} bills are left. Nothing fails, and nothing \
-             waits: the relay has sent everything, and billing has read everything.\n\nThe outbox knows better:",
+            "\nThe billing database is lost and restored from a backup: {} bills remain. No \
+             error or backlog shows the loss, because the relay has sent everything and billing \
+             has read everything.\n\nReconciliation finds it:",
             thousands(restored)
         ));
 
@@ -130,8 +131,8 @@ impl Incident<'_> {
         let ordered: i64 = books.committed.iter().map(|order| order.cents).sum();
         self.close(open)?;
         self.say(format!(
-            "\nNow there are {} orders and {} bills, none of them twice. Other consumers were sent the same messages \
-             again, and knew them.",
+            "\nNow there are {} orders and {} bills, with no duplicates. Other consumers of the \
+             topic would receive the resent messages too, and their inboxes would drop them.",
             thousands(committed),
             thousands(applied)
         ));
@@ -214,7 +215,7 @@ impl Incident<'_> {
 
     /// A copy of the consumer's database as it is now.
     async fn back_up(&self) -> Result<(), Problem> {
-        let failed = database_problem("back up the demo's billing");
+        let failed = database_problem("back up the demo's billing database");
         let pool = outbox_sqlite::pool(&self.folder.join(BILLING)).await?;
         let backup = self.folder.join("backup.db").display().to_string();
         let copied = sqlx::query("vacuum into ?").bind(backup);
@@ -237,7 +238,7 @@ impl Incident<'_> {
         restore().map_err(|e| {
             Problem::new(
                 Exit::Failed,
-                format!("restore the demo's billing from its backup: {e}"),
+                format!("restore the demo's billing database: {e}"),
             )
         })?;
         self.shop()

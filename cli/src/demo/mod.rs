@@ -44,14 +44,18 @@ pub fn run(args: &args::Demo, settings: &Settings, output: Output) -> Result<Exi
     let started = Instant::now();
     let seed = args.seed.unwrap_or_else(rand::random);
     let plan = Plan::draw(args.orders, seed);
-    let folder = tempfile::tempdir()
-        .map_err(|e| Problem::new(Exit::Failed, format!("make a folder for the demo: {e}")))?;
+    let folder = tempfile::tempdir().map_err(|e| {
+        Problem::new(
+            Exit::Failed,
+            format!("create a directory for the demo: {e}"),
+        )
+    })?;
     if args.incident {
         let kept = args.keep.as_deref();
         if let Some(kept) = kept {
             let made = std::fs::create_dir(kept);
             made.map_err(|e| {
-                let text = format!("make the folder {} for the demo: {e}", kept.display());
+                let text = format!("create the directory {} for the demo: {e}", kept.display());
                 Problem::new(Exit::Failed, text)
             })?;
         }

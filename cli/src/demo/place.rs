@@ -35,7 +35,7 @@ impl LogPlace {
             .map_err(|e| problem(ConnectError::Address(e)))?;
         let served = served(&address).map_err(|e| problem(e.into()))?;
         if served.is_none() && folder(&address).map_err(|e| problem(e.into()))?.is_none() {
-            let text = "the demo needs the bundled log: write log:./path or log://host:port";
+            let text = "the demo needs the bundled broker. Hint: use log:./path or log://host:port";
             return Err(problem(address.error(text).into()));
         }
         Ok(Self { address, served })
@@ -91,7 +91,7 @@ impl LogPlace {
         let mut admin = Admin::connect(options).await?;
         for group in [&names.consumer, &names.onlooker] {
             if let Err(error) = admin.delete_group(group).await {
-                tracing::debug!(group, %error, "a group of the demo is left");
+                tracing::debug!(group, %error, "cannot delete a consumer group of the demo");
             }
         }
         match admin.delete_topic(&names.topic).await {
@@ -102,5 +102,8 @@ impl LogPlace {
 }
 
 fn problem(error: ConnectError) -> Problem {
-    Problem::new((&error).into(), format!("open the demo's log: {error}"))
+    Problem::new(
+        (&error).into(),
+        format!("open the demo's broker log: {error}"),
+    )
 }

@@ -36,16 +36,12 @@ pub fn human(verdict: &Verdict, facts: &Facts) -> String {
             verdict.rolled_back,
             "transactions that left no order",
         ),
-        (
-            "delivered",
-            verdict.delivered,
-            "of these messages are in the log",
-        ),
+        ("delivered", verdict.delivered, "messages in the broker log"),
         ("applied", verdict.applied, "orders billed"),
         (
             "duplicates absorbed",
             verdict.duplicates_absorbed,
-            "sent again on request, recognised",
+            "resent on purpose, dropped by the inbox",
         ),
         ("lost", verdict.lost, ""),
         ("out of order", verdict.out_of_order, ""),
@@ -66,7 +62,7 @@ pub fn human(verdict: &Verdict, facts: &Facts) -> String {
     let clean = verdict.is_clean() && facts.ordered_cents == facts.billed_cents;
     let ending = match clean {
         true => "every committed order was delivered in order and billed once",
-        false => "A PROMISE WAS BROKEN",
+        false => "A GUARANTEE WAS VIOLATED",
     };
     let _ = writeln!(text, "  {ending} ({:.1} s)", verdict.seconds);
     text
@@ -99,7 +95,7 @@ mod tests {
             &facts,
         );
         assert!(text.contains("ordered 1,234.56, billed 0.05"), "{text}");
-        assert!(text.contains("A PROMISE WAS BROKEN"), "{text}");
+        assert!(text.contains("A GUARANTEE WAS VIOLATED"), "{text}");
         let facts = Facts {
             billed_cents: 123_456,
             ..facts

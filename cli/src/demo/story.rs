@@ -258,7 +258,7 @@ impl Scene<'_> {
                 (last, moved) = (Some(progress.mark), Instant::now());
             }
             if moved.elapsed() > PATIENCE {
-                tracing::error!(patience = ?PATIENCE, "nothing moves any more: giving up");
+                tracing::error!(patience = ?PATIENCE, "the demo stalled; stopping");
                 return Ok(true);
             }
         }
@@ -295,7 +295,7 @@ impl Scene<'_> {
         // Tasks of killed processes are dropped by their own threads, which may take a moment.
         while closed.strong_count() > 0 {
             if Instant::now() > deadline {
-                let text = format!("close the demo's log: still in use after {GRACE:?}");
+                let text = format!("close the demo's broker log: still in use after {GRACE:?}");
                 return Err(Problem::new(Exit::Failed, text));
             }
             std::thread::sleep(Duration::from_millis(5));
@@ -378,5 +378,5 @@ async fn read_log(source: &dyn Source, names: &Names) -> Result<Vec<Entry>, Sour
 }
 
 fn log_problem(error: SourceError) -> Problem {
-    Problem::new(Exit::Failed, format!("read the demo's log: {error}"))
+    Problem::new(Exit::Failed, format!("read the demo's broker log: {error}"))
 }

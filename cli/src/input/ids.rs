@@ -116,7 +116,7 @@ impl Ids {
             let Some((line, id, time)) = entry else { break };
             let wrong = |problem| InputError::new(problem).at(line);
             page.push(Sighting {
-                id: uuid(&id).ok_or_else(|| wrong(format!("{} is no UUID", quoted(&id))))?,
+                id: uuid(&id).ok_or_else(|| wrong(format!("{} is not a UUID", quoted(&id))))?,
                 arrived_at: self.time(time.as_deref()).map_err(wrong)?,
                 dead: false,
             });
@@ -133,7 +133,7 @@ impl Ids {
         };
         let time = parse_time(text).ok_or_else(|| {
             format!(
-                "{} is no time. Hint: write the year first, as in 2026-01-31 12:00:00+00",
+                "{} is not a time. Hint: write the year first, as in 2026-01-31 12:00:00+00",
                 quoted(text)
             )
         })?;
@@ -387,17 +387,17 @@ mod tests {
             (
                 "a.ndjson",
                 format!("\"{ID}\"\n\"\"\n17\n"),
-                "\"\" is no UUID",
+                "\"\" is not a UUID",
             ),
             (
                 "a.csv",
                 format!("id,at\n{ID},noon\n"),
-                "\"noon\" is no time",
+                "\"noon\" is not a time",
             ),
             (
                 "a.ndjson",
                 format!("{{\"id\":\"{ID}\",\"at\":\"noon\"}}"),
-                "\"noon\" is no time",
+                "\"noon\" is not a time",
             ),
             (
                 "a.ndjson",
@@ -439,7 +439,7 @@ mod tests {
     async fn broken_first_id_is_not_taken_for_a_header() {
         for text in [format!("{}\n{ID}\n", &ID[1..]), format!("id\n17\n{ID}\n")] {
             let error = read("a.csv", &text).await.expect_err(&text).to_string();
-            assert!(error.contains("is no UUID"), "{error}");
+            assert!(error.contains("is not a UUID"), "{error}");
         }
     }
 }

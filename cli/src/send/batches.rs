@@ -161,8 +161,8 @@ impl Batches {
         match *self.seen.entry(message.id).or_insert(fingerprint) == fingerprint {
             true => Ok(message),
             false => Err(InputError::new(
-                "an earlier record has the same ID and other content, so consumers would drop this \
-                 one as a duplicate",
+                "an earlier record has the same ID but different content, so consumers would \
+                 drop this one as a duplicate",
             )
             .hint("--id-field must name a field that is unique for each message")),
         }

@@ -60,7 +60,7 @@ impl InboxAddress {
     pub fn named(&self, problem: Problem) -> Problem {
         let text = match problem.exit {
             Exit::Schema if backend(&self.0).is_ok_and(|kind| kind.has_schemas()) => format!(
-                "schema {:?} holds no inbox. Cure: name the one that does with --inbox-schema",
+                "schema {:?} has no inbox. Hint: pass the inbox's schema with --inbox-schema",
                 self.0.schema
             ),
             _ => problem.text.replace("store.url: ", ""),

@@ -94,7 +94,7 @@ impl Backend for Postgres {
 /// failure of this command.
 async fn undone(store: &dyn Admin) -> Vec<Finding> {
     let findings = store.doctor().await.unwrap_or_else(|error| {
-        tracing::warn!(%error, "the roles could not be examined: run `outbox doctor`");
+        tracing::warn!(%error, "cannot check the roles. Hint: run `outbox doctor`");
         Vec::new()
     });
     let undone = findings

@@ -39,8 +39,8 @@ impl Backend for Sqlite {
     }
 
     async fn prepared(&self) -> Result<Arc<dyn PreparedStore>, Problem> {
-        let text = "serve prepared messages: [prepared] needs a store on PostgreSQL, and store.url leads to an \
-                    embedded one. Take the section out, or name another store";
+        let text = "serve prepared messages: [prepared] needs a PostgreSQL store, but store.url \
+            is a SQLite file. Hint: remove the section, or use PostgreSQL";
         Err(Problem::new(Exit::Config, text))
     }
 
@@ -60,15 +60,15 @@ fn prepare_folder(path: &Path, missing: IfMissing) -> Result<(), Problem> {
     }
     if missing == IfMissing::Fail {
         let text = format!(
-            "open the store: {} does not exist. Cure: start `outbox relay` here, run `outbox \
-             migrate`, or name the store with --store",
+            "open the store: {} does not exist. Hint: start `outbox relay` in this directory, \
+             run `outbox migrate`, or pass --store",
             path.display()
         );
         return Err(Problem::new(Exit::Schema, text));
     }
     match path.parent() {
         Some(folder) => std::fs::create_dir_all(folder).map_err(|e| {
-            let text = format!("create the store's folder {}: {e}", folder.display());
+            let text = format!("create the store's directory {}: {e}", folder.display());
             Problem::new(Exit::Unreachable, text)
         }),
         None => Ok(()),

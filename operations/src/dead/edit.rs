@@ -244,8 +244,8 @@ impl Document {
         };
         if let Some(number) = inexact(bytes) {
             let text = format!(
-                "its payload has the number {number}, which an edit would round. Cure: enqueue a message that is right, and \
-                 discard this one"
+                "its payload has the number {number}, which an edit would round. Hint: enqueue a \
+                 corrected message, and discard this one"
             );
             return Err(cannot(message.id, &text));
         }

@@ -43,13 +43,13 @@ pub(super) fn patch(document: &mut Value, steps: &[Step]) -> Result<(), String> 
 }
 
 fn nothing(path: &str) -> String {
-    format!("there is nothing at {path:?}")
+    format!("no value at {path:?}")
 }
 
 /// Where `path` ends, and the name or number there.
 fn place<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, String), String> {
     let (parent, last) = path.rsplit_once('/').ok_or_else(|| {
-        format!("{path:?} is no path: it begins with a slash, as /payload/amount")
+        format!("{path:?} is not a JSON pointer: it must start with a slash, as in /payload/amount")
     })?;
     let parent = document
         .pointer_mut(parent)
@@ -89,8 +89,12 @@ fn remove(document: &mut Value, path: &str) -> Result<Value, String> {
 }
 
 fn index(text: &str, path: &str) -> Result<usize, String> {
-    text.parse()
-        .map_err(|_| format!("{path:?} names {text:?} of a list: give a number, or - for its end"))
+    text.parse().map_err(|_| {
+        format!(
+            "{path:?} has the invalid array index {text:?}. Hint: use a number, \
+            or - for the end of the array"
+        )
+    })
 }
 
 #[cfg(test)]
@@ -154,14 +158,17 @@ mod tests {
         for (step, problem) in [
             (
                 json!({"op": "replace", "path": "/b", "value": 1}),
-                "nothing at \"/b\"",
+                "no value at \"/b\"",
             ),
-            (json!({"op": "remove", "path": "/a/x"}), "nothing at"),
+            (json!({"op": "remove", "path": "/a/x"}), "no value at"),
             (
                 json!({"op": "test", "path": "/a", "value": 2}),
                 "/a is 1, not 2",
             ),
-            (json!({"op": "add", "path": "a", "value": 2}), "is no path"),
+            (
+                json!({"op": "add", "path": "a", "value": 2}),
+                "is not a JSON pointer",
+            ),
         ] {
             let error = patched(json!({"a": 1}), json!([step])).expect_err("refused");
             assert!(error.contains(problem), "{error}");

@@ -216,12 +216,12 @@ fn pending(seq: Seq, content: DeadLetterContent) -> Result<Pending, Error> {
     };
     let id = letter.message_id.ok_or_else(|| {
         refused(
-            "its record has no message id, so that other consumers could not tell it from a new \
-             one. Cure: have its producer send it again",
+            "its record has no message ID, so other consumers would treat it as a new message. \
+             Hint: have its producer send it again",
         )
     })?;
     let key = content.key.map(String::from_utf8).transpose();
-    let key = key.map_err(|_| refused("its key is not UTF-8, which an outbox' keys are"))?;
+    let key = key.map_err(|_| refused("its key is not UTF-8, which the outbox requires"))?;
     let headers: Headers = serde_json::from_str(&content.headers)
         .map_err(|error| refused(&format!("its headers cannot be read: {error}")))?;
     Ok(Pending {

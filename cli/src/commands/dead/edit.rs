@@ -39,7 +39,8 @@ async fn by_hand(
     let all = edit::select(admin, &destination, &messages(selection)).await?;
     if all.len() > 1 || output.json || selection.consent.dry_run {
         let text = format!(
-            "edit {} messages at {destination:?}: say what to change with --patch",
+            "edit {} messages at {destination:?}: the editor opens only one message, and not \
+             with --json or --dry-run. Hint: pass --patch",
             thousands(all.len() as u64)
         );
         return Err(Problem::new(Exit::Config, text));
@@ -60,7 +61,7 @@ fn confirm(count: u64, selection: &DeadSelection, output: Output) -> Result<(), 
     }
     let (count, destination) = (thousands(count), &selection.destination);
     let doing = format!("edit {count} messages at {destination:?}");
-    let question = format!("Edit {count} messages at {destination:?}, and send them again?");
+    let question = format!("Edit and resend {count} messages at {destination:?}?");
     ask::confirm(&doing, &question, output)
 }
 
@@ -117,7 +118,7 @@ fn tell(said: &EditReport, output: Output) -> Result<(), Problem> {
         let waiting = match said.waiting {
             0 => String::new(),
             waiting => format!(
-                "; {} were edited before, and wait for the relay",
+                "; skipped {} that were already edited and are waiting for the relay",
                 thousands(waiting)
             ),
         };
@@ -128,7 +129,7 @@ fn tell(said: &EditReport, output: Output) -> Result<(), Problem> {
                 )
             }
             _ => format!(
-                "{messages} messages are edited, and sent to {} again{waiting}",
+                "edited {messages} messages and queued them for resend to {}{waiting}",
                 said.destination
             ),
         }

@@ -46,7 +46,7 @@ pub fn run(dir: &Path, args: &LogFind, output: Output) -> Result<Exit, Problem> 
     }
     if found.records.is_empty() {
         let text = format!(
-            "find it: none of {} records is of that id or key",
+            "find the record: none of {} records has that ID or key",
             thousands(found.scanned)
         );
         return Err(Problem::new(Exit::NotFound, text));
@@ -97,7 +97,7 @@ fn search(
 fn human(found: &Found) -> String {
     let mut text: String = found.records.iter().map(Record::lines).collect();
     if found.limited {
-        text.push_str("there are more: raise --limit, or name a --topic\n");
+        text.push_str("more records match. Hint: raise --limit, or pass --topic\n");
     }
     text
 }

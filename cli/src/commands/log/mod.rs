@@ -22,7 +22,8 @@ pub fn run(command: &LogCommand, settings: &Settings, output: Output) -> Result<
     let dir = command.folder().dir.as_ref().unwrap_or(configured);
     if !dir.is_dir() {
         let text = format!(
-            "open the log {}: there is no such folder. Cure: name the log's with --dir, or where outbox.toml has broker.data_dir",
+            "open the broker log {}: no such directory. Hint: pass --dir, or set broker.data_dir \
+             in outbox.toml",
             dir.display()
         );
         return Err(Problem::new(Exit::NotFound, text));
@@ -40,7 +41,8 @@ pub(super) fn view(dir: &Path) -> Result<Arc<Log>, Problem> {
     let log = Log::view(dir).map_err(|error| unopened(&error))?;
     if let Some(damage) = log.damage() {
         // What is whole is shown all the same.
-        tracing::warn!(%damage, "the log is damaged: `outbox log verify` tells more");
+        tracing::warn!(%damage, "the broker log is corrupt. Hint: run `outbox log verify` for \
+            details");
     }
     Ok(log)
 }
@@ -50,7 +52,8 @@ pub(super) fn unopened(error: &OpenError) -> Problem {
         // The log's own cure is for those who want to write to it.
         OpenError::Locked { dir } => {
             let text = format!(
-                "open the log {}: it is open already. Cure: stop the broker or relay that has it, and repeat this",
+                "open the broker log {}: another process has it open. Hint: stop that broker or \
+                 relay, then retry",
                 dir.display()
             );
             Problem::new(Exit::Refused, text)
@@ -67,7 +70,7 @@ fn unreadable(error: &ScanError) -> Problem {
 /// The number of partitions of a topic.
 fn partitions(log: &Log, topic: &str) -> Result<u32, Problem> {
     let options = log.topic(topic).ok_or_else(|| {
-        let text = format!("find topic {topic:?}: the log has none of that name");
+        let text = format!("find topic {topic:?}: it does not exist in the broker log");
         Problem::new(Exit::NotFound, text)
     })?;
     Ok(options.partitions)

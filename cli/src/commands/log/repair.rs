@@ -47,7 +47,8 @@ pub fn run(dir: &Path, output: Output) -> Result<Exit, Problem> {
         && owner != geteuid().as_raw()
     {
         tracing::warn!(
-            "the files that were made are not those of the log's owner, who cannot read them. Cure: chown -R {owner} {}",
+            "the repaired files belong to the current user, so the owner of the data directory \
+             cannot read them. Hint: run chown -R {owner} {}",
             dir.display()
         );
     }
@@ -58,11 +59,12 @@ pub fn run(dir: &Path, output: Output) -> Result<Exit, Problem> {
 
 fn human(report: &Report) -> String {
     if !report.repaired {
-        return "nothing to do: nothing is missing. `outbox log verify` looks at every record"
+        return "nothing to repair: no data is missing. Run `outbox log verify` to check every \
+            record"
             .to_owned();
     }
     let mut text = format!(
-        "repaired: {} topics with {} partitions, {} offsets of consumer groups, {} publishers\n",
+        "repaired: {} topics with {} partitions, {} consumer group offsets, {} publishers\n",
         report.topics, report.partitions, report.group_offsets, report.publishers
     );
     for lost in &report.lost {
@@ -70,10 +72,7 @@ fn human(report: &Report) -> String {
         let _ = writeln!(text, "lost: {lost}");
     }
     if let Some(path) = &report.set_aside {
-        let _ = writeln!(
-            text,
-            "the checkpoint that could not be read is kept as {path}"
-        );
+        let _ = writeln!(text, "the unreadable checkpoint is kept as {path}");
     }
     text
 }

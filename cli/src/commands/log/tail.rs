@@ -23,7 +23,10 @@ pub fn run(dir: &Path, args: &LogTail, output: Output) -> Result<Exit, Problem> 
     let count = partitions(&log, &args.topic)?;
     let chosen = match args.partition {
         Some(n) if n >= count => {
-            let text = format!("find partition {n} of {:?}: it has {count}", args.topic);
+            let text = format!(
+                "find partition {n} of {:?}: the topic has {count} partitions",
+                args.topic
+            );
             return Err(Problem::new(Exit::NotFound, text));
         }
         Some(n) => n..n + 1,
@@ -37,7 +40,7 @@ pub fn run(dir: &Path, args: &LogTail, output: Output) -> Result<Exit, Problem> 
         records.drain(..records.len().saturating_sub(limit));
     }
     output.emit(&Tail { records }, |tail| match tail.records.is_empty() {
-        true => "no record".to_owned(),
+        true => "no records".to_owned(),
         false => tail.records.iter().map(Record::lines).collect(),
     })?;
     Ok(Exit::Ok)

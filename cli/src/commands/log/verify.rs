@@ -80,12 +80,15 @@ fn human(report: &Report) -> String {
         }
     }
     if !report.damage.is_empty() {
-        text.push_str("cure: `outbox log repair` keeps all that is whole and names the rest; or restore the folder from a backup\n");
+        text.push_str(
+            "hint: run `outbox log repair` to keep the intact data and list what is \
+            lost, or restore the directory from a backup\n",
+        );
     }
     let _ = writeln!(
         text,
-        "{}: {} topics, {} partitions, {} segments, {} records in {} bytes; {} frames in the WAL \
-         are replayed at the next start",
+        "{}: {} topics, {} partitions, {} segments, {} records in {} bytes; {} WAL frames will \
+         be replayed at the next start",
         if report.damage.is_empty() {
             "ok"
         } else {

@@ -37,10 +37,11 @@ fn page(report: &Report, strict: bool) -> String {
     let verdict = escaped(&verdict::text(report, strict));
     let outbox = report.outbox.counts();
     let mut page = format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Reconciliation of {destination}</title>\
-         <style>{STYLE}</style><h1>Reconciliation of {destination}</h1>\
-         <p>Messages created from {since} to {until}. What was sent after {} may still be under way.</p>\
-         <p class=\"{class}\"><strong>{verdict}</strong></p><h2>Committed</h2><table>{}{}</table>",
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Reconciliation of \
+         {destination}</title><style>{STYLE}</style><h1>Reconciliation of \
+         {destination}</h1><p>Messages created from {since} to {until}. Messages sent after {} \
+         may still be under way.</p><p \
+         class=\"{class}\"><strong>{verdict}</strong></p><h2>Committed</h2><table>{}{}</table>",
         time(report.settled_until),
         counts_head(&outbox),
         row("outbox", &outbox),
@@ -87,7 +88,7 @@ fn found(ledger: &LedgerReport) -> String {
         return String::new();
     }
     let mut text = format!("<h2>{}</h2><table>", escaped(&ledger.name));
-    text.push_str(&head(&["found", "message", "topic", "created"]));
+    text.push_str(&head(&["finding", "message", "topic", "created"]));
     for example in &ledger.examples {
         let topic = escaped(example.topic.as_deref().unwrap_or_default());
         let at = example.at.map(time).unwrap_or_default();
@@ -128,9 +129,10 @@ fn plot(slices: &[Slice]) -> String {
         }
     }
     format!(
-        "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\"><title>Messages over time</title>{bars}<polyline \
-         points=\"{line}\" fill=\"none\" stroke=\"#555\"/></svg><p>Blue: committed, at most {} in a bar. Red: missing. \
-         Line: longest way to a consumer, at most {slowest:.1} s.</p>",
+        "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\"><title>Messages over \
+         time</title>{bars}<polyline points=\"{line}\" fill=\"none\" \
+         stroke=\"#555\"/></svg><p>Blue: committed, at most {} in a bar. Red: missing. Line: \
+         maximum latency to a consumer, at most {slowest:.1} s.</p>",
         thousands(most)
     )
 }
@@ -170,7 +172,7 @@ mod tests {
         };
         let page = page(&report, false);
         assert!(
-            page.contains("<td>1,234") && page.contains("not all is well"),
+            page.contains("<td>1,234") && page.contains("problems were found"),
             "{page}"
         );
         assert!(

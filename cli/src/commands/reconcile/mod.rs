@@ -32,7 +32,7 @@ pub async fn run(
     }
     let asks = args.resend && !args.consent.yes && !args.consent.dry_run;
     if asks {
-        ask::somebody("send what is missing again", output)?;
+        ask::somebody("resend the missing messages", output)?;
     }
     let admin = admin(settings).await?;
     let Outcome { report, missing } = compare(args, settings, &*admin, output).await?;

@@ -40,7 +40,7 @@ pub(super) fn now(
     let is_asked = |name: &String| asked.destination.as_ref().is_none_or(|asked| asked == name);
     let wanted: Vec<_> = pairs(settings).filter(|(_, name)| is_asked(name)).collect();
     let refused = |text: String| {
-        let text = format!("compare what [[reconcile]] of the configuration says: {text}");
+        let text = format!("run the [[reconcile]] comparison: {text}");
         Err(Problem::new(Exit::Config, text))
     };
     match wanted.as_slice() {
@@ -53,19 +53,20 @@ pub(super) fn now(
             ..arguments(of, name)
         }),
         [] => refused(
-            "there is none for this destination. Cure: say by flags which ledgers are meant, as --since 24h --inbox URL"
+            "none is configured for this destination. Hint: select the ledgers with flags, such \
+             as --since 24h --inbox URL"
                 .to_owned(),
         ),
         many if asked.destination.is_none() => {
             let names: BTreeSet<_> = many.iter().map(|(_, name)| name.as_str()).collect();
             let names: Vec<_> = names.into_iter().collect();
             refused(format!(
-                "name a destination with -d, of {}",
+                "several are configured. Hint: pass -d with one of {}",
                 names.join(", ")
             ))
         }
         many => refused(format!(
-            "there are {} for this destination. Cure: say by flags which ledgers are meant",
+            "{} are configured for this destination. Hint: select the ledgers with flags",
             many.len()
         )),
     }

@@ -34,9 +34,9 @@ pub(super) fn report(report: &Report, resends: bool, strict: bool) -> String {
     );
     let settled = time(report.settled_until);
     text.push_str(&format!(
-        "\nverdict: {} (what was sent after {settled} may be under way)\n",
+        "\nverdict: {} (messages sent after {settled} may still be under way)\n",
         match resends && report.verdict() == Verdict::Ill {
-            true => format!("{}; not all was well", verdict::numbers(report, strict)),
+            true => format!("{}; problems were found", verdict::numbers(report, strict)),
             false => verdict::text(report, strict),
         }
     ));
@@ -52,7 +52,7 @@ fn found(ledger: &LedgerReport) -> String {
     for topic in &ledger.topics {
         let missing = thousands(topic.missing);
         text.push_str(&format!(
-            "  {missing} missing of topic {}\n",
+            "  {missing} missing in topic {}\n",
             line(&topic.topic)
         ));
     }
@@ -69,10 +69,11 @@ pub(super) fn resent(said: &Said<'_>) -> String {
     let messages = thousands(said.resent.unwrap_or(0));
     let destination = &said.report.destination;
     match (said.dry_run, said.resent) {
-        (_, Some(0)) => "nothing is to be sent again".to_owned(),
-        (true, _) => format!("{messages} messages would be sent to {destination} again"),
+        (_, Some(0)) => "nothing to resend".to_owned(),
+        (true, _) => format!("{messages} messages would be resent to {destination}"),
         (false, _) => format!(
-            "{messages} messages are to be sent to {destination} again; the relay that leads it does it at once"
+            "queued {messages} messages for resend to {destination}; its relay sends them \
+             immediately"
         ),
     }
 }

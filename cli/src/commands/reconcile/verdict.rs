@@ -66,8 +66,8 @@ pub(super) fn text(report: &Report, strict: bool) -> String {
         ),
         Verdict::Well if unknown == 0 => "nothing is missing".to_owned(),
         Verdict::Well => format!(
-            "nothing is missing of what could be compared, but a ledger may have pruned {}. Hint: \
-             pass --never-pruned if it never prunes, or --fail-on-unknown to make this a failure",
+            "no comparable message is missing, but a ledger may have pruned {}. Hint: pass \
+             --never-pruned if it never prunes, or --fail-on-unknown to make this a failure",
             thousands(unknown)
         ),
         Verdict::Ill => ill(report),
@@ -95,26 +95,29 @@ fn ill(report: &Report) -> String {
     let cures = [
         (
             in_all(report, |ledger| ledger.missing),
-            "the same command with --resend sends what is missing",
+            "repeat the command with --resend to resend the missing messages",
         ),
         (
             report.outbox.dead,
-            "`outbox dead groups` says why messages were not sent",
+            "`outbox dead groups` shows why messages were not sent",
         ),
         (
             in_all(report, |ledger| ledger.dead),
-            "`outbox dead letters --groups --store INBOX` says why a consumer gave messages up",
+            "`outbox dead letters --groups --store INBOX` shows why a consumer dead-lettered \
+             messages",
         ),
         (
             in_all(report, |ledger| ledger.unexpected),
-            "what is unexpected was never committed here: does somebody else write to these topics?",
+            "unexpected messages were never committed to this outbox, so check whether another \
+             producer writes to these topics",
         ),
         (
             in_all(report, |ledger| ledger.unknown),
-            "what is unknown may be missing as well: --never-pruned compares it, too, when nothing was ever removed there",
+            "unknown messages may be missing too, so pass --never-pruned if the ledger never \
+             prunes",
         ),
     ];
     let cures = cures.iter().filter(|(count, _)| *count > 0);
     let cures: Vec<_> = cures.map(|(_, cure)| *cure).collect();
-    format!("not all is well: {}", cures.join("; "))
+    format!("problems were found. Hint: {}", cures.join("; "))
 }
