@@ -11,6 +11,7 @@ use crate::input::Charset;
 use crate::time::Moment;
 
 mod dead;
+mod help;
 mod operate;
 mod remote;
 
@@ -30,7 +31,9 @@ pub use remote::{
     name = "outbox",
     version = env!("OUTBOX_VERSION"),
     propagate_version = true,
-    max_term_width = 100
+    max_term_width = 100,
+    help_template = help::template(),
+    mut_subcommands = |command| help::with_examples("outbox", command)
 )]
 pub struct Cli {
     /// Options of every command.

@@ -36,8 +36,11 @@ impl Help {
             let indent = line.len() - entry.len();
             let head = entry.split("  ").next().unwrap_or_default();
             match indent {
-                0 => in_commands = line == "Commands:",
-                2 if in_commands => help.commands.push(head.to_owned()),
+                // Commands are listed under "Commands:" or under the name of their group.
+                0 => in_commands = line.ends_with(':') && line != "Examples:",
+                2 if in_commands && head.starts_with(char::is_lowercase) => {
+                    help.commands.push(head.to_owned());
+                }
                 2 if head.starts_with(['<', '[']) => help.arguments += 1,
                 2 | 6 if head.starts_with('-') => {
                     let names = head.split([',', ' ']).filter(|word| word.starts_with('-'));
@@ -160,6 +163,18 @@ fn aliases_and_hidden_names_are_found_in_the_source() {
     "#;
     let expected = ["patience", "wait", "p", "despite-backlog", "reset-offsets"];
     assert_eq!(hidden_names(source), expected);
+}
+
+#[test]
+fn grouped_help_lists_every_released_command() {
+    let help = Help::parse(&Place::new().run(&["--help"]).ended_with(0).stdout);
+    let released = "adopt audit broker completions config dead demo destination doctor group \
+                    health log migrate publisher reconcile relay resend send status topic unrouted";
+    for name in released.split(' ') {
+        assert!(help.commands.iter().any(|c| c == name), "{name}: {help:?}");
+    }
+    assert!(help.commands.iter().all(|c| is_name(c)), "{help:?}");
+    assert!(help.flags.contains(&"--store VALUE".to_owned()), "{help:?}");
 }
 
 /// Flags that the help lists stand in for hidden ones: trying them must give the same facts.

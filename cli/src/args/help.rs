@@ -1,0 +1,174 @@
+//! The command groups and examples that `--help` shows. clap has no headings for subcommands.
+
+use clap::Subcommand;
+use clap::builder::Styles;
+
+use super::Command;
+
+/// The headings of `outbox --help`, with their commands. Every command must be in one group.
+const GROUPS: &[(&str, &[&str])] = &[
+    ("Set up", &["migrate", "config", "completions"]),
+    ("Run", &["relay", "send", "destination", "demo"]),
+    ("Inspect", &["status", "doctor", "health", "audit"]),
+    (
+        "Repair",
+        &["dead", "resend", "reconcile", "unrouted", "adopt"],
+    ),
+    (
+        "Bundled broker",
+        &["broker", "topic", "group", "publisher", "log"],
+    ),
+];
+
+/// The examples of `outbox --help`.
+const OVERVIEW: &[&str] = &[
+    "outbox demo",
+    "outbox migrate --store postgres://app@localhost/shop",
+    "outbox relay --config outbox.toml",
+    "outbox status",
+    "outbox help dead resend",
+];
+
+/// A command's help shows the examples that start with its name. Every command needs one.
+const EXAMPLES: &[&str] = &[
+    "outbox adopt --dry-run",
+    "outbox adopt --yes",
+    "outbox audit --since 24h",
+    "outbox broker --data-dir ./outbox-data/log --listen 127.0.0.1:9092",
+    "outbox completions bash",
+    "outbox config check",
+    "outbox config check --connect",
+    "outbox dead groups",
+    "outbox dead list -d orders --state retrying",
+    "outbox dead resend -d orders --all",
+    "outbox dead resend -d orders --group 3f9a1c20b7de --trial",
+    "outbox dead edit -d orders --group 3f9a1c20b7de --patch @fix.json --dry-run",
+    "outbox dead discard -d orders --error 'HTTP 410' --dry-run",
+    "outbox dead letters --store postgres://ops@localhost/billing",
+    "outbox dead redrive 17 --store postgres://ops@localhost/billing --broker log://localhost:9092",
+    "outbox demo",
+    "outbox demo --incident",
+    "outbox destination list",
+    "outbox destination pause orders",
+    "outbox destination remove orders --dry-run",
+    "outbox doctor",
+    "outbox group describe billing",
+    "outbox group reset-offsets billing --topic orders.placed --to-time 2h --dry-run",
+    "outbox health --listen 127.0.0.1:9187",
+    "outbox log tail --topic orders.placed -n 20",
+    "outbox log find --key customer-17 --since 1h",
+    "outbox log verify --dir ./outbox-data/log",
+    "outbox migrate --store postgres://app@localhost/shop",
+    "outbox migrate --print",
+    "outbox publisher list",
+    "outbox reconcile -d orders --since 24h",
+    "outbox reconcile -d orders --inbox postgres://ops@localhost/billing --resend",
+    "outbox relay --config outbox.toml",
+    "outbox relay --listen 127.0.0.1:9187",
+    "outbox resend -d orders --ids missing.csv",
+    "outbox resend -d search --since 2h --topic 'products.*' --rate 500 --wait",
+    "outbox send --file orders.csv --topic orders.imported --key-field customer --dry-run",
+    "outbox send --file events.jsonl --topic-field type --id-field id",
+    "outbox status",
+    "outbox status --json",
+    "outbox topic create orders.placed --partitions 8 --set retention.ms=604800000",
+    "outbox topic describe orders.placed",
+    "outbox unrouted list",
+    "outbox unrouted resend orders.refunded",
+];
+
+/// Returns the template of `outbox --help`, which lists the commands by group.
+pub(super) fn template() -> String {
+    let all = Command::augment_subcommands(clap::Command::new("outbox"));
+    let names = all.get_subcommands().map(clap::Command::get_name);
+    let width = names.map(str::len).max().unwrap_or_default();
+    let literal = *Styles::default().get_literal();
+
+    let mut text = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    for (group, names) in GROUPS {
+        text.push_str(&format!("\n{}\n", heading(group)));
+        for command in names.iter().filter_map(|name| all.find_subcommand(name)) {
+            let name = command.get_name();
+            let about = command.get_about().cloned().unwrap_or_default();
+            text.push_str(&format!("  {literal}{name:width$}{literal:#}  {about}"));
+            for alias in command.get_visible_aliases() {
+                text.push_str(&format!(" [alias: {alias}]"));
+            }
+            text.push('\n');
+        }
+    }
+    let (options, examples) = (heading("Options"), section(OVERVIEW));
+    format!("{text}\n{options}\n{{options}}\n\n{examples}")
+}
+
+/// Adds examples to the help of `command` and its subcommands. `parent` is the command line before
+/// its name.
+pub(super) fn with_examples(parent: &str, command: clap::Command) -> clap::Command {
+    let path = format!("{parent} {}", command.get_name());
+    let command = command.mut_subcommands(|subcommand| with_examples(&path, subcommand));
+    let prefix = format!("{path} ");
+    let is_own = |example: &&str| *example == path || example.starts_with(&prefix);
+    let own: Vec<&str> = EXAMPLES.iter().copied().filter(is_own).collect();
+    match own.is_empty() {
+        true => command,
+        false => command.after_help(section(&own)),
+    }
+}
+
+fn section(examples: &[&str]) -> String {
+    format!("{}\n  {}", heading("Examples"), examples.join("\n  "))
+}
+
+fn heading(title: &str) -> String {
+    let style = *Styles::default().get_header();
+    format!("{style}{title}:{style:#}")
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::error::ErrorKind;
+    use clap::{CommandFactory, Parser};
+
+    use super::*;
+    use crate::args::Cli;
+
+    #[test]
+    fn every_command_is_in_exactly_one_group() {
+        let cli = Cli::command();
+        let visible = cli.get_subcommands().filter(|c| !c.is_hide_set());
+        let mut commands: Vec<&str> = visible.map(clap::Command::get_name).collect();
+        let mut grouped: Vec<&str> = GROUPS.iter().flat_map(|group| group.1).copied().collect();
+        commands.sort_unstable();
+        grouped.sort_unstable();
+        assert_eq!(grouped, commands, "update GROUPS");
+
+        let help = Cli::command().render_help().to_string();
+        for name in commands {
+            assert!(help.contains(&format!("\n  {name}  ")), "{name}: {help}");
+        }
+    }
+
+    #[test]
+    fn every_command_shows_an_example() {
+        for command in Cli::command().get_subcommands_mut() {
+            let expected = format!("Examples:\n  outbox {}", command.get_name());
+            let help = command.render_help().to_string();
+            assert!(help.contains(&expected), "add one to EXAMPLES: {help}");
+        }
+    }
+
+    #[test]
+    fn every_example_is_a_valid_command_line() {
+        for example in OVERVIEW.iter().chain(EXAMPLES) {
+            // Every second part is inside single quotes.
+            let parts = example.split('\'').enumerate();
+            let words = parts.flat_map(|(index, part)| match index % 2 {
+                0 => part.split_whitespace().collect(),
+                _ => vec![part],
+            });
+            if let Err(error) = Cli::try_parse_from(words) {
+                assert_eq!(error.kind(), ErrorKind::DisplayHelp, "{example}: {error}");
+            }
+        }
+    }
+}
