@@ -17,7 +17,7 @@ pub use postgres::{
     postgres_checksums, postgres_prepare, postgres_step,
 };
 pub use postgres_restore::postgres_restore;
-pub use postgres_script::postgres_script;
+pub use postgres_script::{postgres_repeatable_script, postgres_script};
 pub use sqlite::{SQLITE_INBOX, SQLITE_INBOX_LETTERS, SQLITE_VERSION, Script, sqlite};
 
 /// The inbox's tables alone, for a consumer's own database, with `{schema}` where the schema goes;

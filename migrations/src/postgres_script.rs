@@ -2,8 +2,8 @@
 
 use std::fmt::Write;
 
-use crate::in_schema;
 use crate::postgres::{hex, postgres, postgres_checksums, postgres_prepare, with_early_fixes};
+use crate::{POSTGRES_VERSION, in_schema};
 
 /// Pins the search path, so that nothing on it can replace a built-in function or operator. The
 /// migrations also need backslashes in string literals to be ordinary characters.
@@ -30,18 +30,12 @@ $$;
 
 const CHECK: &str = include_str!("../postgres/script_check.sql");
 const LOCKS: &str = include_str!("../postgres/script_locks.sql");
+const REPEATABLE: &str = include_str!("../postgres/script_repeatable.sql");
 
 /// Everything that brings `schema` from the version `from` (0: nothing is there) to `to`, as plain SQL for other
 /// tools, to be run in one transaction.
 pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) -> String {
-    let checksums: Vec<String> = postgres_checksums(schema)
-        .iter()
-        .filter(|(version, _)| *version <= from)
-        .map(|(version, checksum)| format!("\n           '{version}:{}'", hex(checksum)))
-        .collect();
-    let opening = format!("{CHECK}{LOCKS}")
-        .replace("{from}", &from.to_string())
-        .replace("{checksums}", &checksums.join(","));
+    let opening = opening(schema, from).replace("{from}", &from.to_string());
     let mut script = format!(
         "-- The outbox's schema from version {from} to {to}, as `outbox migrate` would bring it about.\n\
          -- Run it in one transaction: psql --single-transaction --set ON_ERROR_STOP=1 --file FILE\n\n"
@@ -62,10 +56,43 @@ pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) 
     script + "\n" + END
 }
 
+/// Returns one SQL statement that brings `schema` from any version to the current one, and does
+/// nothing if it is current. It suits tools that do not know the installed version, such as Flyway's
+/// repeatable migrations.
+pub fn postgres_repeatable_script(schema: &str, trusted: Option<&str>) -> String {
+    let mut steps = String::new();
+    for migration in postgres(schema) {
+        let _ = write!(
+            steps,
+            "\n    if installed < {} then execute $outbox_step$\n{}$outbox_step$; end if;\n",
+            migration.version,
+            with_early_fixes(&migration, schema)
+        );
+    }
+    let begin = BEGIN.to_owned() + &postgres_prepare(schema, trusted);
+    let opening = in_schema(&opening(schema, POSTGRES_VERSION), schema);
+    in_schema(REPEATABLE, schema)
+        .replace("{to}", &POSTGRES_VERSION.to_string())
+        .replace("{end}", END)
+        .replace("{steps}", &steps)
+        .replace("{opening}", &opening)
+        .replace("{begin}", &begin)
+}
+
+/// Returns the checks and locks that precede the migrations, with the checksums of the versions up
+/// to `known`. `{from}` and the schema are left to the caller.
+fn opening(schema: &str, known: i64) -> String {
+    let checksums: Vec<String> = postgres_checksums(schema)
+        .iter()
+        .filter(|(version, _)| *version <= known)
+        .map(|(version, checksum)| format!("\n           '{version}:{}'", hex(checksum)))
+        .collect();
+    format!("{CHECK}{LOCKS}").replace("{checksums}", &checksums.join(","))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::POSTGRES_VERSION;
 
     #[test]
     fn no_placeholder_is_left_over() {

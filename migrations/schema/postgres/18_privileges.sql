@@ -106,6 +106,9 @@ begin
     perform {schema}.grant_if(r, g)
        from unnest(array['outbox_writer']) r, unnest(array[
         'execute on function {schema_in_text}.accept(text, uuid)',
+        'execute on function {schema_in_text}.dead_letter(text, uuid, text, integer, bigint, '
+            'bytea, bytea, text, jsonb, integer, text)',
+        'execute on function {schema_in_text}.prune_inbox(text, interval, integer)',
         'execute on function {schema_in_text}.report_consumer(text, timestamptz, bigint, '
             'text)']) g;
 
