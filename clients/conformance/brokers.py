@@ -1,0 +1,106 @@
+"""A new topic or queue, written by the broker's own client as the relay would write it."""
+
+import json
+import uuid
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from urllib.parse import urlsplit
+
+import pika
+from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka.admin import AdminClient, NewTopic
+
+from support import TIMEOUT_SECONDS, unique, variable
+
+
+@dataclass
+class Record:
+    key: str | bytes | None
+    payload: bytes | None
+    headers: dict = field(default_factory=dict)
+    id: uuid.UUID | str | None = field(default_factory=uuid.uuid4)
+
+    def attributes(self, topic):
+        if self.id is None:
+            return {}
+        now = datetime.now(UTC).isoformat().replace("+00:00", "Z")
+        known = {"specversion": "1.0", "id": str(self.id), "time": now, "topic": topic}
+        return known | ({"partitionkey": self.key} if isinstance(self.key, str) else {})
+
+
+def record(key, n, **behavior):
+    """A record for the function `apply` in effects.sql."""
+    return Record(key, json.dumps({"n": n, **behavior}).encode())
+
+
+class Kafka:
+    PARTITIONS = 3
+
+    def __init__(self, name=None):
+        self.url = variable("OUTBOX_TEST_KAFKA_URL")
+        self.source = name or unique("topic")
+        self.config = {"bootstrap.servers": urlsplit(self.url).netloc, "log_level": 0}
+        self.admin = AdminClient(self.config)
+        self.admin.create_topics([NewTopic(self.source, self.PARTITIONS, 1)])[self.source].result()
+        self.producer = Producer(self.config | {"enable.idempotence": True})
+
+    def publish(self, records):
+        errors = []
+        for one in records:
+            headers = {f"ce_{name}": value for name, value in one.attributes(self.source).items()}
+            headers |= {"content-type": "application/json"} | one.headers
+            self.producer.produce(
+                self.source,
+                key=one.key,
+                value=one.payload,
+                headers=headers,
+                on_delivery=lambda error, _: errors.append(error),
+            )
+        assert self.producer.flush(TIMEOUT_SECONDS) == 0
+        assert not any(errors)
+
+    def unacknowledged(self, consumer):
+        client = Consumer(self.config | {"group.id": consumer})
+        try:
+            partitions = [TopicPartition(self.source, n) for n in range(self.PARTITIONS)]
+            return sum(
+                client.get_watermark_offsets(one, TIMEOUT_SECONDS)[1] - max(one.offset, 0)
+                for one in client.committed(partitions, TIMEOUT_SECONDS)
+            )
+        finally:
+            client.close()
+
+    def close(self):
+        self.admin.delete_topics([self.source])[self.source].result()
+
+
+class RabbitMq:
+    def __init__(self):
+        self.url = variable("OUTBOX_TEST_RABBITMQ_URL")
+        self.source = unique("queue")
+        parameters = pika.URLParameters(self.url)
+        parameters.heartbeat = 0
+        self.connection = pika.BlockingConnection(parameters)
+        self.channel = self.connection.channel()
+        self.channel.queue_declare(
+            self.source, durable=True, arguments={"x-single-active-consumer": True}
+        )
+        self.channel.confirm_delivery()
+
+    def publish(self, records):
+        for one in records:
+            attributes = one.attributes(self.source).items()
+            properties = pika.BasicProperties(
+                content_type="application/json",
+                message_id=one.id and str(one.id),
+                headers={f"cloudEvents:{name}": value for name, value in attributes} | one.headers,
+            )
+            self.channel.basic_publish("", self.source, one.payload or b"", properties)
+
+    def unacknowledged(self, _consumer):
+        """Counts messages that a running consumer holds only after it has disconnected."""
+        return self.channel.queue_declare(self.source, passive=True).method.message_count
+
+    def close(self):
+        self.channel.queue_delete(self.source)
+        self.connection.close()

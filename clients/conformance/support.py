@@ -1,0 +1,90 @@
+"""Paths, waiting and child processes."""
+
+import os
+import signal
+import subprocess
+import time
+import uuid
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+CLIENTS = ROOT / "clients"
+TIMEOUT_SECONDS = 120
+
+
+def variable(name):
+    assert name in os.environ, f"{name} is not set. Hint: run `cargo xtask test clients`"
+    return os.environ[name]
+
+
+def unique(prefix):
+    return f"{prefix}_{uuid.uuid4().hex[:12]}"
+
+
+def until(condition, what):
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not (result := condition()):
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.05)
+    return result
+
+
+def run(*command, cwd=None, **variables):
+    """Runs a command to its end and returns its standard output."""
+    done = subprocess.run(
+        command,
+        cwd=cwd,
+        env=os.environ | variables,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        errors="replace",
+    )
+    assert done.returncode == 0, f"{command} failed:\n{done.stdout}\n{done.stderr}"
+    return done.stdout
+
+
+def outbox(*arguments, cwd=None):
+    return run(variable("OUTBOX_TEST_BINARY"), *arguments, cwd=cwd)
+
+
+class Process:
+    """A child process whose output goes to a file."""
+
+    def __init__(self, command, directory, variables):
+        self.log = directory / unique("output")
+        with self.log.open("wb") as log:
+            self.child = subprocess.Popen(
+                command,
+                cwd=directory,
+                env=os.environ | variables,
+                stdin=subprocess.DEVNULL,
+                stdout=log,
+                stderr=log,
+            )
+
+    def output(self):
+        return self.log.read_text(errors="replace")
+
+    def until(self, condition, what):
+        """Waits for a condition, and fails at once if the process exits first."""
+
+        def check():
+            assert self.child.poll() is None, f"the process exited before {what}"
+            return condition()
+
+        return until(check, what)
+
+    def terminate(self):
+        self.child.send_signal(signal.SIGTERM)
+
+    def exit_code(self):
+        return self.child.wait(TIMEOUT_SECONDS)
+
+    def stop(self):
+        self.terminate()
+        assert self.exit_code() == 0
+
+    def kill(self):
+        self.child.kill()
+        self.child.wait()
