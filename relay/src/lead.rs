@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use outbox_core::{AlertKind, Class, Lease, LeaseRow, Store, StoreError};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::engine::{Context, Ended, Engine, bounded_by};
@@ -38,13 +39,15 @@ pub(crate) struct Leader {
     pub store: Arc<dyn Store>,
     pub instance: String,
     pub context: Arc<Context>,
+    /// Differs from `context` after the broker was replaced.
+    pub newest: watch::Receiver<Arc<Context>>,
     /// The lease's epoch for the supervisor; 0 before it is taken.
     pub epoch: Arc<AtomicI64>,
 }
 
 impl Leader {
     /// Claims the lease as it was `seen`, leads, and gives it back.
-    pub(crate) async fn lead(self, seen: LeaseRow) -> LeadEnd {
+    pub(crate) async fn lead(mut self, seen: LeaseRow) -> LeadEnd {
         let limit = self.context.options.lease_ttl;
         let claim = self.store.claim(&seen, &self.instance);
         let lease = match bounded_by(limit, "claim", claim).await {
@@ -59,7 +62,15 @@ impl Leader {
         let (name, epoch) = (&lease.destination, lease.epoch);
         tracing::info!(destination = %name, epoch, "leading");
         self.context.meters.leading.set(1.0);
-        let end = self.sessions(&lease).await;
+        let end = loop {
+            let end = self.sessions(&lease).await;
+            let newest = self.newest.borrow().clone();
+            if end != LeadEnd::HandedOver || Arc::ptr_eq(&newest, &self.context) {
+                break end;
+            }
+            self.context = newest;
+            self.context.retry_now();
+        };
         if end == LeadEnd::Stalled {
             self.context.gives_up();
         }

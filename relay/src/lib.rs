@@ -11,6 +11,7 @@
 //! - `http` serves `/livez`, `/readyz` and `/metrics`; [`METRICS`] lists what is exported.
 //! - [`Watchdog`] says when a task blocks a thread of the runtime, here or in any other daemon.
 //! - `report` leaves in the store how this relay does; `survey` asks it what waits.
+//! - [`BrokerSet`] replaces the brokers of a running relay.
 //! - [`Paced`] is a broker that is given no more than so many messages a second.
 //! - [`Reconciling`] has ledgers compared on a schedule.
 //! - `prepared` takes messages of services whose data is elsewhere, and asks what became of them.
@@ -24,6 +25,7 @@ mod balance;
 mod beat;
 mod bell;
 mod board;
+mod broker_set;
 mod clock;
 mod consumers;
 mod engine;
@@ -53,6 +55,7 @@ pub use alerts::{
     CommandSink, InvalidWebhook, LogSink, WebhookFormat, WebhookSink, ensure_crypto_provider,
 };
 pub use bell::Bell;
+pub use broker_set::BrokerSet;
 pub use clock::BootClock;
 pub use consumers::{Consumers, Watching};
 pub use error::{HttpError, RelayError};

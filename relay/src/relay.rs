@@ -18,6 +18,7 @@ use crate::balance::{View, balance};
 use crate::beat::{Beaten, beat};
 use crate::bell::Bell;
 use crate::board::Observer;
+use crate::broker_set::{BrokerSet, Brokers};
 use crate::clock::StoreClock;
 use crate::consumers::Watcher;
 use crate::engine::{Context, Lead, Progress, bounded_by};
@@ -39,7 +40,7 @@ use crate::telemetry;
 /// Sends what is pending in one store, sharing its destinations with the other relays there.
 pub struct Relay {
     store: Arc<dyn Store>,
-    brokers: BTreeMap<String, Arc<dyn Broker>>,
+    brokers: BrokerSet,
     options: Arc<RelayOptions>,
     clock: Arc<StoreClock>,
     bell: Bell,
@@ -58,7 +59,7 @@ impl Relay {
         options.page.rows = options.page.rows.min(outbox_core::limits::PAGE_ROWS_MAX);
         Self {
             store,
-            brokers,
+            brokers: BrokerSet::new(brokers),
             options: Arc::new(options),
             clock,
             bell: Bell::default(),
@@ -68,6 +69,11 @@ impl Relay {
     /// Wakes idle leaders: ring it after a commit when `poll_idle` is long.
     pub fn bell(&self) -> Bell {
         self.bell.clone()
+    }
+
+    /// Returns a handle that adds, replaces and removes brokers while the relay runs.
+    pub fn brokers(&self) -> BrokerSet {
+        self.brokers.clone()
     }
 
     /// Runs until `shutdown`. Then reading stops, what is in flight is finished and settled, and
@@ -97,7 +103,7 @@ impl Relay {
             services.spawn(server.run(services.stop.clone()));
         }
         telemetry::describe();
-        telemetry::register(self.brokers.keys());
+        telemetry::register(self.brokers.current().keys());
         let options = &self.options.alerts;
         let (alerts, dispatcher) = Dispatcher::new(
             &options.sinks,
@@ -207,6 +213,8 @@ struct Led {
     control: watch::Sender<i64>,
     epoch: Arc<AtomicI64>,
     progress: Arc<Progress>,
+    /// The lead's context, with its newest broker.
+    context: watch::Sender<Arc<Context>>,
 }
 
 struct Supervisor<'a> {
@@ -214,6 +222,9 @@ struct Supervisor<'a> {
     health: Health,
     alerts: Alerts,
     observer: Observer,
+    brokers: Brokers,
+    /// Every destination that has had a broker here, including removed ones.
+    served: BTreeSet<String>,
     led: BTreeMap<String, Led>,
     leads: JoinSet<LeadEnd>,
     names: HashMap<Id, String>,
@@ -233,6 +244,8 @@ impl<'a> Supervisor<'a> {
             health,
             alerts,
             observer: Observer::default(),
+            brokers: Brokers::new(),
+            served: BTreeSet::new(),
             led: BTreeMap::new(),
             leads: JoinSet::new(),
             names: HashMap::new(),
@@ -254,11 +267,17 @@ impl<'a> Supervisor<'a> {
             beats_out,
         );
         let beater = AbortOnDropHandle::new(tokio::spawn(beater));
+        let mut brokers = self.relay.brokers.changes();
+        self.use_brokers(brokers.borrow_and_update().clone());
         loop {
             self.health.turned(self.relay.options.clock.boot());
             // Cancel-safe: both receivers lose nothing, and the token stays cancelled.
             tokio::select! {
                 () = shutdown.cancelled() => break,
+                Ok(()) = brokers.changed() => {
+                    let brokers = brokers.borrow_and_update().clone();
+                    self.use_brokers(brokers);
+                }
                 Some(beaten) = beats.recv() => self.beaten(beaten),
                 Some(ended) = self.leads.join_next_with_id() => self.ended(ended),
             }
@@ -266,6 +285,26 @@ impl<'a> Supervisor<'a> {
         self.shut_down(&mut beats).await;
         drop(beater);
         self.leave().await;
+    }
+
+    /// Passes replaced brokers to their leads, and stops the leads of removed destinations.
+    fn use_brokers(&mut self, brokers: Brokers) {
+        for (name, old) in &self.brokers {
+            let new = brokers.get(name);
+            if new.is_some_and(|new| Arc::ptr_eq(new, old)) {
+                continue;
+            }
+            // The new broker may work where the old one did not.
+            self.resting.remove(name);
+            match (self.led.get(name), new) {
+                (Some(led), Some(new)) => led.switch_to(new.clone()),
+                (Some(led), None) => led.stop.cancel(),
+                (None, _) => {}
+            }
+        }
+        telemetry::register(brokers.keys());
+        self.served.extend(brokers.keys().cloned());
+        self.brokers = brokers;
     }
 
     /// Beats no more, and says so.
@@ -385,8 +424,9 @@ impl<'a> Supervisor<'a> {
         let ours = |lease: &&LeaseRow| !lease.paused && !self.observer.runs_elsewhere(lease, now);
         let ours = board.leases.iter().filter(ours);
         let ours: BTreeSet<&String> = ours.map(|lease| &lease.destination).collect();
-        for name in self.relay.brokers.keys() {
-            if !ours.contains(name) && !self.led.contains_key(name) {
+        for name in &self.served {
+            let is_ours = ours.contains(name) && self.brokers.contains_key(name);
+            if !is_ours && !self.led.contains_key(name) {
                 for kind in TOLD_BY_LEADS {
                     self.alerts.leave(kind, Some(name));
                 }
@@ -405,7 +445,7 @@ impl<'a> Supervisor<'a> {
         };
         let (led, leaving) = (names(false), names(true));
         let serves =
-            |name: &str| self.relay.brokers.contains_key(name) && !self.resting.contains_key(name);
+            |name: &str| self.brokers.contains_key(name) && !self.resting.contains_key(name);
         let plan = balance(&View {
             me: &self.relay.options.instance,
             live: self.observer.live(),
@@ -432,18 +472,11 @@ impl<'a> Supervisor<'a> {
     fn take(&mut self, seen: LeaseRow, sent: Duration) {
         let options = &self.relay.options;
         let name = seen.destination.clone();
-        let Some(broker) = self.relay.brokers.get(&name) else {
+        let Some(broker) = self.brokers.get(&name) else {
             return;
         };
         let (control, control_seen) = watch::channel(seen.control_version);
-        let led = Led {
-            deadline: Deadline::new(options.clock.clone(), sent, options.lease_ttl),
-            stop: self.stop.child_token(),
-            abandon: self.abandon.child_token(),
-            control,
-            epoch: Arc::default(),
-            progress: self.stalled.remove(&name).unwrap_or_default(),
-        };
+        let stop = self.stop.child_token();
         let context = Context::new(
             &name,
             broker.clone(),
@@ -451,19 +484,30 @@ impl<'a> Supervisor<'a> {
             self.health.clone(),
             self.alerts.clone(),
             Lead {
-                deadline: led.deadline.clone(),
-                stop: led.stop.clone(),
-                abandon: led.abandon.clone(),
+                deadline: Deadline::new(options.clock.clone(), sent, options.lease_ttl),
+                stop: stop.child_token(),
+                abandon: self.abandon.child_token(),
                 control: control_seen,
                 bell: self.relay.bell.heard(),
-                progress: led.progress.clone(),
+                progress: self.stalled.remove(&name).unwrap_or_default(),
             },
         );
+        let context = Arc::new(context);
+        let led = Led {
+            deadline: context.deadline.clone(),
+            stop,
+            abandon: context.abandon.clone(),
+            control,
+            epoch: Arc::default(),
+            progress: context.progress.clone(),
+            context: watch::Sender::new(context.clone()),
+        };
         self.health.counts(&name, context.meters.sent.total());
         let leader = Leader {
             store: self.relay.store.clone(),
             instance: options.instance.clone(),
-            context: Arc::new(context),
+            context,
+            newest: led.context.subscribe(),
             epoch: led.epoch.clone(),
         };
         let span = tracing::info_span!("lead", destination = %name);
@@ -503,6 +547,13 @@ impl<'a> Supervisor<'a> {
 }
 
 impl Led {
+    /// Ends the current session after its in-flight batch. The next session uses `broker`.
+    fn switch_to(&self, broker: Arc<dyn Broker>) {
+        let stop = self.stop.child_token();
+        let next = self.context.borrow().with_broker(broker, stop);
+        self.context.send_replace(Arc::new(next)).stop.cancel();
+    }
+
     /// A board that was read before our claim shows the epoch before it: that is no loss.
     fn still_ours(&self, row: &LeaseRow, instance: &str) -> bool {
         let epoch = self.epoch.load(Ordering::Acquire);

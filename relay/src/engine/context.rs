@@ -40,7 +40,7 @@ pub(crate) struct Context {
     pub health: Health,
     pub alerts: Alerts,
     /// What waits for its place at the broker.
-    pub held: Held,
+    pub held: Arc<Held>,
     pub progress: Arc<Progress>,
     /// When the lead began.
     pub began: Instant,
@@ -78,8 +78,29 @@ impl Context {
             meters: Meters::new(name),
             health,
             alerts,
-            held: Held::default(),
+            held: Arc::default(),
             progress: lead.progress,
+            began: Instant::now(),
+        }
+    }
+
+    /// Returns the context in which the same lead continues with another broker.
+    pub(crate) fn with_broker(&self, broker: Arc<dyn Broker>, stop: CancellationToken) -> Self {
+        Self {
+            name: self.name.clone(),
+            broker: Triage::with_limits(broker, self.options.page, self.options.publish_timeout),
+            clock: self.clock.clone(),
+            options: self.options.clone(),
+            deadline: self.deadline.clone(),
+            stop,
+            abandon: self.abandon.clone(),
+            control: self.control.clone(),
+            bell: self.bell.clone(),
+            meters: self.meters.clone(),
+            health: self.health.clone(),
+            alerts: self.alerts.clone(),
+            held: self.held.clone(),
+            progress: self.progress.clone(),
             began: Instant::now(),
         }
     }

@@ -60,6 +60,13 @@ impl Context {
         self.progress.outage.since().is_some()
     }
 
+    /// Ends the current backoff, which says nothing about a new broker.
+    pub(crate) fn retry_now(&self) {
+        if let Some(outage) = self.progress.outage.lock().as_mut() {
+            (outage.retry_at, outage.failures) = (Instant::now(), 0);
+        }
+    }
+
     /// Records a failed call. Logs once for each outage.
     pub(super) fn interrupted(&self, call: &Interruption<'_>) {
         let (text, now) = (cut(call.text), Instant::now());

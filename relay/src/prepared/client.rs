@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use outbox_core::{TopicPattern, Verdict};
 use reqwest::{Client, Response, Url};
@@ -23,14 +23,20 @@ const ID: &str = "{id}";
 #[derive(Clone)]
 pub struct PreparedClient {
     name: String,
-    token: String,
+    /// Shared by all clones, so that they can be rotated.
+    secrets: Arc<Mutex<Secrets>>,
     topics: Vec<TopicPattern>,
-    check_url: String,
     http: Client,
     /// Its requests that are here at a time …
     places: Arc<Semaphore>,
     /// … and those that are worked on.
     turns: Arc<Semaphore>,
+}
+
+#[derive(Clone, PartialEq)]
+struct Secrets {
+    token: String,
+    check_url: String,
 }
 
 /// One request of a client, as long as it is worked on.
@@ -90,9 +96,8 @@ impl PreparedClient {
             .map_err(|e| InvalidPreparedClient::Client(e.without_url().to_string()))?;
         Ok(Self {
             name: name.into(),
-            token,
+            secrets: Arc::new(Mutex::new(Secrets { token, check_url })),
             topics,
-            check_url,
             http,
             places: Arc::new(Semaphore::new(PREPARED_REQUESTS_MAX)),
             turns: Arc::new(Semaphore::new(PREPARED_REQUESTS_AT_ONCE)),
@@ -102,6 +107,18 @@ impl PreparedClient {
     /// Its name.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Gives this client and all its clones the token and check URL of `newer`. Returns whether
+    /// either has changed.
+    pub fn rotate_secrets(&self, newer: &Self) -> bool {
+        let newer = newer.secrets().clone();
+        std::mem::replace(&mut *self.secrets(), newer.clone()) != newer
+    }
+
+    fn secrets(&self) -> MutexGuard<'_, Secrets> {
+        // Plain data: a panic elsewhere cannot leave it half-written.
+        self.secrets.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// The topics of which it may prepare messages.
@@ -126,7 +143,8 @@ impl PreparedClient {
 
     /// Whether `token` is its own, in a time that tells nothing of where the two differ.
     pub(super) fn shows(&self, token: &[u8]) -> bool {
-        let own = self.token.as_bytes();
+        let secrets = self.secrets();
+        let own = secrets.token.as_bytes();
         let differ = own.iter().zip(token).fold(0, |diff, (a, b)| diff | (a ^ b));
         own.len() == token.len() && differ == 0
     }
@@ -136,7 +154,7 @@ impl PreparedClient {
     /// # Errors
     /// What it said instead of a verdict, for a person.
     pub(super) async fn ask(&self, id: Uuid) -> Result<Verdict, String> {
-        let url = self.check_url.replace(ID, &id.to_string());
+        let url = self.secrets().check_url.replace(ID, &id.to_string());
         let response = self
             .http
             .get(url)

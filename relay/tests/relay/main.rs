@@ -12,6 +12,7 @@ mod maintenance;
 mod markers;
 mod progress;
 mod random;
+mod reload;
 mod requests;
 mod sinks;
 mod support;
