@@ -170,12 +170,13 @@ fn a_cluster_loses_its_leader_again_and_again_and_no_message() {
             let trouble = async {
                 relay.until(|now| now.sent >= kill * PART + 1_000).await;
                 let leader = block_in_place(|| leader(&admin, "orders"));
-                let node = &mut cluster.nodes[leader - 1];
-                node.kill().expect("killed");
+                cluster.nodes[leader - 1].kill().expect("killed");
                 relay.until(|now| now.sent >= kill * PART + 2_500).await;
-                block_in_place(|| node.restart()).expect("it comes back");
+                leader
             };
-            let (failed, ()) = tokio::join!(relay.send(part.to_vec()), trouble);
+            let (failed, leader) = tokio::join!(relay.send(part.to_vec()), trouble);
+            // Inside `trouble`, a slow restart would block the publish in the same task.
+            block_in_place(|| cluster.nodes[leader - 1].restart()).expect("it comes back");
             assert!(failed.is_empty(), "an attempt was burnt: {:?}", failed[0].1);
         }
         judge(&all, &stand::look(client, "orders", all.len()).await, false);

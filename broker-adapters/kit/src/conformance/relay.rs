@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{PASSWORD, Stand};
+use crate::deadline::for_bytes;
 use crate::testing::batch;
 
 /// Messages of a batch.
@@ -129,10 +130,11 @@ impl Relay {
             patience: PATIENCE,
             ..batch(&self.destination, self.epoch, messages)
         };
-        let answer = timeout(PATIENCE + RECOGNISED_WITHIN, self.broker.publish(&batch)).await;
-        let answer = answer.unwrap_or_else(|_| {
-            panic!("no answer within {RECOGNISED_WITHIN:?} of the batch's patience of {PATIENCE:?}")
-        });
+        // An adapter's deadlines grow with the size of a message, so this one does too.
+        let largest = batch.messages.iter().map(Pending::size).max();
+        let limit = for_bytes(PATIENCE + RECOGNISED_WITHIN, largest.unwrap_or_default());
+        let answer = timeout(limit, self.broker.publish(&batch)).await;
+        let answer = answer.unwrap_or_else(|_| panic!("publish did not return within {limit:?}"));
         assert_eq!(
             answer.outcomes.len(),
             batch.messages.len(),
