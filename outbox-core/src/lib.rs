@@ -26,6 +26,7 @@ mod alert;
 mod broker;
 mod clock;
 mod consume;
+mod conventions;
 mod delivery;
 mod deprecated;
 mod destination;
@@ -54,6 +55,7 @@ pub use consume::{
     DeadLetter, DeadLetterContent, DeadLetterFilter, Inbox, InboxError, Record, Source,
     SourceError, Stretch, TopicPartition,
 };
+pub use conventions::{KEY_ENCODING_HEADER, TOMBSTONE_HEADER, decode_key, encode_key};
 pub use delivery::{DeliveryState, Exception, KeyRef, Pending, Seq};
 #[allow(deprecated)]
 pub use deprecated::{FormerStatusFields, PublishError, Receipt};

@@ -17,7 +17,7 @@ pub type Headers = BTreeMap<String, String>;
 const JSON: &str = "application/json";
 
 /// Headers that the relay writes from a message's own fields, for every broker. A message may have
-/// headers with these names: they are stored, and left out when it is published.
+/// headers with these names: they are stored, and left out of the CloudEvents formats.
 pub const RESERVED_HEADERS: [&str; 5] = [
     "ce_id",
     "ce_time",

@@ -35,7 +35,7 @@ const STRUCTURED: &str = "application/cloudevents+json";
 /// Value of `source` unless a message brings its own.
 const SOURCE: &str = "outbox";
 
-/// How an event travels: the `format` option of every adapter.
+/// The two CloudEvents formats. [`MessageFormat`](crate::MessageFormat) adds the raw format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
     /// The payload as it is, the attributes as headers.

@@ -5,6 +5,8 @@
 //! - [`Naming`]: where messages of a topic go.
 //! - [`Places`]: those that take nothing for now.
 //! - [`Envelope`] and [`Opened`]: a message in its transport's own terms, and back.
+//! - [`MessageFormat`]: the `format` option.
+//! - [`AmqpProperties`]: headers that are native properties in AMQP.
 //! - [`Queue`] and [`QueueSource`]: consuming from brokers that keep no offsets.
 //! - [`Shelf`] and [`ShelfSource`]: looking at all that a broker keeps, without its consumers noticing.
 //! - [`lanes()`]: for a broker that takes messages one by one, the promises that the port makes for a batch;
@@ -22,9 +24,11 @@ mod address;
 pub mod conformance;
 pub mod deadline;
 mod envelope;
+mod format;
 mod lanes;
 mod naming;
 mod places;
+mod properties;
 mod queue;
 mod reopening;
 mod shelf;
@@ -39,9 +43,11 @@ mod weak_inbox;
 pub use adapter::{Adapter, ConnectError, Endpoint, OptionHelp, Promises};
 pub use address::{Address, AddressError, Host, Login};
 pub use envelope::{Envelope, Format, Opened, is_empty_attribute, is_trace_header};
+pub use format::MessageFormat;
 pub use lanes::{grouped_lanes, lanes, lanes_with_window};
 pub use naming::Naming;
 pub use places::Places;
+pub use properties::{AmqpProperties, time_to_live};
 pub use queue::{Delivery, HELD_MAX, Queue, QueueSource};
 pub use reopening::{CONNECTION_LIFETIME, Reopening};
 pub use shelf::{Look, Page, Shelf, ShelfSource};

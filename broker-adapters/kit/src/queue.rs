@@ -11,9 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use chrono::Utc;
-use outbox_core::{Record, Source, SourceError, Stretch, TopicPartition, TopicPattern};
+use outbox_core::{Record, Source, SourceError, Stretch, TopicPartition, TopicPattern, decode_key};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;
 use uuid::Uuid;
@@ -193,7 +192,7 @@ fn record(topic: Arc<str>, offset: i64, message: Opened) -> Record {
         },
         offset,
         id: Some(message.id.unwrap_or_else(Uuid::now_v7)),
-        key: message.key.map(Bytes::from),
+        key: message.key.map(|key| decode_key(key, &message.headers)),
         payload: message.payload,
         content_type: message.content_type,
         headers: message.headers,

@@ -147,3 +147,30 @@ pub async fn a_structured_event_reads_back<S: Stand>(stand: &S) {
     judge(&sent, &stored, true);
     expect_same(&sent[0], &stored[0]);
 }
+
+/// With `format = "raw"`, the broker gets the payload, the message's own headers and its id.
+///
+/// Not in [`ALL`](super::ALL), because an adapter need not have this format.
+pub async fn raw_format_adds_only_the_id<S: Stand>(stand: &S) {
+    let topic = created(stand, "raw").await;
+    let format = (Format::OPTION.name.to_owned(), "raw".to_owned());
+    let address = stand.address(crate::conformance::PASSWORD);
+    let address = address.with_options([format]).expect("no format is set");
+    let endpoint = (stand.adapter().configure)(&address).expect("the adapter has the format");
+    let broker = endpoint.broker().await.expect("the broker can be opened");
+    let headers = [("x-tenant", "50%25 é"), ("ce_subject", "42")];
+    let headers = headers.map(|(name, value)| (name.to_owned(), value.to_owned()));
+    let mut sent = messages(&topic, 1, 3, 1);
+    sent[1].headers = Some(Arc::new(headers.into()));
+    sent[2].payload = (0..=255).collect();
+    let answer = broker.publish(&batch("raw", 1, sent.clone())).await;
+    assert_eq!(answer.stopped, None);
+    let stored = stand.read(&topic, sent.len()).await;
+    judge(&sent, &stored, true);
+    for (message, stored) in sent.iter().zip(stored) {
+        let own = message.headers.as_deref().cloned().unwrap_or_default();
+        assert_eq!(stored.payload, message.payload);
+        assert_eq!(stored.headers, own);
+        assert_eq!((stored.topic, stored.time), (None, None));
+    }
+}

@@ -1,0 +1,95 @@
+//! The `format` option.
+
+use std::borrow::Cow;
+
+use outbox_core::Pending;
+
+use crate::{Address, AddressError, Envelope, Format, OptionHelp};
+
+/// The value of an adapter's `format` option: a CloudEvents [`Format`], or none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MessageFormat {
+    /// The unchanged payload, with CloudEvents attributes as headers.
+    #[default]
+    Binary,
+    /// Payload and attributes in one JSON document.
+    Structured,
+    /// The unchanged payload, the message's own headers and its id.
+    Raw,
+}
+
+impl MessageFormat {
+    /// The option, for an adapter's table.
+    pub const OPTION: OptionHelp = OptionHelp {
+        name: "format",
+        default: "binary",
+        text: "`binary`: the unchanged payload, with CloudEvents attributes as headers. \
+               `structured`: payload and attributes in one JSON document. \
+               `raw`: only the payload, the message's own headers and its ID.",
+    };
+
+    /// Reads the option from `address`.
+    ///
+    /// # Errors
+    /// When there is no such format.
+    pub fn of_address(address: &Address) -> Result<Self, AddressError> {
+        match address.option("format") {
+            None | Some("binary") => Ok(Self::Binary),
+            Some("structured") => Ok(Self::Structured),
+            Some("raw") => Ok(Self::Raw),
+            Some(other) => Err(address.error(format!(
+                "format must be binary, structured or raw, not {other:?}"
+            ))),
+        }
+    }
+
+    /// Returns whether the adapter must add nothing but the id. That includes a content type
+    /// header; a protocol's own content type property is still set.
+    pub fn is_raw(self) -> bool {
+        self == Self::Raw
+    }
+}
+
+impl From<Format> for MessageFormat {
+    fn from(format: Format) -> Self {
+        match format {
+            Format::Binary => Self::Binary,
+            Format::Structured => Self::Structured,
+        }
+    }
+}
+
+impl<'a> Envelope<'a> {
+    /// Wraps `message` for a protocol without a message id. `prefix` starts the names of
+    /// CloudEvents attributes; the raw format has only the attribute `id`.
+    pub fn new(message: &'a Pending, format: MessageFormat, prefix: &str) -> Self {
+        let mut envelope = Self::with_native_id(message, format, prefix);
+        if format.is_raw() {
+            let (name, id) = (format!("{prefix}id"), message.id.to_string());
+            envelope.headers.push((name.into(), id.into()));
+        }
+        envelope
+    }
+
+    /// Like [`Envelope::new`], for an adapter that sends the id in a field of its protocol. The raw
+    /// format then has no id header.
+    pub fn with_native_id(message: &'a Pending, format: MessageFormat, prefix: &str) -> Self {
+        match format {
+            MessageFormat::Binary => Self::of(message, Format::Binary, prefix),
+            MessageFormat::Structured => Self::of(message, Format::Structured, prefix),
+            MessageFormat::Raw => {
+                // Consumers would take an own header of this name for the message's id.
+                let id = format!("{prefix}id");
+                let own = message.headers.iter().flat_map(|headers| headers.iter());
+                let own = own.filter(|(name, _)| !name.eq_ignore_ascii_case(&id));
+                let own = own.map(|(name, value)| (Cow::from(name), Cow::from(value)));
+                Self {
+                    content_type: &message.content_type,
+                    headers: own.collect(),
+                    payload: message.payload.clone(),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Tombstones and binary keys. The outbox stores a non-null payload and a text key, so a header
+//! marks each of the two.
+
+use std::borrow::Cow;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+
+use crate::{Class, Failure, Headers, Message, Pending, Record};
+
+/// With the value `true`, marks a message with a key and an empty payload as a tombstone. Kafka
+/// gets a record with a null value.
+pub const TOMBSTONE_HEADER: &str = "outbox-tombstone";
+/// With the value `base64`, marks the key as standard base64 of a binary key. Kafka gets the bytes.
+pub const KEY_ENCODING_HEADER: &str = "outbox-key-encoding";
+
+const TRUE: &str = "true";
+const BASE64_NAME: &str = "base64";
+
+impl Message {
+    /// Creates a tombstone, which deletes `key` from a compacted Kafka topic.
+    pub fn tombstone(topic: impl Into<String>, key: impl ToString) -> Self {
+        let message = Self::bytes(topic, Bytes::new());
+        message.key(key).header(TOMBSTONE_HEADER, TRUE)
+    }
+
+    /// Sets a key of arbitrary bytes. It is stored as base64, which counts against the key's limit.
+    pub fn binary_key(self, key: impl AsRef<[u8]>) -> Self {
+        self.key(BASE64.encode(key))
+            .header(KEY_ENCODING_HEADER, BASE64_NAME)
+    }
+}
+
+impl Pending {
+    /// Returns the key of this message's Kafka record.
+    ///
+    /// # Errors
+    /// A permanent failure if [`KEY_ENCODING_HEADER`] is unknown or does not match the key.
+    pub fn record_key(&self) -> Result<Option<Cow<'_, [u8]>>, Failure> {
+        let Some(key) = self.key.as_deref() else {
+            return Ok(None);
+        };
+        match self.header(KEY_ENCODING_HEADER) {
+            None => Ok(Some(key.as_bytes().into())),
+            Some(BASE64_NAME) => match BASE64.decode(key) {
+                Ok(key) => Ok(Some(key.into())),
+                Err(error) => Err(permanent(format!(
+                    "header {KEY_ENCODING_HEADER} is base64, but the key is not: {error} Hint: \
+                     use the standard alphabet, with padding and without line breaks"
+                ))),
+            },
+            Some(other) => Err(permanent(format!(
+                "header {KEY_ENCODING_HEADER} must be base64, not {other:?}"
+            ))),
+        }
+    }
+
+    /// Returns the value of this message's Kafka record: the payload, or `None` for a tombstone.
+    ///
+    /// # Errors
+    /// A permanent failure if a tombstone has a payload or no key, or if [`TOMBSTONE_HEADER`] is
+    /// neither `true` nor `false`.
+    pub fn record_value(&self) -> Result<Option<&[u8]>, Failure> {
+        match self.header(TOMBSTONE_HEADER) {
+            None | Some("false") => Ok(Some(&self.payload)),
+            Some(TRUE) if !self.payload.is_empty() => Err(permanent(format!(
+                "header {TOMBSTONE_HEADER} is true, but the payload has {} bytes. Hint: enqueue a \
+                 tombstone with an empty payload",
+                self.payload.len()
+            ))),
+            Some(TRUE) if self.key.is_none() => Err(permanent(format!(
+                "header {TOMBSTONE_HEADER} is true, but the message has no key. Hint: enqueue a \
+                 tombstone with the key to delete"
+            ))),
+            Some(TRUE) => Ok(None),
+            Some(other) => Err(permanent(format!(
+                "header {TOMBSTONE_HEADER} must be true or false, not {other:?}"
+            ))),
+        }
+    }
+
+    /// Returns the value of one of the message's own headers.
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.as_deref()?.get(name).map(String::as_str)
+    }
+}
+
+impl Record {
+    /// Returns whether this record is a tombstone, as opposed to a record with an empty payload.
+    pub fn is_tombstone(&self) -> bool {
+        self.payload.is_empty() && has(&self.headers, TOMBSTONE_HEADER, TRUE)
+    }
+
+    /// For a source whose broker has null values: makes [`TOMBSTONE_HEADER`] agree with the value
+    /// that the broker returned. A null value without a key deletes nothing, and is no tombstone.
+    pub fn mark_null_value(&mut self, is_null: bool) {
+        if is_null && self.key.is_some() {
+            self.headers
+                .insert(TOMBSTONE_HEADER.to_owned(), TRUE.to_owned());
+        } else if has(&self.headers, TOMBSTONE_HEADER, TRUE) {
+            self.headers.remove(TOMBSTONE_HEADER);
+        }
+    }
+}
+
+/// Converts a record's key to a message's key. Sets [`KEY_ENCODING_HEADER`] if it is not text.
+pub fn encode_key(key: &[u8], headers: &mut Headers) -> String {
+    let is_text = !has(headers, KEY_ENCODING_HEADER, BASE64_NAME);
+    match std::str::from_utf8(key) {
+        Ok(text) if is_text => text.to_owned(),
+        _ => {
+            headers.insert(KEY_ENCODING_HEADER.to_owned(), BASE64_NAME.to_owned());
+            BASE64.encode(key)
+        }
+    }
+}
+
+/// Converts a message's key to a record's key. A key that is not the base64 that its header claims
+/// stays as it is, so that the record can still be consumed.
+pub fn decode_key(key: String, headers: &Headers) -> Bytes {
+    let decoded = has(headers, KEY_ENCODING_HEADER, BASE64_NAME).then(|| BASE64.decode(&key));
+    match decoded {
+        Some(Ok(key)) => key.into(),
+        _ => key.into(),
+    }
+}
+
+fn has(headers: &Headers, name: &str, value: &str) -> bool {
+    headers.get(name).is_some_and(|found| found == value)
+}
+
+fn permanent(text: String) -> Failure {
+    let class = Class::Permanent;
+    Failure { class, text }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_key_survives_encoding_and_decoding() {
+        for key in [&b"text"[..], b"YQ==", b"\xff\x00", b""] {
+            for marked in [false, true] {
+                let mut headers = match marked {
+                    true => Message::bytes("t", "").binary_key(key).headers,
+                    false => Headers::new(),
+                };
+                let text = encode_key(key, &mut headers);
+                assert_eq!(decode_key(text, &headers), key);
+                assert_eq!(headers.is_empty(), !marked && key.is_ascii());
+            }
+        }
+    }
+}
