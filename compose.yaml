@@ -1,5 +1,5 @@
-# PostgreSQL, Kafka, a relay between them, and a shop that places an order each second. docs/guides/install.md walks through it.
-# The passwords are for this machine alone: nothing listens elsewhere.
+# PostgreSQL, Kafka, a relay, and a shop that places one order per second.
+# See docs/guides/install.md. The passwords are for local use: all ports are bound to loopback.
 
 name: outbox
 
@@ -26,7 +26,7 @@ services:
       - postgres:/var/lib/postgresql/data
     ports: ["127.0.0.1:5432:5432"]
     healthcheck:
-      # Not by the socket, at which it listens before it has made the database.
+      # Use TCP: the Unix socket accepts connections before the database is initialized.
       test: ["CMD", "pg_isready", "--host=127.0.0.1", "--username=postgres"]
       interval: 2s
       retries: 30
@@ -53,10 +53,10 @@ services:
       test: ["CMD", "nc", "-z", "localhost", "9092"]
       interval: 2s
       retries: 30
-      # It takes half a minute on a small machine.
+      # Kafka needs about 30 s to start on a small machine.
       start_period: 60s
 
-  # A relay never makes a topic by accident.
+  # The relay does not create Kafka topics by default.
   topics:
     image: apache/kafka:4.1.1
     command: >
@@ -65,7 +65,7 @@ services:
     depends_on:
       kafka: { condition: service_healthy }
 
-  # Once, and after each upgrade: as the owner of the schema, which neither the relay nor the shop is.
+  # Run once, and after each upgrade, as the schema owner. The relay and the shop use other roles.
   migrate:
     <<: *outbox
     command: ["migrate"]
@@ -96,7 +96,7 @@ services:
       rights: { condition: service_completed_successfully }
       topics: { condition: service_completed_successfully }
 
-  # Any service: a row of its own and the message about it, in one transaction. Real ones are in examples/.
+  # Inserts a row and enqueues its message in one transaction. See examples/ for real services.
   shop:
     image: postgres:17
     command:

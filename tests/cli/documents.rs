@@ -26,6 +26,8 @@ fn every_link_leads_to_a_file_or_a_heading() {
         "CONTRIBUTING.md",
         "SECURITY.md",
         "docs/reference/cli.md",
+        "docs/reference/cli-broker.md",
+        "docs/reference/cli-repair.md",
         "docs/reference/configuration.md",
     ] {
         let path = root().join(document);
