@@ -15,6 +15,7 @@
 pub mod activemq;
 pub mod artemis;
 mod cluster;
+pub mod debezium;
 pub mod downloads;
 pub mod elasticmq;
 pub mod isolation;

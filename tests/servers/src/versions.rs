@@ -52,3 +52,12 @@ pub(crate) const ROCKETMQ: &[&str] = &[
     "org.apache.rocketmq:rocketmq-broker:5.5.0",
     "org.apache.rocketmq:rocketmq-proxy:5.5.0",
 ];
+
+/// Kafka Connect with Debezium's PostgreSQL connector.
+pub(crate) const DEBEZIUM: &[&str] = &[
+    "org.apache.kafka:connect-runtime:4.4.0",
+    "org.apache.kafka:connect-json:4.4.0",
+    "org.apache.kafka:connect-transforms:4.4.0",
+    "io.debezium:debezium-connector-postgres:3.7.1.Final",
+    "org.slf4j:slf4j-simple:1.7.36",
+];
