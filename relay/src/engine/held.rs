@@ -63,6 +63,14 @@ impl Context {
         due: DateTime<Utc>,
     ) {
         let mut held = self.held.lock();
+        if held.since.is_none() {
+            tracing::warn!(
+                destination = %self.name,
+                topic = %message.topic,
+                error = cut(error),
+                "the broker rejects messages of this topic; they wait and are retried"
+            );
+        }
         let since = since.or(held.since).unwrap_or_else(Instant::now);
         held.since = Some(held.since.map_or(since, |known| known.min(since)));
         held.last = format!("topic {:?}: {}", message.topic, cut(error));
