@@ -7,6 +7,7 @@ use rdkafka::producer::Producer as _;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::time::Instant;
 
+use crate::classify::topic_problem;
 use crate::memory::BATCH_BYTES;
 use crate::options::Options;
 use crate::producer::{News, Producer, code};
@@ -66,7 +67,10 @@ pub(crate) async fn responds(options: &Options, node: &str, timeout: Duration) -
 async fn expect_topics(producer: &Producer, topics: &[String]) -> Result<(), CheckError> {
     for topic in topics {
         if let Err(Some(code)) = producer.ask_about(topic).await {
-            return Err(CheckError::Unavailable(format!("topic {topic:?}: {code}")));
+            let problem = topic_problem(code);
+            return Err(CheckError::Unavailable(format!(
+                "topic {topic:?}: {problem}"
+            )));
         }
     }
     Ok(())

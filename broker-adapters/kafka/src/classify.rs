@@ -79,6 +79,17 @@ pub(crate) fn classify(code: Code) -> Verdict {
     }
 }
 
+/// Describes why a topic accepts no messages.
+pub(crate) fn topic_problem(code: Code) -> String {
+    match code {
+        Code::UnknownTopic | Code::UnknownTopicOrPartition => format!(
+            "the topic does not exist in Kafka: {code}. Hint: create it, because the relay does \
+             not create topics"
+        ),
+        _ => code.to_string(),
+    }
+}
+
 /// A failure in the server's own words.
 pub(crate) fn failure(class: Class, text: impl std::fmt::Display) -> Failure {
     Failure {

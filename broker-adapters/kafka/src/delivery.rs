@@ -11,7 +11,7 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::time::Instant;
 
 use crate::check::responds;
-use crate::classify::{Verdict, classify, failure};
+use crate::classify::{Verdict, classify, failure, topic_problem};
 use crate::memory::{ALONE, BATCH_BYTES, Memory};
 use crate::options::Options;
 use crate::producer::{News, Producer, Report};
@@ -294,7 +294,7 @@ impl<'a, 'b> Delivery<'a, 'b> {
             }
             Verdict::Illegal => self.settle_illegal(number, code),
             Verdict::Message(class) => self.fail(number, failure(class, code)),
-            Verdict::Topic => self.refuse(number, &code.to_string(), Duration::ZERO),
+            Verdict::Topic => self.refuse(number, &topic_problem(code), Duration::ZERO),
             Verdict::Server => return Err(Stopped::Outage(code.to_string())),
             Verdict::Fenced => return Err(Stopped::Fenced { newer: None }),
         }
@@ -438,7 +438,7 @@ impl<'a, 'b> Delivery<'a, 'b> {
             } else if self.memory.asleep.remove(topic) {
                 match self.producer.ask_about(topic).await {
                     Ok(()) => {}
-                    Err(Some(code)) => self.refuse(number, &code.to_string(), Duration::ZERO),
+                    Err(Some(code)) => self.refuse(number, &topic_problem(code), Duration::ZERO),
                     Err(None) => return self.expect_life().await,
                 }
             }

@@ -95,4 +95,16 @@ impl Endpoint for KafkaAddress {
         let shelf = KafkaShelf::new(self.options()?);
         Ok(Arc::new(ShelfSource::new(shelf, &self.options.naming)?))
     }
+
+    async fn create_test_target(&self, topic: &str) -> Result<Option<String>, String> {
+        let name = self.options.naming.name_of(topic);
+        // A Kafka topic that other topics share needs the user's own settings.
+        if self.options.naming.topic_of(&name) != Some(topic) {
+            return Ok(None);
+        }
+        let options = self.options().map_err(|error| error.to_string())?;
+        let created =
+            tokio::task::spawn_blocking(move || admin::create_test_topic(&options, &name));
+        created.await.map_err(|error| error.to_string())?
+    }
 }

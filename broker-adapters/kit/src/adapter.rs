@@ -77,6 +77,16 @@ pub trait Endpoint: Send + Sync {
     async fn held(&self) -> Result<Arc<dyn Source>, ConnectError> {
         Err(ConnectError::KeepsNothing)
     }
+
+    /// Creates the topic or queue that a test message of `topic` needs, and returns a description
+    /// of it. Returns `None` if nothing had to be created, or this adapter creates nothing.
+    ///
+    /// # Errors
+    /// Why the broker did not create it.
+    async fn create_test_target(&self, topic: &str) -> Result<Option<String>, String> {
+        let _ = topic;
+        Ok(None)
+    }
 }
 
 /// Why a broker could not be opened.

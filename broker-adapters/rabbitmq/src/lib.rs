@@ -18,6 +18,7 @@ mod publish;
 mod refusals;
 mod session;
 mod source;
+mod test_queue;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -164,5 +165,10 @@ impl Endpoint for Rabbit {
         };
         let queue = RabbitQueue::new(self.options.clone(), self.connector()?, name);
         Ok(Arc::new(QueueSource::new(queue, name)))
+    }
+
+    async fn create_test_target(&self, topic: &str) -> Result<Option<String>, String> {
+        let tls = self.connector().map_err(|error| error.to_string())?;
+        test_queue::create(&self.options, tls.as_ref(), topic).await
     }
 }

@@ -7,7 +7,7 @@ mod wire;
 
 use std::time::Duration;
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier};
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, ResourceSpecifier, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::runtime::Handle;
@@ -32,6 +32,16 @@ pub(crate) fn create_topic(
     match created.map_err(|error| error.to_string())?.pop() {
         None | Some(Ok(_)) => Ok(Ok(())),
         Some(Err((_, code))) => Ok(Err(code)),
+    }
+}
+
+/// Creates a topic with one partition and the broker's defaults. Returns `None` if it exists.
+pub(crate) fn create_test_topic(options: &Options, name: &str) -> Result<Option<String>, String> {
+    let topic = NewTopic::new(name, 1, TopicReplication::Fixed(-1));
+    match create_topic(options, &topic, Duration::from_secs(10))? {
+        Ok(()) => Ok(Some(format!("Kafka topic {name:?}"))),
+        Err(Code::TopicAlreadyExists) => Ok(None),
+        Err(code) => Err(format!("Kafka topic {name:?}: {code}")),
     }
 }
 
