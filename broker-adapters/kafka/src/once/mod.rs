@@ -67,14 +67,14 @@ impl Broker for OnceBroker {
     async fn publish(&self, batch: &Batch) -> Answer {
         let mut state = self.state.lock().await;
         let mut work = Work::new(batch, &self.options.naming, self.options.positions());
-        let until = Instant::now() + batch.patience;
+        let mut until = None;
         let mut was_shut_out = false;
         let stopped = loop {
             match state
-                .transaction(&self.options, batch, &mut work, until)
+                .transaction(&self.options, batch, &mut work, &mut until)
                 .await
             {
-                Ok(()) if Instant::now() >= until || work.left().is_empty() => break None,
+                Ok(()) if until <= Some(Instant::now()) || work.left().is_empty() => break None,
                 Ok(()) => {}
                 // Kafka says that somebody came after us. Only the positions know who leads.
                 Err(Stopped::Fenced { newer: None }) if !was_shut_out => was_shut_out = true,
@@ -96,9 +96,12 @@ impl State {
         options: &Options,
         batch: &Batch,
         work: &mut Work<'_>,
-        until: Instant,
+        until: &mut Option<Instant>,
     ) -> Result<(), Stopped> {
         let mut producer = self.session(options, &batch.fence).await?;
+        // Opening a session can take longer than the batch's patience. Counting it would end the
+        // batch with nothing sent, which the relay reports as an outage.
+        let until = *until.get_or_insert_with(|| Instant::now() + batch.patience);
         let journal = self
             .journal
             .get_or_insert_with(|| Journal::new(options, &batch.fence));
