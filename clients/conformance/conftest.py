@@ -7,7 +7,7 @@ import pytest
 from brokers import Kafka, RabbitMq
 from database import Database, as_superuser, url
 from proxy import Proxy
-from support import CLIENTS, Process, run, unique
+from support import CLIENTS, DOWNLOADS, Process, run, unique
 
 LANGUAGES = ["java", "typescript", "python", "go"]
 
@@ -22,7 +22,7 @@ def package(request):
 
 @functools.cache
 def build(package):
-    run(package / "check", "build", cwd=package)
+    run(package / "check", "build", cwd=package, **DOWNLOADS)
 
 
 @pytest.fixture

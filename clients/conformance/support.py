@@ -10,6 +10,9 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 CLIENTS = ROOT / "clients"
 TIMEOUT_SECONDS = 120
+SAVED = "OUTBOX_TEST_SAVED_"
+# The proxy variables that the test runner has cleared, for commands that download packages.
+DOWNLOADS = {name[len(SAVED) :]: os.environ[name] for name in os.environ if name.startswith(SAVED)}
 
 
 def variable(name):

@@ -16,6 +16,7 @@ mod api;
 mod bench;
 mod cargo;
 mod chaos;
+mod clients;
 mod dist;
 mod fuzz;
 mod lanes;
@@ -40,6 +41,7 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask test SUITE            every test of one test binary or package
        cargo xtask test [SUITE] --postgres-major N
                                          the store's suites, or one, on PostgreSQL N (from npm)
+       cargo xtask test clients [-k X]   the client packages and the docs site; arguments go to pytest
        cargo xtask test librdkafka       librdkafka's own tests against the broker
        cargo xtask chaos [--all | --scenario NAME | --messages N --seconds S --seed X] [--json]
                                          try to break every promise, from outside; --help says more
@@ -67,6 +69,7 @@ fn main() -> ExitCode {
         ["test", "--all"] => test::run(test::Run::All),
         ["test", "--quick"] => test::quick(),
         ["test", "librdkafka", ref rest @ ..] => librdkafka::run(rest),
+        ["test", "clients", ref rest @ ..] => test::clients(rest),
         ["test", suite] if !suite.starts_with('-') => test::suite(suite, None),
         ["test", "--postgres-major", major] => test::on_major(major),
         ["test", suite, "--postgres-major", major] if !suite.starts_with('-') => {

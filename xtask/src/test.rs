@@ -13,7 +13,7 @@ use crate::lanes::{self, Job, LANES, LONG_LANES};
 use crate::runner::{Ran, Show, run_tests};
 use crate::tiers::{self, LONG, NOT_QUICK, ON_NEWEST, QUICK_BUILD, Test, Tier};
 use crate::totals::Totals;
-use crate::{api, chaos, fuzz, setup, siege};
+use crate::{api, chaos, clients, fuzz, setup, siege};
 
 /// Test binaries of the tests package that run once more on the newest PostgreSQL, and on any that is asked for.
 const OF_STORE: [&str; 1] = ["postgres"];
@@ -104,14 +104,16 @@ pub fn run(which: Run) -> Result<bool> {
     tiers::check(&[LONG, ON_NEWEST].concat(), &all)?;
     if which != Run::Long {
         default_suites(&built, &all, &mut outcome)?;
+        took("the Rust workspace", started);
+        outcome.tests([clients::run(&built, &clients::DEFAULT, Show::Live)?]);
         took("the default run", started);
     }
     if which == Run::Default {
         let long = all.iter().filter(|test| test.tier() == Tier::Long).count();
         let on_newest = all.iter().filter(|test| is_on_newest(test)).count();
         eprintln!(
-            "xtask: left to --all: {long} long tests, the siege, fuzzing, and all but {on_newest} \
-             tests on the newest PostgreSQL"
+            "xtask: left to --all: {long} long tests, the clients' long tests, the siege, fuzzing, \
+             and all but {on_newest} tests on the newest PostgreSQL"
         );
     } else {
         long_suites(&built, &all, &mut outcome)?;
@@ -165,6 +167,7 @@ fn long_suites(built: &Built, all: &[Test<'_>], outcome: &mut Outcome) -> Result
     let (ran, fuzzers_built) = beside_tests(built, jobs, LONG_LANES, build_fuzzers)?;
     outcome.step(fuzzers_built);
     outcome.tests(ran);
+    outcome.tests([clients::run(built, &clients::LONG, Show::Live)?]);
     outcome.step(siege::run_short(built)?);
     let fuzzed = fuzz::run(None, FUZZ_SECONDS)?;
     outcome.step(fuzzed.is_some_and(|fuzzed| fuzzed.failed == 0));
@@ -221,6 +224,20 @@ pub fn suite(name: &str, major: Option<&str>) -> Result<bool> {
     let selected =
         tests(&built).filter(|tests| tests.name == name || without_prefix(&tests.package) == name);
     one_by_one(&built, selected, major)
+}
+
+/// The client packages and the docs site. `arguments` go to pytest.
+///
+/// # Errors
+/// When something could not be started; `false` when a test failed.
+pub fn clients(arguments: &[&str]) -> Result<bool> {
+    setup::provide()?;
+    let mut outcome = Outcome::default();
+    match build_tests()? {
+        Some(built) => outcome.tests([clients::run(&built, arguments, Show::Live)?]),
+        None => outcome.step(false),
+    }
+    outcome.report()
 }
 
 /// The store's suites on another `major` version of PostgreSQL.

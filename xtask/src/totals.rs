@@ -15,14 +15,15 @@ pub struct Totals {
 }
 
 impl Totals {
-    /// Adds a line such as `test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; …`;
-    /// any other line counts nothing.
+    /// Adds a line such as `test result: ok. 3 passed; 0 failed; 0 ignored; 0 measured; …`, or
+    /// pytest's `=== 1 failed, 3 passed in 2.1s ===`. Any other line counts nothing.
     pub fn add_line(&mut self, line: &str) {
-        let Some((_, counts)) = line.split_once("test result: ") else {
-            return;
+        let counts = match line.split_once("test result: ") {
+            Some((_, rest)) => rest.split_once(". ").map_or(rest, |(_, counts)| counts),
+            None if line.starts_with('=') && line.ends_with('=') => line.trim_matches('='),
+            None => return,
         };
-        let counts = counts.split_once(". ").map_or(counts, |(_, counts)| counts);
-        for count in counts.split(';') {
+        for count in counts.split([';', ',']) {
             let mut words = count.split_whitespace();
             let (Some(number), Some(what)) = (words.next(), words.next()) else {
                 continue;
@@ -30,8 +31,8 @@ impl Totals {
             let number = number.parse().unwrap_or(0);
             match what {
                 "passed" => self.passed += number,
-                "failed" => self.failed += number,
-                "ignored" => self.ignored += number,
+                "failed" | "error" | "errors" => self.failed += number,
+                "ignored" | "skipped" => self.ignored += number,
                 _ => {}
             }
         }
@@ -67,6 +68,8 @@ mod tests {
         for line in [
             "running 5 tests",
             "test a ... ok",
+            "====== test session starts ======",
+            "=== 1 failed, 4 passed, 2 deselected, 1 error in 61.20s (0:01:01) ===",
             "test result: ok. 5 passed; 0 failed; 0 ignored; 0 measured; 0 filtered out; \
              finished in 0.01s",
             "test result: FAILED. 2 passed; 1 failed; 3 ignored; 0 measured; 0 filtered out; \
@@ -77,12 +80,12 @@ mod tests {
         assert_eq!(
             totals,
             Totals {
-                passed: 7,
-                failed: 1,
+                passed: 11,
+                failed: 3,
                 ignored: 3
             }
         );
-        assert_eq!(totals.to_string(), "7 passed, 1 failed, 3 ignored");
+        assert_eq!(totals.to_string(), "11 passed, 3 failed, 3 ignored");
         assert_eq!(
             Totals {
                 passed: 1,

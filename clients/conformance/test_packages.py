@@ -1,0 +1,84 @@
+"""Each package passes its own checks, installs outside the checkout and runs its quickstart."""
+
+import contextlib
+import fcntl
+import shutil
+
+import pytest
+
+from brokers import Kafka
+from database import Database, as_superuser, url
+from support import CLIENTS, DOWNLOADS, ROOT, outbox, run, unique, variable
+
+
+def test_own_checks_pass(package):
+    run(package / "check", cwd=package, **DOWNLOADS)
+
+
+def test_schema_script_is_current():
+    printed = outbox("migrate", "--print", "--repeatable")
+    assert printed == (CLIENTS / "schema.sql").read_text(), (
+        "Hint: run `outbox migrate --print --repeatable > clients/schema.sql`, and add a Django "
+        "migration that runs it again"
+    )
+
+
+def test_this_suite_passes_its_linter():
+    suite = CLIENTS / "conformance"
+    run(suite / ".venv/bin/ruff", "check", cwd=suite)
+    run(suite / ".venv/bin/ruff", "format", "--check", cwd=suite)
+
+
+@pytest.fixture(scope="session")
+def repository(tmp_path_factory):
+    """The URL of a git repository with the working tree's files, committed or not."""
+    directory = tmp_path_factory.mktemp("repository") / "outbox.git"
+    listed = run("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", cwd=ROOT)
+    for name in filter(None, listed.split("\0")):
+        if (ROOT / name).exists():
+            (directory / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, directory / name, follow_symlinks=False)
+    git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.invalid"]
+    run(*git, "init", "--quiet", "--initial-branch=main", cwd=directory)
+    run(*git, "add", "--all", cwd=directory)
+    run(*git, "commit", "--quiet", "--no-gpg-sign", "--message=snapshot", cwd=directory)
+    return directory.as_uri()
+
+
+@pytest.fixture
+def owner_url():
+    """An empty database whose owner has a password and may not create roles."""
+    name = unique("owner")
+    database = Database()
+    as_superuser(f"create role {name} login password '{name}'")
+    as_superuser(f"alter database {database.name} owner to {name}")
+    yield url(database.name, name)
+    database.drop()
+    as_superuser(f"drop role {name}")
+
+
+@pytest.fixture
+def orders(tmp_path_factory):
+    """Starts Kafka's topic `orders.placed`. The quickstarts share its name, so they take turns."""
+    with (tmp_path_factory.getbasetemp().parent / "orders.lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)
+        with contextlib.closing(Kafka("orders.placed")) as broker:
+            yield broker
+
+
+@pytest.mark.parametrize("source", ["package", pytest.param("git", marks=pytest.mark.long)])
+def test_quickstart_runs(built, source, repository, owner_url, orders, spawn, tmp_path):
+    variables = {"DATABASE_URL": owner_url, "BROKER_URL": orders.url}
+    binary = variable("OUTBOX_TEST_BINARY")
+    run(binary, "init", "--store", owner_url, "--broker", orders.url, cwd=tmp_path, **variables)
+    relay = spawn(binary, "relay", OUTBOX_RELAY_LISTEN="127.0.0.1:0", **variables)
+    service = tmp_path / "service"
+    service.mkdir()
+    install = [built / "conformance/quickstart", source, service]
+    run(*install, cwd=service, OUTBOX_GIT=repository, **variables, **DOWNLOADS)
+    relay.until(lambda: orders.unacknowledged(unique("nobody")), "the message is in Kafka")
+    consumer = spawn(service / "consume", **variables)
+    consumer.until(lambda: "order 42" in consumer.output(), "the consumer applies it")
+    # A consumer that is killed would keep its group's partitions from the next quickstart.
+    consumer.terminate()
+    consumer.exit_code()
