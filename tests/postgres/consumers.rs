@@ -114,3 +114,49 @@ async fn a_consumer_in_any_language_says_how_far_it_is() {
         "{refused}"
     );
 }
+
+#[tokio::test]
+async fn writer_stores_dead_letters_and_prunes_only_its_own_inbox() {
+    let stage = Stage::new().await;
+    let url = stage.database.login("outbox_writer").await.expect("login");
+    let pool = PgPool::connect(&url).await.expect("connect");
+    let dead_letter = async |headers: &str, error: &str| {
+        let call = "select outbox.dead_letter('billing', null, 't', 0, 7, null, null, null, \
+                    $1::jsonb, 3, $2)";
+        let call = sqlx::query(call).bind(headers).bind(error);
+        call.execute(&pool).await
+    };
+    dead_letter("{}", "first").await.expect("stored");
+    dead_letter(r#"{"a": "b"}"#, "second")
+        .await
+        .expect("stored");
+    for wrong in [r#"{"a": 1}"#, r#"{"a": ["b"]}"#, "[]"] {
+        let error = dead_letter(wrong, "third").await.expect_err(wrong);
+        assert!(error.to_string().contains("values are strings"), "{error}");
+    }
+    let errors = sqlx::query_scalar("select error from outbox.inbox_dead");
+    let errors: Vec<String> = errors.fetch_all(stage.pool()).await.expect("read");
+    assert_eq!(errors, ["second"]);
+
+    let fill = "insert into outbox.inbox
+                select c, gen_random_uuid(), now() - n * interval '1 day'
+                  from unnest(array['billing', 'mail']) c, generate_series(0, 4) n;
+                insert into outbox.consumer values ('mail', 'outbox_operator')";
+    let fill = sqlx::raw_sql(fill).execute(stage.pool());
+    fill.await.expect("filled");
+    let prune = async |consumer: &str, age: &str| -> Result<i64, sqlx::Error> {
+        let call = sqlx::query_scalar("select outbox.prune_inbox($1, $2::interval, 2)");
+        call.bind(consumer).bind(age).fetch_one(&pool).await
+    };
+    for expected in [2, 1, 0] {
+        assert_eq!(
+            prune("billing", "36 hours").await.expect("pruned"),
+            expected
+        );
+    }
+    prune("billing", "0").await.expect_err("no age");
+    prune("mail", "1 hour").await.expect_err("another role's");
+    let left = sqlx::query_scalar("select count(*) from outbox.inbox");
+    let left: i64 = left.fetch_one(stage.pool()).await.expect("counted");
+    assert_eq!(left, 7);
+}

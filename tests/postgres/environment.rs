@@ -4,7 +4,7 @@ use outbox_core::{
     Admin, DeadLetterFilter, DeliveryState, ExceptionFilter, Finding, Inbox, Record, Severity,
     Store, TopicPartition,
 };
-use outbox_migrations::{POSTGRES_VERSION, postgres_script};
+use outbox_migrations::{POSTGRES_VERSION, postgres_repeatable_script, postgres_script};
 use outbox_postgres::PostgresStore;
 use outbox_tests::conformance::stage::{
     destination, keep_nothing, lead, messages, read, row, settle_rows,
@@ -164,6 +164,30 @@ async fn outbox_works_without_standard_conforming_strings() {
             store.migrate().await.expect("migrate");
         }
         exercise(&store, &pool, "no").await;
+    }
+}
+
+#[tokio::test]
+async fn repeatable_script_upgrades_any_version_and_then_does_nothing() {
+    let expected = catalogue(&migrated().await, "outbox").await;
+    let (server, script) = (
+        own_server().await,
+        postgres_repeatable_script("outbox", None),
+    );
+    for version in [0, 6, 21, 23] {
+        let database = TestDb::on(&server).await.expect("database");
+        if version > 0 {
+            run(
+                database.pool(),
+                &postgres_script("outbox", 0, version, None),
+            )
+            .await;
+        }
+        run(database.pool(), &script).await;
+        let writer = database.login("outbox_writer").await.expect("login");
+        run(&PgPool::connect(&writer).await.expect("connect"), &script).await;
+        let case = format!("from version {version}");
+        assert_same(&catalogue(&database, "outbox").await, &expected, &case);
     }
 }
 

@@ -193,6 +193,9 @@ pub struct Migrate {
     /// With --print: the schema version to upgrade from; 0 creates a new schema
     #[arg(long, requires = "print", value_name = "VERSION", default_value_t = 0)]
     pub from: u32,
+    /// With --print: a script that upgrades from any version, and does nothing on a current schema
+    #[arg(long, requires = "print", conflicts_with = "from")]
+    pub repeatable: bool,
     /// Continue although this role owns the schema or objects in it; their code runs with your
     /// privileges
     #[arg(long, value_name = "ROLE")]

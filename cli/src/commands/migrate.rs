@@ -1,7 +1,7 @@
 //! `outbox migrate`: creates or upgrades the schema, or prints what would.
 
 use outbox_core::Finding;
-use outbox_migrations::{POSTGRES_VERSION, postgres_script};
+use outbox_migrations::{POSTGRES_VERSION, postgres_repeatable_script, postgres_script};
 use serde::Serialize;
 
 use crate::args::Migrate;
@@ -67,7 +67,10 @@ fn print(args: &Migrate, settings: &Settings, output: Output) -> Result<Exit, Pr
     let script = Script {
         from: args.from,
         schema_version: POSTGRES_VERSION,
-        sql: postgres_script(&settings.store.schema, from, POSTGRES_VERSION, trusted),
+        sql: match args.repeatable {
+            true => postgres_repeatable_script(&settings.store.schema, trusted),
+            false => postgres_script(&settings.store.schema, from, POSTGRES_VERSION, trusted),
+        },
     };
     output.emit(&script, |script| script.sql.clone())?;
     Ok(Exit::Ok)
