@@ -1,0 +1,139 @@
+"""Finds the driver for a user's connection, without importing a library that is not in use."""
+
+import sys
+from contextlib import AbstractAsyncContextManager, AbstractContextManager
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
+
+from .._errors import NoTransactionError
+from .._sql import Query, Rows
+
+if TYPE_CHECKING:
+    import asyncpg
+    import psycopg
+    import sqlalchemy
+    from django.db.backends.base.base import BaseDatabaseWrapper
+    from sqlalchemy import orm
+    from sqlalchemy.ext import asyncio as sqlalchemy_asyncio
+
+SyncConnection: TypeAlias = """(
+    psycopg.Connection[Any] | psycopg.Cursor[Any] | psycopg.Transaction
+    | sqlalchemy.Connection | orm.Session | orm.scoped_session[Any] | BaseDatabaseWrapper
+)"""
+AsyncConnection: TypeAlias = """(
+    psycopg.AsyncConnection[Any] | psycopg.AsyncCursor[Any] | psycopg.AsyncTransaction
+    | asyncpg.Connection[Any] | asyncpg.pool.PoolConnectionProxy[Any]
+    | sqlalchemy_asyncio.AsyncConnection | sqlalchemy_asyncio.AsyncSession
+    | sqlalchemy_asyncio.async_scoped_session[Any]
+)"""
+
+
+class Driver(Protocol):
+    """What the package needs from a blocking connection."""
+
+    def autocommits(self) -> bool:
+        """Returns whether the next statement would commit on its own."""
+
+    def fetch(self, query: Query) -> Rows:
+        """Runs `query`."""
+
+    def transaction(self) -> AbstractContextManager[object]:
+        """Begins a transaction, or a savepoint if one is open."""
+
+
+class AsyncDriver(Protocol):
+    """`Driver` for an asyncio connection."""
+
+    async def autocommits(self) -> bool:
+        """Returns whether the next statement would commit on its own."""
+
+    async def fetch(self, query: Query) -> Rows:
+        """Runs `query`."""
+
+    def transaction(self) -> AbstractAsyncContextManager[object]:
+        """Begins a transaction, or a savepoint if one is open."""
+
+
+def sync_driver(connection: object) -> Driver:
+    """Returns the driver for a blocking connection."""
+    if driver := _find_sync(connection):
+        return driver
+    if _find_async(connection):
+        raise TypeError(
+            f"{_name(connection)} is asynchronous. Hint: use commitsend.aio, or `async with`"
+        )
+    raise _unsupported(connection)
+
+
+def async_driver(connection: object) -> AsyncDriver:
+    """Returns the driver for an asyncio connection."""
+    if driver := _find_async(connection):
+        return driver
+    if _find_sync(connection):
+        raise TypeError(
+            f"{_name(connection)} is not asynchronous. Hint: use commitsend instead of "
+            "commitsend.aio, or `with` instead of `async with`"
+        )
+    raise _unsupported(connection)
+
+
+def no_transaction(function: str) -> NoTransactionError:
+    """Returns the error for a call of `function` in autocommit mode."""
+    opt_out = ", or pass allow_autocommit=True" if function == "enqueue" else ""
+    return NoTransactionError(
+        f"{function} was called outside a transaction, so it would commit separately from your "
+        "data. Hint: call it inside `connection.transaction()`, Django's `transaction.atomic()` "
+        f"or a SQLAlchemy transaction without AUTOCOMMIT{opt_out}"
+    )
+
+
+def _find_sync(connection: Any) -> Driver | None:
+    if _is(connection, "psycopg", "Connection", "Cursor", "Transaction"):
+        from .psycopg import Psycopg
+
+        return Psycopg(connection.connection)
+    if _is(connection, "sqlalchemy", "Connection") or _is(
+        connection, "sqlalchemy.orm", "Session", "scoped_session"
+    ):
+        from .sqlalchemy import SQLAlchemy
+
+        return SQLAlchemy(connection)
+    if _is(connection, "django.db.backends.base.base", "BaseDatabaseWrapper") or _is(
+        connection, "django.utils.connection", "ConnectionProxy"
+    ):
+        from .django import Django
+
+        return Django(connection)
+    return None
+
+
+def _find_async(connection: Any) -> AsyncDriver | None:
+    if _is(connection, "psycopg", "AsyncConnection", "AsyncCursor", "AsyncTransaction"):
+        from .psycopg import AsyncPsycopg
+
+        return AsyncPsycopg(connection.connection)
+    if _is(connection, "asyncpg", "Connection"):  # also true of a connection from a pool
+        from .asyncpg import Asyncpg
+
+        return Asyncpg(connection)
+    classes = ("AsyncConnection", "AsyncSession", "async_scoped_session")
+    if _is(connection, "sqlalchemy.ext.asyncio", *classes):
+        from .sqlalchemy_asyncio import AsyncSQLAlchemy
+
+        return AsyncSQLAlchemy(connection)
+    return None
+
+
+def _is(value: object, module: str, *classes: str) -> bool:
+    loaded = sys.modules.get(module)
+    return any(isinstance(value, getattr(loaded, name, ())) for name in classes)
+
+
+def _name(value: object) -> str:
+    return f"{type(value).__module__}.{type(value).__qualname__}"
+
+
+def _unsupported(connection: object) -> TypeError:
+    return TypeError(
+        f"{_name(connection)} is not a connection of psycopg 3, asyncpg, SQLAlchemy or Django. "
+        "Hint: pass the connection or session that runs your transaction, not a pool or an engine"
+    )

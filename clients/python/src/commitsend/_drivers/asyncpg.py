@@ -1,0 +1,24 @@
+"""asyncpg."""
+
+from contextlib import AbstractAsyncContextManager
+from dataclasses import dataclass
+from typing import Any
+
+from asyncpg import Connection
+
+from .._sql import Query, Rows
+
+
+@dataclass
+class Asyncpg:
+    connection: "Connection[Any]"
+
+    async def autocommits(self) -> bool:
+        return not self.connection.is_in_transaction()
+
+    async def fetch(self, query: Query) -> Rows:
+        with query.hints():
+            return await self.connection.fetch(query.numbered(), *query.params)
+
+    def transaction(self) -> AbstractAsyncContextManager[object]:
+        return self.connection.transaction()

@@ -1,0 +1,26 @@
+"""SQLAlchemy's AsyncSession and AsyncConnection."""
+
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
+
+from .._sql import Query, Rows
+from .sqlalchemy import SQLAlchemy
+
+
+class AsyncSQLAlchemy:
+    def __init__(self, target: AsyncConnection | AsyncSession | async_scoped_session[Any]) -> None:
+        self._target: AsyncConnection | AsyncSession = (
+            target() if isinstance(target, async_scoped_session) else target
+        )
+
+    async def autocommits(self) -> bool:
+        return await self._target.run_sync(lambda target: SQLAlchemy(target).autocommits())
+
+    async def fetch(self, query: Query) -> Rows:
+        return await self._target.run_sync(lambda target: SQLAlchemy(target).fetch(query))
+
+    def transaction(self) -> AbstractAsyncContextManager[object]:
+        target = self._target
+        return target.begin_nested() if target.in_transaction() else target.begin()

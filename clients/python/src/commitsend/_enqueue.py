@@ -1,0 +1,53 @@
+"""Enqueues on a blocking connection."""
+
+from collections.abc import Iterable
+from typing import Unpack
+from uuid import UUID
+
+from . import _sql
+from ._drivers import SyncConnection, no_transaction, sync_driver
+from ._message import Message, MessageOptions
+
+
+def enqueue(
+    tx: SyncConnection,
+    topic: str,
+    payload: object = None,
+    *,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+    **options: Unpack[MessageOptions],
+) -> UUID:
+    """Enqueues a message in the transaction of `tx` and returns its ID.
+
+    Args:
+        tx: A psycopg connection, cursor or transaction, a SQLAlchemy session or connection, or
+            a Django connection.
+        topic: The topic.
+        payload: `bytes` are sent unchanged, a `str` as UTF-8 text, and anything else as JSON.
+        schema: The outbox schema.
+        allow_autocommit: Allow the call outside a transaction.
+        **options: `key`, `headers`, `delay` and the other keyword arguments of `Message`.
+
+    Raises:
+        NoTransactionError: `tx` is in autocommit mode and has no open transaction.
+        TypeError, ValueError: An argument is invalid. The transaction is still usable.
+    """
+    message = Message(topic, payload, **options)
+    return enqueue_many(tx, [message], schema=schema, allow_autocommit=allow_autocommit)[0]
+
+
+def enqueue_many(
+    tx: SyncConnection,
+    messages: Iterable[Message],
+    *,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+) -> list[UUID]:
+    """Enqueues `messages` with one statement and returns their IDs in order. See `enqueue`."""
+    driver = sync_driver(tx)
+    batch = list(messages)
+    query = _sql.enqueue(batch, schema)
+    if not allow_autocommit and driver.autocommits():
+        raise no_transaction("enqueue")
+    return [UUID(row[0]) for row in driver.fetch(query)] if batch else []

@@ -1,0 +1,182 @@
+"""A message to enqueue, and its conversion to the arguments of the SQL functions."""
+
+import base64
+import json
+from collections.abc import Mapping
+from dataclasses import KW_ONLY, dataclass
+from datetime import UTC, datetime, timedelta
+from typing import NamedTuple, TypedDict
+from uuid import UUID
+
+from . import _json
+from ._envelope import KEY_ENCODING, TOMBSTONE, require_uuid
+from ._tracing import with_trace_context
+
+Key = str | int | UUID | bytes
+
+
+class MessageOptions(TypedDict, total=False):
+    """The keyword arguments of `Message`."""
+
+    key: Key | None
+    headers: Mapping[str, str] | None
+    delay: timedelta | None
+    deliver_after: datetime | None
+    expires_in: timedelta | None
+    expires_at: datetime | None
+    id: UUID | str | None
+    content_type: str | None
+    tombstone: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Message:
+    """A message for `enqueue_many`. `enqueue` takes the same arguments.
+
+    Attributes:
+        topic: The topic.
+        payload: `bytes` are sent unchanged, a `str` as UTF-8 text, and anything else as JSON.
+        key: Messages with the same topic and key keep their order.
+        headers: Header names and values.
+        delay: Deliver no sooner than this long from now, by the database's clock.
+        deliver_after: Deliver no sooner than this time.
+        expires_in: Do not deliver later than this long from now, by the database's clock.
+        expires_at: Do not deliver later than this time.
+        id: The message ID. The default is a new UUIDv7.
+        content_type: The media type. The default depends on the type of `payload`.
+        tombstone: Send a Kafka tombstone. It needs a key and has no payload.
+    """
+
+    topic: str
+    payload: object = None
+    _: KW_ONLY
+    key: Key | None = None
+    headers: Mapping[str, str] | None = None
+    delay: timedelta | None = None
+    deliver_after: datetime | None = None
+    expires_in: timedelta | None = None
+    expires_at: datetime | None = None
+    id: UUID | str | None = None
+    content_type: str | None = None
+    tombstone: bool = False
+
+
+class Row(NamedTuple):
+    """A message as text, bytes and floats, which every driver binds the same way."""
+
+    topic: str
+    payload: bytes
+    content_type: str
+    key: str | None
+    headers: str
+    deliver_after: str | None
+    delay: float | None
+    expires_at: str | None
+    expires_in: float | None
+    id: str | None
+
+
+def to_row(message: Message) -> Row:
+    """Validates and encodes `message`. The database checks the size limits."""
+    if not isinstance(message, Message):
+        raise TypeError(f"expected a commitsend.Message, not {type(message).__name__}")
+    if message.delay is not None and message.deliver_after is not None:
+        raise ValueError("delay and deliver_after are both set. Hint: pass only one")
+    if message.expires_in is not None and message.expires_at is not None:
+        raise ValueError("expires_in and expires_at are both set. Hint: pass only one")
+    payload, content_type = _payload(message)
+    if message.content_type is not None:
+        content_type = require_text("content_type", message.content_type)
+    return Row(
+        topic=require_text("topic", message.topic),
+        payload=payload,
+        content_type=content_type,
+        key=_key(message.key),
+        headers=json.dumps(_headers(message)),
+        deliver_after=_time("deliver_after", message.deliver_after),
+        delay=_seconds("delay", message.delay),
+        expires_at=_time("expires_at", message.expires_at),
+        expires_in=_seconds("expires_in", message.expires_in),
+        id=None if message.id is None else str(require_uuid("id", message.id)),
+    )
+
+
+def require_text(name: str, value: object) -> str:
+    """Returns `value` if it is a string that PostgreSQL can store."""
+    if not isinstance(value, str):
+        raise TypeError(f"{name} must be a str, not {type(value).__name__}")
+    if "\0" in value:
+        raise ValueError(f"{name} contains a NUL character, which PostgreSQL cannot store")
+    # Decoding yields a plain str. Drivers would bind a str-based Enum by its name.
+    return _utf8(name, value).decode()
+
+
+def _utf8(name: str, value: str) -> bytes:
+    try:
+        return value.encode()
+    except UnicodeEncodeError:
+        raise ValueError(f"{name} contains a lone surrogate, which is not valid UTF-8") from None
+
+
+def _payload(message: Message) -> tuple[bytes, str]:
+    payload = message.payload
+    if message.tombstone:
+        if payload is not None or message.key is None:
+            raise ValueError("a tombstone must have a key and no payload")
+        payload = b""
+    match payload:
+        case None:
+            raise ValueError("payload is None. Hint: for a Kafka tombstone, pass tombstone=True")
+        case bytes() | bytearray() | memoryview():
+            return bytes(payload), "application/octet-stream"
+        case str():
+            return _utf8("payload", payload), "text/plain; charset=utf-8"
+    return _json.encode(payload), "application/json"
+
+
+def _key(key: object) -> str | None:
+    match key:
+        case None:
+            return None
+        case str():
+            return require_text("key", key)
+        case bytes():
+            return base64.b64encode(key).decode()
+        case UUID():
+            return str(key)
+        case int() if not isinstance(key, bool):
+            return str(int(key))
+    raise TypeError(f"key must be a str, int, UUID or bytes, not {type(key).__name__}")
+
+
+def _headers(message: Message) -> Mapping[str, str]:
+    given = {} if message.headers is None else message.headers
+    if not isinstance(given, Mapping):
+        raise TypeError(f"headers must be a mapping, not {type(given).__name__}")
+    headers = {
+        require_text("a header name", name): require_text(f"header {name!r}", value)
+        for name, value in given.items()
+    }
+    if message.tombstone:
+        headers[TOMBSTONE] = "true"
+    if isinstance(message.key, bytes):
+        headers[KEY_ENCODING] = "base64"
+    return with_trace_context(headers)
+
+
+def _time(name: str, value: object) -> str | None:
+    if value is None:
+        return None
+    if not isinstance(value, datetime):
+        raise TypeError(f"{name} must be a datetime, not {type(value).__name__}")
+    if value.utcoffset() is None:
+        raise ValueError(f"{name} is a naive datetime. Hint: give it a time zone, such as UTC")
+    return value.astimezone(UTC).isoformat()
+
+
+def _seconds(name: str, value: object) -> float | None:
+    if value is None:
+        return None
+    if not isinstance(value, timedelta):
+        raise TypeError(f"{name} must be a timedelta, not {type(value).__name__}")
+    return value.total_seconds()

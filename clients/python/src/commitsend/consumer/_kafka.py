@@ -1,0 +1,254 @@
+"""Reads Kafka with confluent-kafka."""
+
+import threading
+import time
+from dataclasses import dataclass, field
+from typing import Any
+from uuid import UUID, uuid5
+
+from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
+
+from .._envelope import KAFKA_PREFIX, open_envelope, parse_uuid, text_headers
+from ._errors import ConsumerError, describe, log
+from ._received import ReceivedMessage, broker_time
+from ._scheduler import Job, Scheduler
+from ._source import POLL_SECONDS, Subscription
+
+_POSITION_NAMESPACE = UUID("8f1f53b4-91d3-5f7e-a1d2-6c1b7c0e42aa")
+_PENDING_BYTES = 64 << 20
+# Pausing discards what librdkafka has prefetched, so a short wait is cheaper.
+_PAUSE_AFTER_SECONDS = 0.5
+_CLOSE_SECONDS = 10
+
+_URL_OPTIONS = {
+    "sasl_mechanism": "sasl.mechanism",
+    "ca": "ssl.ca.location",
+    "certificate": "ssl.certificate.location",
+    "private_key": "ssl.key.location",
+    "oauth_endpoint": "sasl.oauthbearer.token.endpoint.url",
+    "oauth_client_id": "sasl.oauthbearer.client.id",
+    "oauth_client_secret": "sasl.oauthbearer.client.secret",
+    "oauth_scope": "sasl.oauthbearer.scope",
+}
+_PUBLISHER_OPTIONS = ("topic", "format", "compression", "positions")
+# librdkafka commits stored offsets periodically, on revocation and on close.
+_REQUIRED = {"enable.auto.commit": True, "enable.auto.offset.store": False}
+
+
+def client_config(subscription: Subscription) -> dict[str, Any]:
+    """Returns the configuration for librdkafka."""
+    url, options = subscription.url, subscription.url.options
+    url.check_options([*_URL_OPTIONS, *_PUBLISHER_OPTIONS, "tls"])
+    if options.get("tls", "true") not in ("true", "false"):
+        raise ValueError("the broker URL option 'tls' must be true or false")
+    if reserved := sorted(_REQUIRED.keys() & subscription.client_config.keys()):
+        raise ValueError(f"client_config must not set {reserved[0]}: the consumer manages offsets")
+    tls = (
+        url.scheme == "kafkas"
+        or options.get("tls") == "true"
+        or "ca" in options
+        or "certificate" in options
+    )
+    config: dict[str, Any] = {
+        "bootstrap.servers": ",".join(f"{host}:{port or 9092}" for host, port in url.hosts),
+        "security.protocol": "ssl" if tls else "plaintext",
+        "group.id": subscription.consumer,
+        "auto.offset.reset": "earliest",
+        "isolation.level": "read_committed",
+        "allow.auto.create.topics": False,
+        "auto.commit.interval.ms": 200,
+        "enable.partition.eof": True,
+        "topic.metadata.refresh.interval.ms": 10_000,  # to notice a topic created after the start
+        "logger": log,
+    }
+    if url.user is not None or "sasl_mechanism" in options:
+        config["security.protocol"] = "sasl_ssl" if tls else "sasl_plaintext"
+        config["sasl.mechanism"] = "PLAIN"
+    if url.user is not None:
+        config |= {"sasl.username": url.user, "sasl.password": url.password}
+    if "oauth_endpoint" in options:
+        config["sasl.oauthbearer.method"] = "oidc"
+    config |= {setting: options[name] for name, setting in _URL_OPTIONS.items() if name in options}
+    return {**config, **subscription.client_config, **_REQUIRED}
+
+
+def to_job(record: Message, id_header: str | None) -> Job:
+    """Converts a Kafka record, whatever it contains."""
+    topic, partition, offset = record.topic() or "", record.partition() or 0, record.offset() or 0
+    error = None
+    try:
+        given = record.headers() or []
+        raw = list(given.items() if isinstance(given, dict) else given)
+    except (UnicodeDecodeError, SystemError):
+        # The message ID is among the headers, so the inbox could not detect a duplicate.
+        raw, error = [], "confluent-kafka cannot read the headers: a name is not valid UTF-8"
+    headers = text_headers(raw)
+    own_id = parse_uuid(headers.get(id_header)) if id_header else None
+    content_type = headers.pop("content-type", None)
+    value = record.value()
+    opened = open_envelope(headers, content_type, value or b"", KAFKA_PREFIX)
+    message = ReceivedMessage(
+        id=own_id or opened.id or uuid5(_POSITION_NAMESPACE, f"{topic}\n{partition}\n{offset}"),
+        topic=topic,
+        key=record.key(),
+        payload=opened.payload,
+        content_type=opened.content_type,
+        headers=opened.headers,
+        raw_headers=raw,
+        time=opened.time or broker_time(record.timestamp()[1] / 1000),
+        tombstone=value is None,
+    )
+    return Job(message, partition, offset, error=error)
+
+
+@dataclass(eq=False)
+class _Partition:
+    topic: str
+    number: int
+    # The size of each unfinished job, in the order of arrival.
+    unfinished: dict[Job, int] = field(default_factory=dict)
+    size: int = 0
+    # The offset after the last record received.
+    position: int | None = None
+    # The last end that was reached. It is past `position` if transaction markers follow.
+    end: int | None = None
+    paused: bool = False
+
+    def at(self, offset: int = -1) -> TopicPartition:
+        return TopicPartition(self.topic, self.number, offset)
+
+
+class KafkaSource:
+    def __init__(self, subscription: Subscription, scheduler: Scheduler) -> None:
+        if not subscription.names:
+            raise ValueError("source is missing. Hint: pass a Kafka topic or a list of topics")
+        self.waiting: int | None = None
+        self._subscription = subscription
+        self._scheduler = scheduler
+        self._partitions: dict[tuple[str | None, int | None], _Partition] = {}
+        self._full_since: float | None = None
+        self._lag_at = 0.0
+        self._closing = False
+        try:
+            self._client = Consumer({"error_cb": self._on_error, **client_config(subscription)})
+            self._client.subscribe(
+                list(subscription.names),
+                on_assign=self._on_assign,
+                on_revoke=self._on_revoke,
+                on_lost=self._on_revoke,
+            )
+        except KafkaException as error:
+            raise ConsumerError(f"invalid Kafka configuration: {error.args[0].str()}") from error
+
+    def poll(self) -> None:
+        self._store_offsets()
+        self._measure_lag()
+        if self._scheduler.closed.is_set():
+            time.sleep(POLL_SECONDS)  # librdkafka sends heartbeats from its own thread.
+        elif not self._has_room():
+            time.sleep(0.005)
+        elif (record := self._client.poll(POLL_SECONDS)) is not None:
+            self._receive(record)
+
+    def close(self) -> None:
+        self._store_offsets()
+        self._closing = True
+        # Without a broker, librdkafka waits for the whole session timeout.
+        closing = threading.Thread(target=self._client.close, daemon=True)
+        closing.start()
+        closing.join(_CLOSE_SECONDS)
+        if closing.is_alive():
+            self._warn("no response to the final offset commit")
+
+    def _receive(self, record: Message) -> None:
+        partition = self._partitions.get((record.topic(), record.partition()))
+        error = record.error()
+        if error is not None and error.code() != KafkaError._PARTITION_EOF:
+            self._on_error(error)
+        elif partition is not None and error is not None:
+            partition.end = record.offset()
+        elif partition is not None:
+            job = to_job(record, self._subscription.id_header)
+            size = len(job.message.payload) + len(job.message.key or b"")
+            size += sum(len(name) + len(value) for name, value in job.message.headers.items())
+            partition.unfinished[job] = size
+            partition.size += size
+            partition.position = job.offset + 1
+            self._scheduler.add(job)
+
+    def _store_offsets(self) -> None:
+        """Lets librdkafka commit each partition up to its first unfinished record."""
+        offsets = {}
+        for job in self._scheduler.take_finished():
+            partition = self._partitions[job.message.topic, job.partition]
+            partition.size -= partition.unfinished.pop(job)
+            first = next(iter(partition.unfinished), None)
+            offsets[partition] = partition.at(first.offset if first else partition.position or 0)
+        if offsets:
+            try:
+                self._client.store_offsets(offsets=list(offsets.values()))
+            except KafkaException as error:
+                self._warn(f"cannot store offsets: {describe(error)}")
+
+    def _has_room(self) -> bool:
+        """Returns whether to poll. Pauses partitions that stay above their share of the limit."""
+        loads = {
+            p: max(len(p.unfinished) / self._subscription.max_pending, p.size / _PENDING_BYTES)
+            for p in self._partitions.values()
+        }
+        total, share = sum(loads.values()), 1 / max(len(loads), 1)
+        drained = [p for p, load in loads.items() if p.paused and (load < share / 2 or total < 0.5)]
+        self._set_paused(drained, False)
+        heavy = [p for p, load in loads.items() if not p.paused and load >= share and total >= 1]
+        if heavy:
+            self._full_since = self._full_since or time.monotonic()
+            if time.monotonic() - self._full_since < _PAUSE_AFTER_SECONDS:
+                return False
+            self._set_paused(heavy, True)
+        self._full_since = None
+        return True
+
+    def _set_paused(self, partitions: list[_Partition], paused: bool) -> None:
+        if partitions:
+            change = self._client.pause if paused else self._client.resume
+            change([partition.at() for partition in partitions])
+            for partition in partitions:
+                partition.paused = paused
+
+    def _measure_lag(self) -> None:
+        if time.monotonic() < self._lag_at:
+            return
+        self._lag_at = time.monotonic() + 0.2
+        waiting = 0
+        for partition in self._partitions.values():
+            known = [offset for offset in (partition.position, partition.end) if offset is not None]
+            if not known:
+                self.waiting = None
+                return
+            _, high = self._client.get_watermark_offsets(partition.at(), cached=True)
+            waiting += len(partition.unfinished) + max(high - max(known), 0)
+        self.waiting = waiting if self._partitions else None
+
+    def _on_assign(self, _: Consumer, assigned: list[TopicPartition]) -> None:
+        for new in assigned:
+            self._partitions[new.topic, new.partition] = _Partition(new.topic, new.partition)
+
+    def _on_revoke(self, _: Consumer, revoked: list[TopicPartition]) -> None:
+        if self._closing:
+            return
+        self._store_offsets()
+        keys = [(old.topic, old.partition) for old in revoked]
+        lost = [self._partitions.pop(key) for key in keys if key in self._partitions]
+        self._scheduler.drop(job for partition in lost for job in partition.unfinished)
+        # librdkafka would keep a partition paused if it is assigned again.
+        self._set_paused([partition for partition in lost if partition.paused], False)
+
+    def _on_error(self, error: KafkaError) -> None:
+        if error.fatal() or error.code() == KafkaError._FATAL:
+            raise ConsumerError(
+                f'consumer "{self._subscription.consumer}" stopped: Kafka: {error.str()}'
+            )
+        self._warn(error.str())
+
+    def _warn(self, text: str) -> None:
+        log.warning('consumer "%s": Kafka: %s', self._subscription.consumer, text)

@@ -1,0 +1,195 @@
+"""Reads a RabbitMQ queue with pika."""
+
+import base64
+import ssl
+import time
+from contextlib import suppress
+from typing import Any
+from uuid import UUID, uuid4, uuid5
+
+import pika
+from pika.adapters.blocking_connection import BlockingChannel, BlockingConnection
+from pika.adapters.utils.connection_workflow import AMQPConnectorException
+from pika.exceptions import AMQPError
+from pika.spec import Basic, BasicProperties
+
+from .._envelope import (
+    AMQP_PREFIX,
+    KEY_ENCODING,
+    TOMBSTONE,
+    open_envelope,
+    parse_uuid,
+    text_headers,
+    to_text,
+)
+from ._errors import log
+from ._received import ReceivedMessage, broker_time
+from ._scheduler import Job, Scheduler
+from ._source import POLL_SECONDS, Subscription
+from ._url import BrokerUrl
+from ._worker import backoff
+
+_MESSAGE_ID_NAMESPACE = UUID("3c1e0d62-7a4f-5b8e-9d17-52c8e06b41fa")
+_CONNECTION_ERRORS = (AMQPError, AMQPConnectorException, OSError)
+_NUMBERS = ("heartbeat", "channel_max", "frame_max", "connection_timeout")
+_TLS_FILES = ("ca", "cacertfile", "certificate", "certfile", "private_key", "keyfile")
+_OTHER_OPTIONS = ("queue", "auth_mechanism", "verify", "server_name_indication")
+_PUBLISHER_OPTIONS = ("exchange", "routing_key", "mandatory", "format")
+
+
+def connection_parameters(subscription: Subscription) -> list[pika.ConnectionParameters]:
+    """Returns pika's parameters for each host."""
+    url, options = subscription.url, subscription.url.options
+    url.check_options([*_NUMBERS, *_TLS_FILES, *_OTHER_OPTIONS, *_PUBLISHER_OPTIONS])
+    for name in _NUMBERS:
+        if not options.get(name, "0").isdecimal():
+            raise ValueError(f"the broker URL option {name!r} must be a whole number")
+    timeout = int(options.get("connection_timeout", 5000)) / 1000 / len(url.hosts)
+    common: dict[str, Any] = {
+        "virtual_host": url.path or "/",
+        "heartbeat": int(options.get("heartbeat", 10)) or None,
+        "socket_timeout": timeout,
+        "stack_timeout": timeout,
+        "client_properties": {"connection_name": subscription.consumer},
+    }
+    common |= {name: int(options[name]) for name in ("channel_max", "frame_max") if name in options}
+    mechanism = options.get("auth_mechanism", "plain").lower()
+    if mechanism == "external":
+        common["credentials"] = pika.credentials.ExternalCredentials()
+    elif mechanism != "plain":
+        raise ValueError("the broker URL option 'auth_mechanism' must be plain or external")
+    elif url.user is not None:
+        common["credentials"] = pika.PlainCredentials(url.user, url.password)
+    context = _tls_context(url)
+    parameters = []
+    for bracketed, port in url.hosts:
+        host = bracketed.strip("[]")
+        own: dict[str, Any] = {"host": host, "port": port or (5671 if context else 5672)}
+        if context:
+            name = options.get("server_name_indication", host)
+            own["ssl_options"] = pika.SSLOptions(context, name)
+        parameters.append(pika.ConnectionParameters(**{**common, **own, **subscription.client_config}))
+    return parameters
+
+
+def _tls_context(url: BrokerUrl) -> ssl.SSLContext | None:
+    options = url.options
+    if url.scheme != "amqps":
+        if any(name in options for name in _TLS_FILES):
+            raise ValueError("the broker URL has TLS options but no TLS. Hint: use amqps://")
+        return None
+    if options.get("verify", "verify_peer") != "verify_peer":
+        raise ValueError("the broker URL option 'verify' must be verify_peer")
+    try:
+        context = ssl.create_default_context(cafile=options.get("ca") or options.get("cacertfile"))
+        if certificate := options.get("certificate") or options.get("certfile"):
+            key = options.get("private_key") or options.get("keyfile")
+            context.load_cert_chain(certificate, key)
+    except OSError as error:
+        raise ValueError(f"cannot load the TLS files in the broker URL: {error}") from error
+    return context
+
+
+def to_message(
+    queue: str, routing_key: object, properties: BasicProperties, body: bytes, id_header: str | None
+) -> ReceivedMessage:
+    """Converts a delivery, whatever it contains."""
+    raw = list((properties.headers or {}).items())
+    headers = text_headers(raw)
+    # The relay sends these headers as properties.
+    for name in ("priority", "reply_to", "correlation_id"):
+        if (value := getattr(properties, name)) is not None:
+            headers.setdefault(name.replace("_", "-"), to_text(value) or "")
+    opened = open_envelope(headers, to_text(properties.content_type) or None, body, AMQP_PREFIX)
+    found = (parse_uuid(headers.get(id_header)) if id_header else None) or opened.id
+    # An empty message_id is no ID: every such message would be a duplicate of the first.
+    if found is None and (text := to_text(properties.message_id)):
+        found = parse_uuid(text) or uuid5(_MESSAGE_ID_NAMESPACE, f"{queue}\n{text}")
+    key = None if opened.key is None else opened.key.encode(errors="replace")
+    if key is not None and headers.get(KEY_ENCODING) == "base64":
+        with suppress(ValueError):
+            key = base64.b64decode(key, validate=True)
+    return ReceivedMessage(
+        id=found or uuid4(),
+        topic=opened.topic or to_text(routing_key) or "",
+        key=key,
+        payload=opened.payload,
+        content_type=opened.content_type,
+        headers=opened.headers,
+        raw_headers=raw,
+        time=opened.time or broker_time(properties.timestamp),
+        tombstone=headers.get(TOMBSTONE) == "true" and not opened.payload,
+    )
+
+
+class RabbitMQSource:
+    def __init__(self, subscription: Subscription, scheduler: Scheduler) -> None:
+        names = subscription.names or [subscription.url.options.get("queue", "")]
+        if len(names) != 1 or not names[0]:
+            raise ValueError("source must be the name of one RabbitMQ queue")
+        self.waiting: int | None = None
+        self._queue = names[0]
+        self._subscription = subscription
+        self._scheduler = scheduler
+        self._parameters = connection_parameters(subscription)
+        self._connection: BlockingConnection | None = None
+        self._channel: BlockingChannel | None = None
+        self._tags: dict[Job, int] = {}
+        self._failures = 0
+        self._connect_at = 0.0
+
+    def poll(self) -> None:
+        try:
+            if self._connection is not None and self._channel is not None:
+                self._acknowledge(self._channel)
+                self._connection.process_data_events(POLL_SECONDS)
+                if not self._channel.is_open or not self._channel.consumer_tags:
+                    raise ConnectionError("the server closed the channel or cancelled the consumer")
+            elif time.monotonic() >= self._connect_at and not self._scheduler.closed.is_set():
+                self._connect()
+            else:
+                time.sleep(POLL_SECONDS)
+        except _CONNECTION_ERRORS as error:
+            log.warning(
+                'consumer "%s": cannot read RabbitMQ queue "%s", reconnecting: %r',
+                self._subscription.consumer,
+                self._queue,
+                error,
+            )
+            self._disconnect()
+            self._failures += 1
+            # The server needs a moment to requeue the old channel's messages at their positions.
+            self._connect_at = time.monotonic() + backoff(self._failures, 1, 5)
+
+    def close(self) -> None:
+        if self._channel is not None:
+            with suppress(*_CONNECTION_ERRORS):
+                self._acknowledge(self._channel)
+        self._disconnect()
+
+    def _connect(self) -> None:
+        self._connection = BlockingConnection(self._parameters)
+        self._channel = self._connection.channel()
+        self._channel.basic_qos(prefetch_count=self._subscription.max_pending)
+        self._channel.basic_consume(self._queue, self._on_message)
+        self._failures = 0
+
+    def _disconnect(self) -> None:
+        self._scheduler.drop(self._tags)
+        self._tags.clear()
+        if self._connection is not None:
+            with suppress(*_CONNECTION_ERRORS):
+                self._connection.close()
+        self._connection = self._channel = None
+
+    def _on_message(
+        self, _: BlockingChannel, method: Basic.Deliver, properties: BasicProperties, body: bytes
+    ) -> None:
+        id_header = self._subscription.id_header
+        job = Job(to_message(self._queue, method.routing_key, properties, body, id_header))
+        self._tags[job] = method.delivery_tag
+        self._scheduler.add(job)
+
+    def _acknowledge(self, channel: BlockingChannel) -> None:
+        for job in self._scheduler.take_finished():
+            channel.basic_ack(self._tags.pop(job))

@@ -1,0 +1,65 @@
+"""The message that a handler receives."""
+
+import json
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from typing import Any
+from uuid import UUID
+
+from ._errors import Permanent
+
+
+@dataclass(frozen=True, kw_only=True, slots=True)
+class ReceivedMessage:
+    """A message from the broker, without its envelope.
+
+    Attributes:
+        id: The ID by which the inbox recognizes a duplicate.
+        topic: The Kafka topic. From RabbitMQ, the outbox topic or else the routing key.
+        payload: The body.
+        key: The key, if any.
+        content_type: The media type, if the message has one.
+        headers: The headers as text. Invalid UTF-8 is replaced, and a null value is "".
+        raw_headers: All headers as the broker client returned them, including the envelope's.
+        time: When the message was enqueued, or else published, or else received.
+        attempt: The number of this attempt, from 1.
+        tombstone: Whether the message is a tombstone. Its payload is then empty.
+    """
+
+    id: UUID
+    topic: str
+    payload: bytes
+    key: bytes | None = None
+    content_type: str | None = None
+    headers: Mapping[str, str] = field(default_factory=dict)
+    raw_headers: Sequence[tuple[str | bytes, object]] = ()
+    time: datetime = field(default_factory=lambda: datetime.now(UTC))
+    attempt: int = 1
+    tombstone: bool = False
+
+    @property
+    def key_text(self) -> str | None:
+        """The key as text. Invalid UTF-8 is replaced."""
+        return None if self.key is None else self.key.decode(errors="replace")
+
+    def json(self) -> Any:
+        """Returns the payload decoded as JSON.
+
+        Raises:
+            Permanent: The payload is not JSON.
+        """
+        try:
+            return json.loads(self.payload)
+        except (ValueError, RecursionError) as error:
+            raise Permanent(f"the payload is not valid JSON: {error}") from error
+
+
+def broker_time(seconds: float | None) -> datetime:
+    """Returns a broker's timestamp, or the current time if it is missing or out of range."""
+    if seconds is not None and seconds >= 0:
+        try:
+            return datetime(1970, 1, 1, tzinfo=UTC) + timedelta(seconds=seconds)
+        except OverflowError:
+            pass
+    return datetime.now(UTC)

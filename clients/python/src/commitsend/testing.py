@@ -1,0 +1,109 @@
+"""Shows a test what the code under test enqueued."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+from uuid import UUID
+
+from ._drivers import AsyncConnection, SyncConnection, async_driver, sync_driver
+from ._envelope import TOMBSTONE
+from ._sql import Query, Rows
+
+__all__ = ["EnqueuedMessage", "capture"]
+
+_MARK = "select coalesce(max(seq), 0) from {schema}.message"
+_SINCE = """
+select id::text, topic, key, payload, coalesce(content_type, 'application/json'), headers::text,
+       deliver_after, expires_at
+from {schema}.message where seq > cast({} as bigint) order by seq
+"""
+
+
+@dataclass(frozen=True, kw_only=True)
+class EnqueuedMessage:
+    """A message as the outbox stores it. A binary key is in base64."""
+
+    id: UUID
+    topic: str
+    key: str | None
+    payload: bytes
+    content_type: str
+    headers: Mapping[str, str]
+    deliver_after: datetime | None
+    expires_at: datetime | None
+
+    @property
+    def tombstone(self) -> bool:
+        """Whether the message is a Kafka tombstone."""
+        return self.headers.get(TOMBSTONE) == "true"
+
+    def json(self) -> Any:
+        """Returns the payload decoded as JSON."""
+        return json.loads(self.payload)
+
+
+class capture:  # noqa: N801 (reads like a function, as `contextlib.suppress` does)
+    """Yields a list that is filled, when the block ends, with the messages enqueued in it.
+
+    Use `with` for a blocking connection and `async with` for an asyncio one. The list has the
+    messages that `connection` can see: its own uncommitted ones, and all committed ones. The role
+    must own the schema or be a member of `outbox_reader`.
+    """
+
+    def __init__(
+        self, connection: "SyncConnection | AsyncConnection", *, schema: str = "outbox"
+    ) -> None:
+        self._connection = connection
+        self._schema = schema
+        self._mark = 0
+        self._messages: list[EnqueuedMessage] = []
+
+    def __enter__(self) -> list[EnqueuedMessage]:
+        return self._start(self._read(_MARK))
+
+    def __exit__(self, error_type: object, *_: object) -> None:
+        if error_type is None:
+            self._finish(self._read(_SINCE, self._mark))
+
+    async def __aenter__(self) -> list[EnqueuedMessage]:
+        return self._start(await self._read_async(_MARK))
+
+    async def __aexit__(self, error_type: object, *_: object) -> None:
+        if error_type is None:
+            self._finish(await self._read_async(_SINCE, self._mark))
+
+    # Each read has its own transaction or savepoint. A bare statement would leave an implicit
+    # transaction open, and the code under test could then not begin and commit its own.
+    def _read(self, sql: str, *params: object) -> Rows:
+        driver = sync_driver(self._connection)
+        with driver.transaction():
+            rows = driver.fetch(Query(sql, params, self._schema, "outbox_reader"))
+        return rows
+
+    async def _read_async(self, sql: str, *params: object) -> Rows:
+        driver = async_driver(self._connection)
+        async with driver.transaction():
+            rows = await driver.fetch(Query(sql, params, self._schema, "outbox_reader"))
+        return rows
+
+    def _start(self, rows: Rows) -> list[EnqueuedMessage]:
+        self._mark = rows[0][0]
+        self._messages = []
+        return self._messages
+
+    def _finish(self, rows: Rows) -> None:
+        self._messages.extend(
+            EnqueuedMessage(
+                id=UUID(id),
+                topic=topic,
+                key=key,
+                payload=bytes(payload),
+                content_type=content_type,
+                headers=json.loads(headers or "{}"),
+                deliver_after=deliver_after,
+                expires_at=expires_at,
+            )
+            for id, topic, key, payload, content_type, headers, deliver_after, expires_at in rows
+        )
