@@ -18,7 +18,7 @@ class Query:
     """A statement with `{schema}` for the schema and `{}` for each parameter."""
 
     template: str
-    params: Sequence[object] = ()
+    params: Sequence[Any] = ()
     schema: str = "outbox"
     role: str = "outbox_writer"
 

@@ -141,6 +141,13 @@ class KafkaSource:
             raise ConsumerError(f"invalid Kafka configuration: {error.args[0].str()}") from error
 
     def poll(self) -> None:
+        try:
+            self._poll()
+        except KafkaException as error:
+            self._on_error(error.args[0])
+            time.sleep(POLL_SECONDS)
+
+    def _poll(self) -> None:
         self._store_offsets()
         self._measure_lag()
         if self._scheduler.closed.is_set():

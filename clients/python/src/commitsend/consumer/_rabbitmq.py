@@ -4,7 +4,7 @@ import base64
 import ssl
 import time
 from contextlib import suppress
-from typing import Any
+from typing import Any, cast
 from uuid import UUID, uuid4, uuid5
 
 import pika
@@ -68,7 +68,9 @@ def connection_parameters(subscription: Subscription) -> list[pika.ConnectionPar
         if context:
             name = options.get("server_name_indication", host)
             own["ssl_options"] = pika.SSLOptions(context, name)
-        parameters.append(pika.ConnectionParameters(**{**common, **own, **subscription.client_config}))
+        parameters.append(
+            pika.ConnectionParameters(**{**common, **own, **subscription.client_config})
+        )
     return parameters
 
 
@@ -187,7 +189,7 @@ class RabbitMQSource:
     ) -> None:
         id_header = self._subscription.id_header
         job = Job(to_message(self._queue, method.routing_key, properties, body, id_header))
-        self._tags[job] = method.delivery_tag
+        self._tags[job] = cast(int, method.delivery_tag)
         self._scheduler.add(job)
 
     def _acknowledge(self, channel: BlockingChannel) -> None:

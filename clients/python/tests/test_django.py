@@ -1,0 +1,79 @@
+import unittest
+from uuid import uuid4
+
+import pytest
+from django.core.management import call_command
+from django.db import NotSupportedError, connection, connections, transaction
+from django.db.migrations.loader import MigrationLoader
+from django.test import TestCase, override_settings
+
+from commitsend import Message, NoTransactionError
+from commitsend.django import accept, apply_once, enqueue, enqueue_many
+from commitsend.testing import capture
+
+pytestmark = pytest.mark.usefixtures("django_databases")
+
+
+def migrate(alias, *target):
+    call_command("migrate", *target, database=alias, verbosity=0)
+
+
+def value(alias, sql):
+    with connections[alias].cursor() as cursor:
+        cursor.execute(sql)
+        return cursor.fetchone()[0]
+
+
+class OnlyDefault:
+    def allow_migrate(self, db, app_label, **hints):
+        return db == "default"
+
+
+def test_migration_and_functions_follow_the_alias(name):
+    with override_settings(DATABASE_ROUTERS=[OnlyDefault()]):
+        migrate("other")
+    assert value("other", "select to_regnamespace('outbox')") is None
+    migrate("other", "commitsend", "zero")
+    migrate("other")
+
+    id = uuid4()
+    with capture(connection) as in_default, capture(connections["other"]) as in_other:
+        with transaction.atomic(), pytest.raises(NoTransactionError):
+            enqueue("t", 0, using="other")
+        with transaction.atomic(using="other"):
+            enqueue_many([Message("t", 1), Message("t", 2)], using="other")
+            assert accept(name, id, using="other")
+        assert not apply_once(name, id, lambda: enqueue("t", 3, using="other"), using="other")
+        assert apply_once(name, id, lambda: enqueue("t", 4))
+    assert [m.json() for m in in_other] == [1, 2]
+    assert [m.json() for m in in_default] == [4]
+
+    migrate("other", "commitsend", "zero")
+    assert value("other", "select count(*) from outbox.message") == 2
+
+
+def test_last_migration_is_named_after_the_schema_version():
+    migrate("default")  # The schema is already installed there.
+    version = value("default", "select outbox.schema_version()")
+    [(_, last)] = MigrationLoader(None).graph.leaf_nodes("commitsend")
+    assert last.endswith(f"_schema_{version}"), "add a Django migration for the new version"
+
+
+def test_other_vendors_are_not_migrated_and_cannot_enqueue():
+    migrate("sqlite")
+    assert connections["sqlite"].introspection.table_names() == ["django_migrations"]
+    with pytest.raises(NotSupportedError, match="needs PostgreSQL"):
+        enqueue("t", 1, using="sqlite")
+
+
+def test_test_case_sees_its_messages_and_rolls_them_back(observer, name):
+    class Case(TestCase):
+        def test(self):
+            with capture(connection) as sent:
+                enqueue("t", 1)
+                assert apply_once(name, uuid4(), lambda: enqueue("t", 2))
+            assert [m.json() for m in sent] == [1, 2]
+
+    with capture(observer) as committed:
+        result = unittest.TestSuite([Case("test")]).run(unittest.TestResult())
+    assert (result.testsRun, result.errors, result.failures, committed) == (1, [], [], [])
