@@ -1,4 +1,6 @@
+import re
 import unittest
+from pathlib import Path
 from uuid import uuid4
 
 import pytest
@@ -77,3 +79,11 @@ def test_test_case_sees_its_messages_and_rolls_them_back(observer, name):
     with capture(observer) as committed:
         result = unittest.TestSuite([Case("test")]).run(unittest.TestResult())
     assert (result.testsRun, result.errors, result.failures, committed) == (1, [], [], [])
+
+
+def test_quickstart_code_enqueues_an_order():
+    page = (Path(__file__).parents[3] / "docs/quickstart/python.md").read_text("utf-8")
+    [code] = [b for b in re.findall(r"```python\n(.*?)```", page, re.S) if "atomic" in b]
+    with capture(connection) as sent:
+        exec(code, {})
+    assert [(m.topic, m.json()) for m in sent] == [("orders.placed", {"id": 42})]

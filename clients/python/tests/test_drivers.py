@@ -12,6 +12,7 @@ import psycopg
 import psycopg_pool
 import pytest
 import sqlalchemy
+from django.db import DatabaseError
 from django.db import connection as django_connection
 from django.db import transaction as django_transaction
 from psycopg.conninfo import conninfo_to_dict
@@ -23,6 +24,7 @@ import commitsend
 from commitsend import Message, NoTransactionError, TransactionAbortedError, aio
 from commitsend.testing import capture
 
+DRIVER_ERRORS = (psycopg.Error, asyncpg.PostgresError, sqlalchemy.exc.DBAPIError, DatabaseError)
 KINDS = [
     "psycopg",
     "psycopg-client-cursor",
@@ -226,13 +228,14 @@ def test_autocommit_is_rejected_unless_allowed(run, observer, name):
 
 def test_setup_errors_keep_their_type_and_get_a_hint(run):
     async def failure(db, role, **options):
-        try:
+        async def attempt():
             async with db.transaction():
                 await db.execute(f"set local role {role}")
                 await db.enqueue(**{"topic": "t", "payload": 1, **options})
-        except Exception as error:
-            assert not type(error).__module__.startswith(("commitsend", "builtins"))
-            return str(error), "".join(getattr(error, "__notes__", []))
+
+        with pytest.raises(DRIVER_ERRORS) as caught:
+            await attempt()
+        return str(caught.value), "".join(getattr(caught.value, "__notes__", []))
 
     async def scenario(db):
         odd = 'a"b %s :c $1 {}'
