@@ -1,9 +1,10 @@
 //! The message a service enqueues.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
-use chrono::{DateTime, Datelike, Utc};
+use chrono::{DateTime, Datelike, TimeDelta, Utc};
 use serde::Serialize;
 use uuid::Uuid;
 
@@ -121,6 +122,16 @@ impl Message {
         self
     }
 
+    /// Sets [`Message::deliver_after`] to `delay` from now, by this machine's clock.
+    pub fn delay(self, delay: Duration) -> Self {
+        self.deliver_after(from_now(delay))
+    }
+
+    /// Sets [`Message::expires_at`] to `lifetime` from now, by this machine's clock.
+    pub fn expires_in(self, lifetime: Duration) -> Self {
+        self.expires_at(from_now(lifetime))
+    }
+
     /// Checks every limit.
     ///
     /// # Errors
@@ -156,6 +167,13 @@ impl Message {
         }
         Ok(())
     }
+}
+
+/// Saturates at the latest time, which [`Message::validate`] rejects.
+fn from_now(duration: Duration) -> DateTime<Utc> {
+    let delta = TimeDelta::from_std(duration).unwrap_or(TimeDelta::MAX);
+    let time = Utc::now().checked_add_signed(delta);
+    time.unwrap_or(DateTime::<Utc>::MAX_UTC)
 }
 
 fn check_headers(headers: &Headers) -> Result<(), InvalidMessage> {
