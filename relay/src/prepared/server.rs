@@ -34,7 +34,8 @@ use crate::limits::{
 use crate::telemetry;
 
 /// The contract, for whoever makes a client of it.
-const OPENAPI: &str = include_str!("../../../docs/openapi/prepared.json");
+// A symbolic link to docs/openapi/prepared.json, which `cargo package` replaces with the file.
+const OPENAPI: &str = include_str!("openapi.json");
 
 /// A bound port, and who answers there.
 pub(super) struct Server {
