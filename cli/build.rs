@@ -1,4 +1,4 @@
-//! Says which commit a release was built from: `outbox --version` names it.
+//! Links the allocator's settings, and records the commit for `outbox --version`.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,6 +16,16 @@ fn main() {
         None => version,
     };
     println!("cargo::rustc-env=OUTBOX_VERSION={version}");
+    link_allocator_settings();
+}
+
+/// Passes an object file to the linker. From a library, it would keep jemalloc's weak default.
+fn link_allocator_settings() {
+    const SOURCE: &str = "src/allocator.c";
+    println!("cargo::rerun-if-changed={SOURCE}");
+    for object in cc::Build::new().file(SOURCE).compile_intermediates() {
+        println!("cargo::rustc-link-arg-bins={}", object.display());
+    }
 }
 
 /// The commit of the project's own repository. Builds for tests do not ask: each commit would build the program anew.
