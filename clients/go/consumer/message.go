@@ -1,0 +1,62 @@
+package consumer
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/google/uuid"
+
+	"commitsend/internal/source"
+)
+
+// Message is a message from the broker. A handler must not modify its slices and maps, because
+// retries and the dead letter use them too.
+type Message struct {
+	// ID identifies the message in the inbox.
+	ID    uuid.UUID
+	Topic string
+	// Key is nil if the message has none.
+	Key         []byte
+	Payload     []byte
+	ContentType string
+	// Headers are the producer's headers, with invalid UTF-8 replaced.
+	Headers map[string]string
+	// RawHeaders are the broker's header values, including the CloudEvents attributes.
+	RawHeaders map[string][]byte
+	// Time is when the message was enqueued, or else the broker's timestamp or the time of receipt.
+	Time time.Time
+	// Attempt counts from 1. It starts again when the broker redelivers the message.
+	Attempt int
+	// Tombstone is true for a deletion marker, which has a key and no payload.
+	Tombstone bool
+	// Partition and Offset locate a Kafka record. Both are 0 for RabbitMQ.
+	Partition int32
+	Offset    int64
+}
+
+// KeyString returns the key as text, with invalid UTF-8 replaced.
+func (m Message) KeyString() string {
+	return source.Text(string(m.Key))
+}
+
+// JSON decodes the payload into v. Its error is [Permanent].
+func (m Message) JSON(v any) error {
+	if err := json.Unmarshal(m.Payload, v); err != nil {
+		return Permanent(fmt.Errorf("cannot decode the payload as JSON: %w", err))
+	}
+	return nil
+}
+
+// Permanent marks err as an error that no retry can fix. If a handler returns it, wrapped or not,
+// the message is dead-lettered immediately. Permanent(nil) is nil.
+func Permanent(err error) error {
+	if err == nil {
+		return nil
+	}
+	return permanentError{err}
+}
+
+type permanentError struct{ error }
+
+func (e permanentError) Unwrap() error { return e.error }

@@ -1,0 +1,96 @@
+// Package source is the contract between the consumer and a broker client.
+package source
+
+import (
+	"context"
+	"log/slog"
+	"math/rand/v2"
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// Message has the fields of consumer.Message, which documents them.
+type Message struct {
+	ID          uuid.UUID
+	Topic       string
+	Key         []byte
+	Payload     []byte
+	ContentType string
+	Headers     map[string]string
+	RawHeaders  map[string][]byte
+	Time        time.Time
+	Attempt     int
+	Tombstone   bool
+	Partition   int32
+	Offset      int64
+}
+
+// Delivery is a message that a session has received and not yet acknowledged.
+type Delivery struct {
+	Message Message
+	// Owned ends when the session loses the partition or channel. The broker then delivers the
+	// message again.
+	Owned context.Context
+	// Done acknowledges the message. The consumer calls it at most once.
+	Done func()
+}
+
+// Settings are what a session needs from the consumer.
+type Settings struct {
+	Consumer string
+	IDHeader string
+	Logger   *slog.Logger
+	// Submit queues a delivery and never blocks. The session bounds the unfinished deliveries.
+	Submit func(Delivery)
+}
+
+// Session is one consumer's use of a broker.
+type Session interface {
+	// Fetch submits deliveries until ctx ends. It outlasts broker outages.
+	Fetch(ctx context.Context)
+	// Waiting returns the number of unapplied messages, or nil if it is unknown.
+	Waiting() *int64
+	// Close sends outstanding acknowledgements and disconnects. It is called after Fetch returns.
+	Close(ctx context.Context)
+}
+
+// Source opens sessions. It has no methods, because package consumer exposes it.
+type Source struct {
+	open func(Settings) (Session, error)
+}
+
+// New returns the source whose sessions come from open.
+func New(open func(Settings) (Session, error)) *Source {
+	return &Source{open: open}
+}
+
+// Open starts a session. It fails only for invalid configuration.
+func Open(s *Source, settings Settings) (Session, error) {
+	return s.open(settings)
+}
+
+// Backoff returns the pause after the given number of failures. The pause doubles from first up to
+// limit, and jitter shortens it by up to a quarter.
+func Backoff(failures int, first, limit time.Duration) time.Duration {
+	pause := limit
+	if doublings := failures - 1; first <= limit>>doublings {
+		pause = first << doublings
+	}
+	return pause - rand.N(pause/4+1)
+}
+
+// OutageBackoff returns the pause before the next try to reach a database or broker.
+func OutageBackoff(failures int) time.Duration {
+	return Backoff(failures, 100*time.Millisecond, 5*time.Second)
+}
+
+// Sleep waits for d, and returns false if ctx ends first.
+func Sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return ctx.Err() == nil
+	case <-ctx.Done():
+		return false
+	}
+}

@@ -1,0 +1,83 @@
+package store
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"github.com/google/uuid"
+
+	"commitsend"
+)
+
+const writerRole = "outbox_writer"
+
+const enqueueSQL = `select {schema}.enqueue_bytes(
+	$1::text, $2::bytea, $3::text, $4::text, $5::text::jsonb,
+	coalesce($6::timestamptz, clock_timestamp() + $7::bigint * interval '1 microsecond'),
+	coalesce($8::timestamptz, clock_timestamp() + $9::bigint * interval '1 microsecond'),
+	$10::text::uuid)::text`
+
+// The batch is one JSON parameter, because database/sql has no portable array type. The clock is
+// read once, so that equal delays give equal times.
+const enqueueManySQL = `with clock as materialized (select clock_timestamp() as now)
+select unnest({schema}.enqueue_many_bytes(
+	array_agg(topic order by n),
+	array_agg(decode(payload, 'base64') order by n),
+	array_agg(content_type order by n),
+	array_agg(key order by n),
+	array_agg(headers::jsonb order by n),
+	array_agg(coalesce(deliver_after, now + delay * interval '1 microsecond') order by n),
+	array_agg(coalesce(expires_at, now + expires_in * interval '1 microsecond') order by n),
+	array_agg(id order by n)))::text
+from clock, rows from (json_to_recordset($1::text::json) as (
+	topic text, payload text, content_type text, key text, headers text, deliver_after timestamptz,
+	delay bigint, expires_at timestamptz, expires_in bigint, id uuid
+)) with ordinality as m(
+	topic, payload, content_type, key, headers, deliver_after, delay, expires_at, expires_in, id, n)`
+
+// Enqueue writes one message and returns its id.
+func (s Schema) Enqueue(ctx context.Context, q Query, m commitsend.Message) (uuid.UUID, error) {
+	e, err := encode(ctx, m)
+	if err != nil {
+		return uuid.Nil, fmt.Errorf("%w: %w", commitsend.ErrInvalidMessage, err)
+	}
+	var id uuid.UUID
+	err = q.scan(ctx, &id, s.sql(enqueueSQL),
+		e.Topic, e.Payload, e.ContentType, orNull(e.Key), e.Headers,
+		orNull(e.DeliverAfter), orNull(e.DelayMicros), orNull(e.ExpiresAt), orNull(e.ExpiryMicros),
+		orNull(e.ID))
+	if err != nil {
+		return uuid.Nil, s.hint(err, writerRole)
+	}
+	return id, nil
+}
+
+// EnqueueMany writes messages in one statement and returns their ids in the same order.
+func (s Schema) EnqueueMany(
+	ctx context.Context, q Query, messages []commitsend.Message,
+) ([]uuid.UUID, error) {
+	if len(messages) == 0 {
+		return nil, nil
+	}
+	batch := make([]encoded, len(messages))
+	for i, m := range messages {
+		var err error
+		if batch[i], err = encode(ctx, m); err != nil {
+			return nil, fmt.Errorf("%w at index %d: %w", commitsend.ErrInvalidMessage, i, err)
+		}
+	}
+	document, err := json.Marshal(batch)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", commitsend.ErrInvalidMessage, err)
+	}
+	ids := make([]uuid.UUID, 0, len(messages))
+	err = q.each(ctx, s.sql(enqueueManySQL), []any{string(document)}, func(rows Rows) error {
+		ids = append(ids, uuid.Nil)
+		return rows.Scan(&ids[len(ids)-1])
+	})
+	if err != nil {
+		return nil, s.hint(err, writerRole)
+	}
+	return ids, nil
+}

@@ -1,0 +1,53 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"encoding/json"
+
+	"commitsend"
+	"commitsend/internal/source"
+)
+
+const readerRole = "outbox_reader"
+
+const enqueuedSQL = `select id::text, topic, coalesce(key, ''), payload,
+	coalesce(content_type, 'application/json'), coalesce(headers, '{}')::text,
+	deliver_after, expires_at
+from {schema}.message where seq > $1::bigint order by seq`
+
+// Mark returns the position of the last message that q can see.
+func (s Schema) Mark(ctx context.Context, q Query) (commitsend.Mark, error) {
+	var seq int64
+	err := q.scan(ctx, &seq, s.sql("select coalesce(max(seq), 0) from {schema}.message"))
+	return commitsend.Mark(seq), s.hint(err, readerRole)
+}
+
+// EnqueuedSince returns the messages after mark that q can see, oldest first.
+func (s Schema) EnqueuedSince(
+	ctx context.Context, q Query, mark commitsend.Mark,
+) ([]commitsend.Enqueued, error) {
+	var messages []commitsend.Enqueued
+	err := q.each(ctx, s.sql(enqueuedSQL), []any{int64(mark)}, func(rows Rows) error {
+		var m commitsend.Enqueued
+		var headers string
+		var deliverAfter, expiresAt sql.NullTime
+		err := rows.Scan(
+			&m.ID, &m.Topic, &m.Key, &m.Payload, &m.ContentType, &headers, &deliverAfter, &expiresAt)
+		if err != nil {
+			return err
+		}
+		if err := json.Unmarshal([]byte(headers), &m.Headers); err != nil {
+			return err
+		}
+		m.Key = string(source.DecodeKey(m.Key, m.Headers))
+		m.DeliverAfter, m.ExpiresAt = deliverAfter.Time, expiresAt.Time
+		m.Tombstone = source.IsTombstone(m.Payload, m.Headers)
+		messages = append(messages, m)
+		return nil
+	})
+	if err != nil {
+		return nil, s.hint(err, readerRole)
+	}
+	return messages, nil
+}

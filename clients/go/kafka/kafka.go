@@ -1,0 +1,96 @@
+// Package kafka is a consumer's source for Kafka topics, built on franz-go.
+package kafka
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/twmb/franz-go/pkg/kgo"
+	"github.com/twmb/franz-go/pkg/sasl"
+	"github.com/twmb/franz-go/pkg/sasl/plain"
+	"github.com/twmb/franz-go/pkg/sasl/scram"
+
+	"commitsend/consumer"
+	"commitsend/internal/address"
+	"commitsend/internal/source"
+)
+
+var urlOptions = []string{
+	"sasl_mechanism", "tls", "ca", "certificate", "private_key",
+	// These affect only the relay.
+	"topic", "format", "key_converter", "value_converter", "compression", "positions",
+}
+
+// NewSource returns a source that reads topics in the consumer group named by the consumer. url
+// has the relay's form: kafka://user:password@one:9092,two:9092, or kafkas:// for TLS. NewSource
+// does not connect.
+//
+// opts configure the franz-go client and override the URL. The source sets the group, the topics,
+// the isolation level, offset commits and the rebalance callbacks itself.
+func NewSource(url string, topics []string, opts ...kgo.Opt) (*consumer.Source, error) {
+	if len(topics) == 0 || slices.Contains(topics, "") {
+		return nil, errors.New("commitsend: a Kafka source requires topics with non-empty names")
+	}
+	connection, err := connectionOptions(url)
+	if err != nil {
+		return nil, fmt.Errorf("commitsend: invalid Kafka URL: %w", err)
+	}
+	defaults := []kgo.Opt{
+		kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		// A resumed partition is fetched only after the current request returns.
+		kgo.FetchMaxWait(500 * time.Millisecond),
+		// This bounds the time to discover a new topic or partition.
+		kgo.MetadataMaxAge(30 * time.Second),
+	}
+	all := slices.Concat(defaults, connection, opts, []kgo.Opt{kgo.ConsumeTopics(topics...)})
+	return source.New(func(settings source.Settings) (source.Session, error) {
+		return open(settings, all)
+	}), nil
+}
+
+func connectionOptions(url string) ([]kgo.Opt, error) {
+	a, err := address.Parse(url, "kafka", urlOptions)
+	if err != nil {
+		return nil, err
+	}
+	opts := []kgo.Opt{kgo.SeedBrokers(a.Hosts("9092")...)}
+
+	useTLS := cmp.Or(a.Options["tls"], "false")
+	if useTLS != "true" && useTLS != "false" {
+		return nil, errors.New("option tls must be true or false")
+	}
+	ca, certificate, key := a.Options["ca"], a.Options["certificate"], a.Options["private_key"]
+	if a.Secure || useTLS == "true" || ca+certificate+key != "" {
+		config, err := address.TLS(ca, certificate, key)
+		if err != nil {
+			return nil, err
+		}
+		opts = append(opts, kgo.DialTLSConfig(config))
+	}
+
+	if a.User == nil && a.Options["sasl_mechanism"] == "" {
+		return opts, nil
+	}
+	user := a.User.Username()
+	password, _ := a.User.Password()
+	var mechanism sasl.Mechanism
+	switch name := cmp.Or(a.Options["sasl_mechanism"], "PLAIN"); strings.ToUpper(name) {
+	case "PLAIN":
+		mechanism = plain.Auth{User: user, Pass: password}.AsMechanism()
+	case "SCRAM-SHA-256":
+		mechanism = scram.Auth{User: user, Pass: password}.AsSha256Mechanism()
+	case "SCRAM-SHA-512":
+		mechanism = scram.Auth{User: user, Pass: password}.AsSha512Mechanism()
+	default:
+		return nil, fmt.Errorf(
+			"sasl_mechanism %q is not supported in the URL. Hint: pass kgo.SASL instead", name)
+	}
+	if user == "" || password == "" {
+		return nil, errors.New("SASL requires user:password@ before the hosts")
+	}
+	return append(opts, kgo.SASL(mechanism)), nil
+}

@@ -1,0 +1,64 @@
+// Package commitsend defines the messages of a transactional outbox in PostgreSQL.
+//
+// Packages pgxoutbox and sqloutbox enqueue messages in a pgx or database/sql transaction. Package
+// consumer applies each message once, reading from package kafka or rabbitmq.
+package commitsend
+
+import (
+	"errors"
+	"time"
+
+	"github.com/google/uuid"
+)
+
+// ErrInvalidMessage is wrapped by the error for a message that cannot be encoded. Nothing was sent
+// to the database, so the transaction is still usable.
+var ErrInvalidMessage = errors.New("commitsend: invalid message")
+
+// Message is a message to enqueue. Topic and Payload are required.
+type Message struct {
+	// Topic selects the destinations and names the broker's topic or queue.
+	Topic string
+	// Payload is the body. A []byte is sent unchanged as application/octet-stream, a string as
+	// text/plain and a json.RawMessage as application/json. Any other value is encoded as JSON.
+	Payload any
+	// Key orders the messages that share it. It is a string, an integer, a []byte, or a type such
+	// as a UUID that implements encoding.TextMarshaler or driver.Valuer. Nil means no order.
+	Key any
+	// Headers are published with the message.
+	Headers map[string]string
+	// ContentType replaces the media type that the payload implies.
+	ContentType string
+	// ID identifies the message in consumers' inboxes. The default is a new UUIDv7.
+	ID uuid.UUID
+	// Delay defers delivery, measured on the database's clock. It excludes DeliverAfter.
+	Delay time.Duration
+	// DeliverAfter defers delivery until this time.
+	DeliverAfter time.Time
+	// ExpiresIn is how long after the enqueue the message expires, measured on the database's
+	// clock. It excludes ExpiresAt.
+	ExpiresIn time.Duration
+	// ExpiresAt is when the message expires.
+	ExpiresAt time.Time
+	// Tombstone publishes a Kafka record with a null value. It requires a Key and no Payload.
+	Tombstone bool
+}
+
+// Mark is a position in the outbox. Tests take one before they run the code under test.
+type Mark int64
+
+// Enqueued is a message as the outbox stores it.
+type Enqueued struct {
+	ID    uuid.UUID
+	Topic string
+	// Key is empty if the message has none. A binary key is decoded.
+	Key         string
+	Payload     []byte
+	ContentType string
+	Headers     map[string]string
+	// DeliverAfter is zero if delivery is not deferred.
+	DeliverAfter time.Time
+	// ExpiresAt is zero if the message does not expire.
+	ExpiresAt time.Time
+	Tombstone bool
+}

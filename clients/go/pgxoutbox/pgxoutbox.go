@@ -1,0 +1,101 @@
+// Package pgxoutbox enqueues and accepts messages in pgx v5 transactions.
+package pgxoutbox
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+	"github.com/jackc/pgx/v5"
+
+	"commitsend"
+	"commitsend/consumer"
+	"commitsend/internal/store"
+)
+
+// Querier is a *pgxpool.Pool, a *pgx.Conn or a pgx.Tx.
+type Querier interface {
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
+}
+
+// Beginner is a *pgxpool.Pool or a *pgx.Conn.
+type Beginner interface {
+	BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error)
+}
+
+// Enqueue writes a message in tx and returns its id. The relay publishes it if tx commits.
+func Enqueue(
+	ctx context.Context, tx pgx.Tx, message commitsend.Message, opts ...commitsend.Option,
+) (uuid.UUID, error) {
+	return store.SchemaOf(opts).Enqueue(ctx, query(tx), message)
+}
+
+// EnqueueMany writes messages in tx with one statement, and returns their ids in the same order.
+func EnqueueMany(
+	ctx context.Context, tx pgx.Tx, messages []commitsend.Message, opts ...commitsend.Option,
+) ([]uuid.UUID, error) {
+	return store.SchemaOf(opts).EnqueueMany(ctx, query(tx), messages)
+}
+
+// EnqueueWithoutTx writes messages through a pool or connection. They commit immediately and
+// independently of other writes. Use [Enqueue] for a message that announces a change.
+func EnqueueWithoutTx(
+	ctx context.Context, db Querier, messages []commitsend.Message, opts ...commitsend.Option,
+) ([]uuid.UUID, error) {
+	return store.SchemaOf(opts).EnqueueMany(ctx, query(db), messages)
+}
+
+// Mark returns the current end of the outbox, for [EnqueuedSince]. It is meant for tests, and
+// requires the schema's owner or a member of outbox_reader.
+func Mark(ctx context.Context, db Querier, opts ...commitsend.Option) (commitsend.Mark, error) {
+	return store.SchemaOf(opts).Mark(ctx, query(db))
+}
+
+// EnqueuedSince returns the messages enqueued after mark, oldest first. If db is a transaction,
+// the result includes its uncommitted messages.
+func EnqueuedSince(
+	ctx context.Context, db Querier, mark commitsend.Mark, opts ...commitsend.Option,
+) ([]commitsend.Enqueued, error) {
+	return store.SchemaOf(opts).EnqueuedSince(ctx, query(db), mark)
+}
+
+// Accept records in tx that the named consumer applies the message id. It returns false if the
+// consumer has already applied it.
+func Accept(
+	ctx context.Context, tx pgx.Tx, name string, id uuid.UUID, opts ...commitsend.Option,
+) (bool, error) {
+	return store.SchemaOf(opts).Accept(ctx, query(tx), name, id)
+}
+
+// Once runs [Accept] and handle in one new transaction, and reports whether that committed. For a
+// duplicate it returns false and no error, without calling handle. If handle returns an error,
+// Once rolls back and returns that error.
+func Once(
+	ctx context.Context, db Beginner, name string, id uuid.UUID,
+	handle func(ctx context.Context, tx pgx.Tx) error, opts ...commitsend.Option,
+) (bool, error) {
+	outcome, err := store.Apply(ctx, NewInbox(db, opts...), name, id, handle)
+	return outcome == store.Committed, err
+}
+
+// NewInbox returns the inbox for [consumer.Run]. db must be a pool, because the consumer runs
+// transactions concurrently.
+func NewInbox(db Beginner, opts ...commitsend.Option) *consumer.Inbox[pgx.Tx] {
+	begin := func(ctx context.Context) (pgx.Tx, store.Transaction, error) {
+		tx, err := db.BeginTx(ctx, pgx.TxOptions{IsoLevel: pgx.ReadCommitted})
+		if err != nil {
+			return nil, store.Transaction{}, err
+		}
+		return tx, store.Transaction{Query: query(tx), Commit: tx.Commit, Rollback: tx.Rollback}, nil
+	}
+	return store.NewInbox(store.SchemaOf(opts), begin)
+}
+
+func query(db Querier) store.Query {
+	return func(ctx context.Context, sql string, args ...any) (store.Rows, func(), error) {
+		rows, err := db.Query(ctx, sql, args...)
+		if err != nil {
+			return nil, nil, err
+		}
+		return rows, rows.Close, nil
+	}
+}

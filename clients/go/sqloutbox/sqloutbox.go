@@ -1,0 +1,106 @@
+// Package sqloutbox enqueues and accepts messages in database/sql transactions. It works with
+// pgx's stdlib driver and with lib/pq, and imports neither.
+package sqloutbox
+
+import (
+	"context"
+	"database/sql"
+
+	"github.com/google/uuid"
+
+	"commitsend"
+	"commitsend/consumer"
+	"commitsend/internal/store"
+)
+
+// Querier is a *sql.DB, a *sql.Conn or a *sql.Tx.
+type Querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// Beginner is a *sql.DB or a *sql.Conn.
+type Beginner interface {
+	BeginTx(ctx context.Context, options *sql.TxOptions) (*sql.Tx, error)
+}
+
+// Enqueue writes a message in tx and returns its id. The relay publishes it if tx commits.
+func Enqueue(
+	ctx context.Context, tx *sql.Tx, message commitsend.Message, opts ...commitsend.Option,
+) (uuid.UUID, error) {
+	return store.SchemaOf(opts).Enqueue(ctx, query(tx), message)
+}
+
+// EnqueueMany writes messages in tx with one statement, and returns their ids in the same order.
+func EnqueueMany(
+	ctx context.Context, tx *sql.Tx, messages []commitsend.Message, opts ...commitsend.Option,
+) ([]uuid.UUID, error) {
+	return store.SchemaOf(opts).EnqueueMany(ctx, query(tx), messages)
+}
+
+// EnqueueWithoutTx writes messages through a pool or connection. They commit immediately and
+// independently of other writes. Use [Enqueue] for a message that announces a change.
+func EnqueueWithoutTx(
+	ctx context.Context, db Querier, messages []commitsend.Message, opts ...commitsend.Option,
+) ([]uuid.UUID, error) {
+	return store.SchemaOf(opts).EnqueueMany(ctx, query(db), messages)
+}
+
+// Mark returns the current end of the outbox, for [EnqueuedSince]. It is meant for tests, and
+// requires the schema's owner or a member of outbox_reader.
+func Mark(ctx context.Context, db Querier, opts ...commitsend.Option) (commitsend.Mark, error) {
+	return store.SchemaOf(opts).Mark(ctx, query(db))
+}
+
+// EnqueuedSince returns the messages enqueued after mark, oldest first. If db is a transaction,
+// the result includes its uncommitted messages.
+func EnqueuedSince(
+	ctx context.Context, db Querier, mark commitsend.Mark, opts ...commitsend.Option,
+) ([]commitsend.Enqueued, error) {
+	return store.SchemaOf(opts).EnqueuedSince(ctx, query(db), mark)
+}
+
+// Accept records in tx that the named consumer applies the message id. It returns false if the
+// consumer has already applied it.
+func Accept(
+	ctx context.Context, tx *sql.Tx, name string, id uuid.UUID, opts ...commitsend.Option,
+) (bool, error) {
+	return store.SchemaOf(opts).Accept(ctx, query(tx), name, id)
+}
+
+// Once runs [Accept] and handle in one new transaction, and reports whether that committed. For a
+// duplicate it returns false and no error, without calling handle. If handle returns an error,
+// Once rolls back and returns that error.
+func Once(
+	ctx context.Context, db Beginner, name string, id uuid.UUID,
+	handle func(ctx context.Context, tx *sql.Tx) error, opts ...commitsend.Option,
+) (bool, error) {
+	outcome, err := store.Apply(ctx, NewInbox(db, opts...), name, id, handle)
+	return outcome == store.Committed, err
+}
+
+// NewInbox returns the inbox for [consumer.Run]. db must be a *sql.DB, because the consumer runs
+// transactions concurrently.
+func NewInbox(db Beginner, opts ...commitsend.Option) *consumer.Inbox[*sql.Tx] {
+	begin := func(ctx context.Context) (*sql.Tx, store.Transaction, error) {
+		tx, err := db.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+		if err != nil {
+			return nil, store.Transaction{}, err
+		}
+		return tx, store.Transaction{
+			Query:    query(tx),
+			Commit:   func(context.Context) error { return tx.Commit() },
+			Rollback: func(context.Context) error { return tx.Rollback() },
+		}, nil
+	}
+	return store.NewInbox(store.SchemaOf(opts), begin)
+}
+
+func query(db Querier) store.Query {
+	return func(ctx context.Context, statement string, args ...any) (store.Rows, func(), error) {
+		rows, err := db.QueryContext(ctx, statement, args...)
+		if err != nil {
+			return nil, nil, err
+		}
+		return rows, func() { rows.Close() }, nil
+	}
+}
