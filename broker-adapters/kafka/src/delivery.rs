@@ -251,10 +251,14 @@ impl<'a, 'b> Delivery<'a, 'b> {
             return Ok(());
         }
         let (message, topic) = (self.work.message(number), self.work.topic(number));
-        match self
-            .producer
-            .send(number, message, topic, self.options.format)
-        {
+        let encoded = match self.options.format.encode(message) {
+            Ok(encoded) => encoded,
+            Err(failure) => {
+                self.work.failed(number, failure);
+                return Ok(());
+            }
+        };
+        match self.producer.send(number, topic, encoded) {
             Ok(()) => {
                 self.under_way.insert(number, message);
                 self.begun += 1;

@@ -4,6 +4,7 @@
 //! - `publish`: the [`Broker`], a producer at a time.
 //! - `once`: the same in transactions, for `exactly_once = true`.
 //! - `delivery`: one producer at work on a batch; `work` knows what may go.
+//! - `format`: messages as records, and back.
 //! - `window`: the bytes in flight; `memory`: what topics have rejected.
 //! - `producer`: librdkafka, and what it says; `traffic`: the state of its connections.
 //! - `oauth`: tokens for SASL/OAUTHBEARER and Amazon MSK.
@@ -16,6 +17,7 @@ mod admin;
 mod check;
 mod classify;
 mod delivery;
+mod format;
 mod memory;
 mod oauth;
 mod once;

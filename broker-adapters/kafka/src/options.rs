@@ -2,10 +2,11 @@
 
 use std::path::Path;
 
-use outbox_broker_kit::{Address, AddressError, Format, Naming, OptionHelp, Tls};
+use outbox_broker_kit::{Address, AddressError, Naming, OptionHelp, Tls};
 use outbox_core::Fence;
 use rdkafka::ClientConfig;
 
+use crate::format::{Converters, Format};
 use crate::oauth::{MSK_IAM, OAUTHBEARER, Provider, Tokens};
 use crate::traffic::REPORTED_EVERY;
 
@@ -37,9 +38,19 @@ pub(crate) const OPTIONS: &[OptionHelp] = &[
     option(
         "topic",
         "{topic}",
-        "The Kafka topic: a name, or a template with `{topic}` or `{key}`.",
+        "The Kafka topic: a name, or a template with `{topic}` or `{key}`. With `debezium`, the \
+         default is `outbox.event.{topic}`.",
     ),
-    Format::OPTION,
+    option(
+        "format",
+        "binary",
+        "`binary`: the unchanged payload, with CloudEvents attributes as headers. \
+         `structured`: payload and attributes in one JSON document. \
+         `raw`: only the payload, the message's own headers and its ID. \
+         `debezium`: the records of Debezium's outbox event router.",
+    ),
+    Converters::OPTIONS[0],
+    Converters::OPTIONS[1],
     option(
         "compression",
         "none",
@@ -138,13 +149,14 @@ impl Options {
             return Err(address.error(text));
         }
         let mechanism = one_of(address, "sasl_mechanism", &MECHANISMS)?;
+        let format = Format::of_address(address)?;
         let servers = address.hosts().iter();
         let servers = servers.map(|host| (host.name.clone(), host.port.unwrap_or(PORT)));
         Ok(Self {
             servers: servers.collect(),
             tokens: Tokens::new(Provider::of_address(address, &mechanism)?),
-            naming: Naming::of_address(address, "topic", "{topic}", expect_topic)?,
-            format: Format::of_address(address)?,
+            naming: Naming::of_address(address, "topic", format.default_topic(), expect_topic)?,
+            format,
             tls: Tls::of_address(address)?,
             connection: connection(address, &mechanism)?,
             compression: one_of(address, "compression", &COMPRESSIONS)?,

@@ -8,12 +8,11 @@ use std::error::Error;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use outbox_broker_kit::{Envelope, Format};
-use outbox_core::{KeyRef, Pending};
+use outbox_core::KeyRef;
 use rdkafka::client::{ClientContext, OAuthToken};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
-use rdkafka::message::{DeliveryResult, Header, OwnedHeaders};
+use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{
     BaseRecord, Producer as _, ProducerContext, PurgeConfig, ThreadedProducer,
 };
@@ -21,13 +20,10 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout_at};
 
+use crate::format::Encoded;
 use crate::oauth::Tokens;
 use crate::traffic::Traffic;
 
-/// What CloudEvents puts before the names of attributes in Kafka.
-pub(crate) const PREFIX: &str = "ce_";
-/// The header that says what a payload is.
-pub(crate) const CONTENT_TYPE: &str = "content-type";
 /// How long a server may take to say which leader a topic has.
 const TOLD_WITHIN: Duration = Duration::from_secs(2);
 
@@ -118,25 +114,10 @@ impl Producer {
     ///
     /// # Errors
     /// When it does not take it: then there is no report.
-    pub fn send(
-        &self,
-        number: usize,
-        message: &Pending,
-        topic: &str,
-        format: Format,
-    ) -> Result<(), Code> {
-        let envelope = Envelope::of(message, format, PREFIX);
-        let mut headers = OwnedHeaders::new_with_capacity(envelope.headers.len() + 1);
-        let named = envelope.headers.iter();
-        let named = named.map(|(name, value)| (name.as_ref(), value.as_ref()));
-        for (key, value) in named.chain([(CONTENT_TYPE, envelope.content_type)]) {
-            let value = Some(value);
-            headers = headers.insert(Header { key, value });
-        }
-        let mut record = BaseRecord::with_opaque_to(topic, number)
-            .payload(&envelope.payload[..])
-            .headers(headers);
-        record.key = message.key.as_deref().map(str::as_bytes);
+    pub fn send(&self, number: usize, topic: &str, encoded: Encoded<'_>) -> Result<(), Code> {
+        let mut record = BaseRecord::with_opaque_to(topic, number).headers(encoded.headers);
+        record.key = encoded.key.as_deref();
+        record.payload = encoded.value.as_deref();
         self.put(record)
     }
 

@@ -16,10 +16,10 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::{PATIENCE, outage};
+use crate::format::Format;
 use crate::options::Options;
 use crate::producer::code;
 use crate::reader::{self, Client};
-use crate::source::record;
 
 /// How long one look for messages takes at most.
 const POLL: Duration = Duration::from_millis(100);
@@ -36,6 +36,7 @@ pub(super) struct Reader {
 
 struct Topic {
     name: String,
+    format: Format,
     /// Whether records may be removed from among others; `None`: nobody may tell us.
     compacts: Option<bool>,
     /// Partitions that have not ended.
@@ -66,6 +67,7 @@ impl Reader {
         });
         let mut topic = Topic {
             name,
+            format: options.format,
             compacts,
             left: left.collect(),
         };
@@ -151,7 +153,7 @@ impl Topic {
             page.whole_since = page.whole_since.max(Some(stored_at(message)));
             partition.has_lost = false;
         }
-        page.records.push(record(message));
+        page.records.push(self.format.decode(message));
         partition.next = message.offset() + 1;
         if partition.next >= partition.end {
             self.left.remove(&number);

@@ -11,7 +11,8 @@ use rdkafka::error::KafkaError;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
-use super::{PATIENCE, lock, record};
+use super::{PATIENCE, lock};
+use crate::format::Format;
 use crate::oauth::Tokens;
 use crate::options::Options;
 use crate::producer::code;
@@ -23,6 +24,7 @@ const POLL: Duration = Duration::from_millis(100);
 pub(super) struct Behind {
     config: ClientConfig,
     tokens: Tokens,
+    format: Format,
     /// `None` until a worker is behind.
     client: Arc<Mutex<Option<Client>>>,
 }
@@ -35,6 +37,7 @@ impl Behind {
         Self {
             config,
             tokens: options.tokens.clone(),
+            format: options.format,
             client: Arc::default(),
         }
     }
@@ -47,7 +50,7 @@ impl Behind {
         bytes_max: usize,
     ) -> Result<Stretch, SourceError> {
         let (config, client, from) = (self.config.clone(), self.client.clone(), from.clone());
-        let tokens = self.tokens.clone();
+        let (tokens, format) = (self.tokens.clone(), self.format);
         let read = tokio::task::spawn_blocking(move || {
             let mut client = lock(&client);
             let client = match &mut *client {
@@ -55,7 +58,7 @@ impl Behind {
                 none => none.insert(reader::open(&config, &tokens).map_err(outage)?),
             };
             reader::refresh_token(client).map_err(outage)?;
-            read(client, &from, offset, bytes_max)
+            read(client, format, &from, offset, bytes_max)
         });
         read.await.map_err(outage)?
     }
@@ -69,6 +72,7 @@ impl Behind {
 
 fn read(
     client: &Client,
+    format: Format,
     from: &TopicPartition,
     offset: i64,
     bytes_max: usize,
@@ -83,14 +87,19 @@ fn read(
     let added = list.add_partition_offset(topic, partition, Offset::Offset(offset));
     added.map_err(outage)?;
     client.assign(&list).map_err(outage)?;
-    let stretch = take(client, offset, bytes_max);
+    let stretch = take(client, format, offset, bytes_max);
     // Nothing more is fetched. What lies here already is dropped with the assignment.
     client.unassign().map_err(outage)?;
     stretch
 }
 
 /// What comes with the first answers.
-fn take(client: &Client, offset: i64, bytes_max: usize) -> Result<Stretch, SourceError> {
+fn take(
+    client: &Client,
+    format: Format,
+    offset: i64,
+    bytes_max: usize,
+) -> Result<Stretch, SourceError> {
     let (mut records, mut bytes, began) = (Vec::new(), 0, Instant::now());
     while bytes < bytes_max {
         let wait = match records.is_empty() {
@@ -100,7 +109,7 @@ fn take(client: &Client, offset: i64, bytes_max: usize) -> Result<Stretch, Sourc
         match client.poll(wait) {
             Some(Ok(message)) => {
                 bytes += message.payload_len() + message.key_len();
-                records.push(record(&message));
+                records.push(format.decode(&message));
             }
             None if !records.is_empty() => break,
             // That nothing came says nothing: the consumer asks again.

@@ -7,24 +7,21 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use bytes::Bytes;
-use chrono::DateTime;
-use outbox_broker_kit::Opened;
-use outbox_core::{Record, TopicPartition, TopicPattern};
+use outbox_core::{TopicPartition, TopicPattern};
 use rdkafka::client::{ClientContext, OAuthToken};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, Rebalance};
 use rdkafka::error::KafkaError;
-use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::types::RDKafkaErrorCode as Code;
 use rdkafka::{Offset, TopicPartitionList};
 use tokio::sync::watch;
 
 use super::assigned::{Assigned, Reading};
 use super::lock;
+use crate::format::Format;
 use crate::oauth::Tokens;
 use crate::options::Options;
-use crate::producer::{CONTENT_TYPE, PREFIX, code};
+use crate::producer::code;
 
 /// How long the thread waits for records before it looks what else there is to do.
 const POLL: Duration = Duration::from_millis(50);
@@ -78,12 +75,12 @@ impl Member {
             .create_with_context(Ears(shared.clone(), options.tokens.clone()));
         let client: Arc<Client> = Arc::new(client?);
         let stop = Arc::new(AtomicBool::new(false));
-        let (polled, stopped) = (client.clone(), stop.clone());
+        let (polled, stopped, format) = (client.clone(), stop.clone(), options.format);
         let thread = std::thread::Builder::new().name("kafka-consumer".to_owned());
         let thread = thread.spawn(move || {
             while !stopped.load(Ordering::Acquire) {
                 serve(&polled, &shared);
-                poll(&polled, &shared);
+                poll(&polled, &shared, format);
             }
         });
         let thread = thread.map_err(|error| KafkaError::ClientCreation(error.to_string()))?;
@@ -188,11 +185,11 @@ fn seek(client: &Client, of: &TopicPartition, offset: i64) -> Result<Reading, Ka
     Ok(Reading::From(offset))
 }
 
-fn poll(client: &Client, shared: &Shared) {
+fn poll(client: &Client, shared: &Shared, format: Format) {
     match client.poll(POLL) {
         None => {}
         Some(Ok(message)) => {
-            let record = record(&message);
+            let record = format.decode(&message);
             let mut assigned = shared.assigned();
             let Some(ahead) = assigned.partitions.get_mut(&record.partition) else {
                 return;
@@ -240,35 +237,6 @@ fn from_the_beginning(list: &TopicPartitionList) {
     for mut element in list.elements() {
         // It fails for offsets that there are not.
         let _ = element.set_offset(Offset::Beginning);
-    }
-}
-
-/// A record as it was enqueued.
-pub(crate) fn record(message: &BorrowedMessage<'_>) -> Record {
-    let headers = message.headers().into_iter().flat_map(Headers::iter);
-    let text =
-        |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into_owned();
-    let headers = headers.map(|header| (header.key.to_owned(), text(header.value)));
-    let (types, headers): (Vec<_>, Vec<_>) = headers.partition(|(name, _)| name == CONTENT_TYPE);
-    let content_type = types.into_iter().next().map(|(_, value)| value);
-    let payload = Bytes::copy_from_slice(message.payload().unwrap_or_default());
-    let opened = Opened::of(headers, content_type, payload, PREFIX);
-    let appended = message
-        .timestamp()
-        .to_millis()
-        .and_then(DateTime::from_timestamp_millis);
-    Record {
-        partition: TopicPartition {
-            topic: message.topic().into(),
-            partition: message.partition(),
-        },
-        offset: message.offset(),
-        id: opened.id,
-        key: message.key().map(Bytes::copy_from_slice),
-        payload: opened.payload,
-        content_type: opened.content_type,
-        headers: opened.headers,
-        timestamp: opened.time.or(appended).unwrap_or_default(),
     }
 }
 

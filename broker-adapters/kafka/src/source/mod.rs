@@ -18,7 +18,6 @@ use rdkafka::{Offset, TopicPartitionList};
 use crate::options::Options;
 use assigned::Assigned;
 use behind::Behind;
-pub(crate) use member::record;
 use member::{Member, Shared};
 
 /// How long a server may take for an answer.

@@ -1,0 +1,159 @@
+//! Converts between messages and Kafka records, in each format.
+
+mod converter;
+mod expand;
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use chrono::DateTime;
+use outbox_broker_kit::{Address, AddressError, Envelope, MessageFormat, Opened};
+use outbox_core::{
+    Failure, KEY_ENCODING_HEADER, Pending, Record, TOMBSTONE_HEADER, TopicPartition,
+};
+use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
+use uuid::Uuid;
+
+pub(crate) use converter::Converters;
+
+/// The prefix of CloudEvents attributes in Kafka.
+const PREFIX: &str = "ce_";
+/// The header with the payload's media type.
+const CONTENT_TYPE: &str = "content-type";
+/// The header in which Debezium's event router puts the event's id.
+const DEBEZIUM_ID: &str = "id";
+
+/// The `format` option.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// A format that every adapter has.
+    Common(MessageFormat),
+    /// The records of Debezium's outbox event router.
+    Debezium(Converters),
+}
+
+/// A record without its topic.
+pub(crate) struct Encoded<'a> {
+    pub key: Option<Cow<'a, [u8]>>,
+    /// `None` is a tombstone.
+    pub value: Option<Bytes>,
+    pub headers: OwnedHeaders,
+}
+
+impl Format {
+    pub fn of_address(address: &Address) -> Result<Self, AddressError> {
+        let name = address.option("format");
+        if name == Some("debezium") {
+            return Converters::of_address(address).map(Self::Debezium);
+        }
+        let format = MessageFormat::of_address(address).map_err(|_| {
+            let name = name.unwrap_or_default();
+            address.error(format!(
+                "format must be binary, structured, raw or debezium, not {name:?}"
+            ))
+        })?;
+        let mut converters = Converters::OPTIONS.iter();
+        match converters.find(|option| address.option(option.name).is_some()) {
+            Some(option) => {
+                Err(address.error(format!("{} requires format = debezium", option.name)))
+            }
+            None => Ok(Self::Common(format)),
+        }
+    }
+
+    /// Returns the default of the `topic` option.
+    pub fn default_topic(self) -> &'static str {
+        match self {
+            Self::Common(_) => "{topic}",
+            Self::Debezium(_) => "outbox.event.{topic}",
+        }
+    }
+
+    /// # Errors
+    /// A permanent failure if `message` cannot be a record in this format.
+    pub fn encode(self, message: &Pending) -> Result<Encoded<'_>, Failure> {
+        let key = message.record_key()?;
+        let is_tombstone = message.record_value()?.is_none();
+        match self {
+            Self::Common(format) => {
+                // A tombstone has no value that could hold the document.
+                let format = match format {
+                    MessageFormat::Structured if is_tombstone => MessageFormat::Binary,
+                    format => format,
+                };
+                let envelope = Envelope::new(message, format, PREFIX);
+                let named = envelope.headers.iter();
+                let named = named.map(|(name, value)| (name.as_ref(), value.as_ref()));
+                let content_type =
+                    (!format.is_raw()).then_some((CONTENT_TYPE, envelope.content_type));
+                let headers = headers(named.chain(content_type));
+                Ok(Encoded {
+                    key,
+                    value: (!is_tombstone).then_some(envelope.payload),
+                    headers,
+                })
+            }
+            Self::Debezium(converters) => {
+                let id = message.id.to_string();
+                let own = message.headers.iter().flat_map(|headers| headers.iter());
+                let own = own.map(|(name, value)| (name.as_str(), value.as_str()));
+                let left_out = [DEBEZIUM_ID, TOMBSTONE_HEADER, KEY_ENCODING_HEADER];
+                let own = own.filter(|(name, _)| !left_out.contains(name));
+                let value = (!is_tombstone).then(|| converters.value(&message.payload));
+                Ok(Encoded {
+                    key: key.map(|key| converters.key(key)).transpose()?,
+                    value: value.transpose()?,
+                    headers: headers([(DEBEZIUM_ID, id.as_str())].into_iter().chain(own)),
+                })
+            }
+        }
+    }
+
+    /// Returns the record that a consumer gets. Converters are not undone.
+    pub fn decode(self, message: &BorrowedMessage<'_>) -> Record {
+        let headers = message.headers().into_iter().flat_map(Headers::iter);
+        let text =
+            |value: Option<&[u8]>| String::from_utf8_lossy(value.unwrap_or_default()).into_owned();
+        let headers = headers.map(|header| (header.key.to_owned(), text(header.value)));
+        let (types, headers): (Vec<_>, Vec<_>) =
+            headers.partition(|(name, _)| name == CONTENT_TYPE);
+        let content_type = types.into_iter().next().map(|(_, value)| value);
+        let payload = Bytes::copy_from_slice(message.payload().unwrap_or_default());
+        let mut opened = Opened::of(headers, content_type, payload, PREFIX);
+        // Other producers use a header named `id` for other things, such as an entity's id.
+        if matches!(self, Self::Debezium(_))
+            && let Some(Ok(id)) = opened
+                .headers
+                .get(DEBEZIUM_ID)
+                .map(|id| Uuid::parse_str(id))
+        {
+            opened.id = Some(id);
+            opened.headers.remove(DEBEZIUM_ID);
+        }
+        let appended = message.timestamp().to_millis();
+        let appended = appended.and_then(DateTime::from_timestamp_millis);
+        let mut record = Record {
+            partition: TopicPartition {
+                topic: message.topic().into(),
+                partition: message.partition(),
+            },
+            offset: message.offset(),
+            id: opened.id,
+            key: message.key().map(Bytes::copy_from_slice),
+            payload: opened.payload,
+            content_type: opened.content_type,
+            headers: opened.headers,
+            timestamp: opened.time.or(appended).unwrap_or_default(),
+        };
+        record.mark_null_value(message.payload().is_none());
+        record
+    }
+}
+
+fn headers<'a>(named: impl Iterator<Item = (&'a str, &'a str)>) -> OwnedHeaders {
+    let headers = OwnedHeaders::new_with_capacity(named.size_hint().0);
+    named.fold(headers, |headers, (key, value)| {
+        let value = Some(value);
+        headers.insert(Header { key, value })
+    })
+}
