@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use outbox_core::{Message, Record};
+use outbox_core::{Message, Record, encode_key};
 use serde::Serialize;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
@@ -36,7 +36,7 @@ pub fn reply<T: Serialize + ?Sized>(request: &Record, body: &T) -> Result<Messag
     let reply = Message::json(header(REPLY_TO)?, body).map_err(HandlerError::permanent)?;
     let mut reply = reply.header(CORRELATION_ID, header(CORRELATION_ID)?);
     let key = request.key.as_deref().filter(|key| !key.is_empty());
-    reply.key = key.map(|key| String::from_utf8_lossy(key).into_owned());
+    reply.key = key.map(|key| encode_key(key, &mut reply.headers));
     reply.validate().map_err(HandlerError::permanent)?;
     Ok(reply)
 }

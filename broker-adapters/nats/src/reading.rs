@@ -1,10 +1,9 @@
 //! A place in a stream from which messages of one topic are read.
 
 use async_nats::jetstream::consumer::{Consumer, pull};
-use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use futures_util::StreamExt;
-use outbox_core::{Record, SourceError, Stretch, TopicPartition, limits};
+use outbox_core::{Record, SourceError, Stretch, TopicPartition, decode_key, limits};
 use tokio::time::Instant;
 
 use crate::headers::opened;
@@ -69,7 +68,7 @@ impl Reading {
                 partition: from.clone(),
                 offset: sequence,
                 id: opened.id,
-                key: opened.key.map(Bytes::from),
+                key: opened.key.map(|key| decode_key(key, &opened.headers)),
                 payload: opened.payload,
                 content_type: opened.content_type,
                 headers: opened.headers,

@@ -9,11 +9,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use bytes::Bytes;
 use chrono::{DateTime, Utc};
 use futures_util::future::join_all;
 use outbox_broker_kit::{Look, Page, Shelf};
-use outbox_core::{Record, SourceError, TopicPartition};
+use outbox_core::{Record, SourceError, TopicPartition, decode_key};
 use redis::{Cmd, Value, cmd, from_redis_value};
 use tokio::sync::Mutex;
 
@@ -132,7 +131,7 @@ impl Stream {
             partition: self.of.clone(),
             offset: 0,
             id: message.id,
-            key: message.key.map(Bytes::from),
+            key: message.key.map(|key| decode_key(key, &message.headers)),
             payload: message.payload,
             content_type: message.content_type,
             headers: message.headers,

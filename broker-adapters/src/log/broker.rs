@@ -16,6 +16,7 @@ use outbox_log_broker::{Append, Log, Publication, Sequence, Slice, TopicOptions,
 use super::headers::HeaderWriter;
 use super::home::{Home, Stored, passing, permanent};
 use super::partition;
+use super::records::content;
 
 /// Where a record batch is ended and the next begun, in bytes. A reader in the middle of a batch
 /// decodes it from its front, so that large batches cost readers; 61 bytes of head for each.
@@ -248,10 +249,11 @@ impl LogBroker {
                         break;
                     }
                     let (shared, own) = headers.write(message);
+                    let (key, value) = content(message).map_err(|e| (placed.message, e))?;
                     encoder.record(&RecordFields {
                         timestamp: message.created_at.timestamp_millis(),
-                        key: message.key.as_deref().map(str::as_bytes),
-                        value: Some(&message.payload),
+                        key: key.as_deref(),
+                        value,
                         shared,
                         own,
                     });
@@ -313,22 +315,22 @@ impl LogBroker {
             let place = topics
                 .find(&message.topic)
                 .map(|t| (t, topics.partitions(t)));
-            let failure = match place {
-                Some((_, Err(failure))) => failure,
+            let failure = match (place, content(message)) {
+                (Some((_, Err(failure))), _) | (_, Err(failure)) => failure,
                 _ if estimate > self.record_bytes_max() => self.too_large(estimate),
-                Some((topic, Ok(partitions))) => {
+                (Some((topic, Ok(partitions))), Ok((key, _))) => {
                     placed.push(Placed {
                         message: n,
                         topic,
-                        partition: match &message.key {
-                            Some(key) => partition::of_key(key.as_bytes(), partitions),
+                        partition: match key {
+                            Some(key) => partition::of_key(&key, partitions),
                             None => turn % partitions,
                         },
                         bytes: estimate,
                     });
                     continue;
                 }
-                None => permanent(format!("topic {:?} does not exist", message.topic)),
+                (None, _) => permanent(format!("topic {:?} does not exist", message.topic)),
             };
             failed.extend(domain.filter(|_| batch.ordered).map(|d| (d, ())));
             outcomes[n] = Some(Outcome::Failed(failure));

@@ -1,14 +1,23 @@
 //! From record batches to records of an outbox: the same whether the log is in this process or not.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use outbox_core::{Headers, Record, SourceError, Stretch, TopicPartition};
+use outbox_core::{Failure, Headers, Pending, Record, SourceError, Stretch, TopicPartition};
 use outbox_log_broker::batch::{BatchError, BatchHeader, RecordView, Records, open};
 use uuid::Uuid;
 
 use super::headers::{CONTENT_TYPE, ID, SOURCE, SOURCE_DEFAULT, SPEC_VERSION, TIME, TYPE};
+
+/// The key and the value of a record.
+type Content<'a> = (Option<Cow<'a, [u8]>>, Option<&'a [u8]>);
+
+/// Returns what is stored for `message`: a binary key as bytes, and a tombstone as a null value.
+pub(super) fn content(message: &Pending) -> Result<Content<'_>, Failure> {
+    Ok((message.record_key()?, message.record_value()?))
+}
 
 /// What `batches` say of a partition from `offset` on, until `max_bytes` of keys and payloads: without
 /// records of aborted transactions, of which (producer id, first offset) are given.
@@ -129,6 +138,7 @@ fn to_record(from: &TopicPartition, view: &RecordView<'_>, batches: &Bytes) -> R
         let value = String::from_utf8_lossy(header.value.unwrap_or_default());
         take_header(&mut record, &name, &value);
     }
+    record.mark_null_value(view.value.is_none());
     record
 }
 

@@ -10,6 +10,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use outbox_core::{
     Batch, Broker, DeadLetterContent, Fence, Headers, InboxAdmin, Outcome, Pending, Seq, Stopped,
+    encode_key,
 };
 use serde::Serialize;
 use uuid::Uuid;
@@ -220,10 +221,9 @@ fn pending(seq: Seq, content: DeadLetterContent) -> Result<Pending, Error> {
              Hint: have its producer send it again",
         )
     })?;
-    let key = content.key.map(String::from_utf8).transpose();
-    let key = key.map_err(|_| refused("its key is not UTF-8, which the outbox requires"))?;
-    let headers: Headers = serde_json::from_str(&content.headers)
+    let mut headers: Headers = serde_json::from_str(&content.headers)
         .map_err(|error| refused(&format!("its headers cannot be read: {error}")))?;
+    let key = content.key.map(|key| encode_key(&key, &mut headers));
     Ok(Pending {
         seq,
         id,
