@@ -1,11 +1,12 @@
 //! A message in AMQP's terms.
 
+use chrono::Utc;
 use fe2o3_amqp::Sendable;
 use fe2o3_amqp::types::messaging::{
-    ApplicationProperties, Body, Data, Header, Message, MessageId, Properties,
+    ApplicationProperties, Body, Data, Header, Message, MessageId, Priority, Properties,
 };
 use fe2o3_amqp::types::primitives::{SimpleValue, Symbol, Timestamp, Value};
-use outbox_broker_kit::{Envelope, Opened};
+use outbox_broker_kit::{AmqpProperties, Envelope, Opened, time_to_live};
 use outbox_core::Pending;
 use uuid::Uuid;
 
@@ -27,6 +28,8 @@ const ORDERS: [&str; 2] = ["_AMQ_", "AMQ_"];
 
 /// Longest session id that Service Bus accepts, in UTF-16 code units.
 const SESSION_ID_MAX: usize = 128;
+/// Longest `reply-to` that RabbitMQ can pass on to AMQP 0-9-1 consumers.
+const REPLY_TO_BYTES_MAX: usize = 255;
 
 /// A message with its place.
 pub struct Letter {
@@ -47,7 +50,11 @@ impl Letter {
         for reserved in RESERVED {
             options.address.keep_out(message, reserved)?;
         }
-        let envelope = Envelope::of(message, options.format, PREFIX);
+        let envelope = match message.redelivery {
+            0 => Envelope::with_native_id(message, options.format, PREFIX),
+            // The message id of a resend has a suffix, so consumers need the header.
+            _ => Envelope::new(message, options.format, PREFIX),
+        };
         if !envelope.content_type.is_ascii() {
             let content_type = envelope.content_type;
             return Err(format!(
@@ -66,21 +73,31 @@ impl Letter {
         let kind = own.and_then(|own| own.get("ce_type"));
         let kind = kind.filter(|kind| !kind.is_empty());
         let created = message.created_at.timestamp_millis();
+        let expires = message.expires_at.map(|at| at.timestamp_millis());
+        let subject = kind.map_or_else(|| message.topic.to_string(), Clone::clone);
+        let (native, is_event) = (AmqpProperties::of(message), !options.format.is_raw());
         let properties = Properties {
             // As text: so it is what Service Bus compares in search of duplicates.
             message_id: Some(message_id(message).into()),
-            subject: Some(kind.map_or_else(|| message.topic.to_string(), Clone::clone)),
+            subject: is_event.then_some(subject),
+            reply_to: native.reply_to.filter(|address| is_reply_address(address)),
+            correlation_id: native.correlation_id.map(MessageId::String),
             content_type: Some(Symbol::from(envelope.content_type)),
-            creation_time: Some(Timestamp::from_milliseconds(created)),
+            creation_time: is_event.then(|| Timestamp::from_milliseconds(created)),
+            absolute_expiry_time: expires.map(Timestamp::from_milliseconds),
             group_id: message.key.as_deref().map(|key| group_id(key, options)),
             ..Properties::default()
         };
-        let durable = Header {
+        let ttl = time_to_live(message, Utc::now());
+        let header = Header {
             durable: true,
+            priority: native.priority.map(Priority).unwrap_or_default(),
+            // The field holds 49 days. Beyond that, only the absolute expiry time is set.
+            ttl: ttl.and_then(|ttl| ttl.as_millis().try_into().ok()),
             ..Header::default()
         };
         let built = Message::builder()
-            .header(durable)
+            .header(header)
             .properties(properties)
             .application_properties(ApplicationProperties(headers.collect()))
             .data(&*envelope.payload)
@@ -90,6 +107,15 @@ impl Letter {
             message: Sendable::builder().message(built).build(),
         })
     }
+}
+
+/// ActiveMQ Classic parses `reply-to` as a destination, and rejects the message if that fails: `?`
+/// starts options, `,` separates names, and a name must follow `queue://`.
+fn is_reply_address(address: &str) -> bool {
+    let is_special = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '?' | ',');
+    address.len() <= REPLY_TO_BYTES_MAX
+        && !address.contains(is_special)
+        && !address.ends_with("://")
 }
 
 /// A resend gets a new message id, because duplicate detection would accept and drop it otherwise.
@@ -126,7 +152,21 @@ pub fn opened(message: Message<Body<Value>>, queue: &str) -> Opened {
         opened.id = Some(known_by(queue, &id));
     }
     opened.key = opened.key.or(properties.group_id);
+    // The default priority is the same as none.
+    let priority = message.header.map(|header| header.priority.0);
+    let priority = priority.filter(|priority| *priority != Priority::default().0);
+    let correlation_id = properties.correlation_id.map(correlation_text);
+    AmqpProperties::new(priority, properties.reply_to, correlation_id).add_to(&mut opened.headers);
     opened
+}
+
+fn correlation_text(id: MessageId) -> String {
+    match id {
+        MessageId::String(text) => text,
+        MessageId::Uuid(uuid) => Uuid::from_bytes(*uuid.as_inner()).to_string(),
+        MessageId::Ulong(number) => number.to_string(),
+        MessageId::Binary(bytes) => bytes.iter().map(|byte| format!("{byte:02x}")).collect(),
+    }
 }
 
 fn known_by(queue: &str, id: &MessageId) -> Uuid {

@@ -25,7 +25,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_broker_kit::{
-    Adapter, Address, AddressError, ConnectError, Endpoint, Format, OptionHelp, Promises,
+    Adapter, Address, AddressError, ConnectError, Endpoint, MessageFormat, OptionHelp, Promises,
     QueueSource, Tls,
 };
 use outbox_core::{Broker, Source};
@@ -63,7 +63,7 @@ pub static ADAPTER: Adapter = Adapter {
             default: "none",
             text: "The queue that a consumer reads. Not used for publishing.",
         },
-        Format::OPTION,
+        MessageFormat::OPTION,
         Tls::OPTIONS[0],
         Tls::OPTIONS[1],
         Tls::OPTIONS[2],

@@ -1,6 +1,6 @@
 //! From an address to checked options.
 
-use outbox_broker_kit::{Address, AddressError, Format, Host, Login, Naming};
+use outbox_broker_kit::{Address, AddressError, Host, Login, MessageFormat, Naming};
 
 const PORT: u16 = 5672;
 const TLS_PORT: u16 = 5671;
@@ -23,7 +23,7 @@ pub struct Options {
     /// Whether the server is Azure Service Bus, judged by its name.
     pub is_service_bus: bool,
     /// How an event travels.
-    pub format: Format,
+    pub format: MessageFormat,
     /// What a consumer reads.
     pub queue: Option<String>,
 }
@@ -90,7 +90,7 @@ impl Options {
             kind: Kind::of_address(address)?,
             max_message_size: size.map(std::num::NonZeroU64::get),
             is_service_bus: address.hosts().iter().any(is_service_bus),
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
             queue: address.option("queue").map(str::to_owned),
         })
     }

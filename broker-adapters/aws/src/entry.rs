@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use outbox_broker_kit::{Envelope, Format, Opened};
+use outbox_broker_kit::{Envelope, MessageFormat, Opened};
 use outbox_core::Pending;
 use ring::digest::{SHA256, digest};
 
@@ -46,18 +46,16 @@ pub struct Fifo {
 
 impl Entry {
     /// `message` for a queue or topic.
-    pub fn of(message: &Pending, format: Format, is_fifo: bool) -> Self {
-        let envelope = Envelope::of(message, format, PREFIX);
+    pub fn of(message: &Pending, format: MessageFormat, is_fifo: bool) -> Self {
+        let envelope = Envelope::new(message, format, PREFIX);
         let text = std::str::from_utf8(&envelope.payload).ok();
         let (body, encoding) = match text.filter(|text| is_carried(text)) {
             Some(text) => (text.to_owned(), None),
             None if envelope.payload.is_empty() => (NOTHING.to_owned(), Some("base64")),
             None => (BASE64.encode(&envelope.payload), Some("base64")),
         };
-        let ours = [
-            (ENCODING, encoding),
-            (CONTENT_TYPE, Some(envelope.content_type)),
-        ];
+        let content_type = (!format.is_raw()).then_some(envelope.content_type);
+        let ours = [(ENCODING, encoding), (CONTENT_TYPE, content_type)];
         let ours = ours.into_iter();
         let ours = ours.filter_map(|(name, value)| Some((name.into(), value?.into())));
         Self {
@@ -197,7 +195,7 @@ mod tests {
             headers: Some(Arc::new(own.collect::<Headers>())),
             ..pending(1, "orders", Some("clé"))
         };
-        Entry::of(&message, Format::Binary, true)
+        Entry::of(&message, MessageFormat::Binary, true)
     }
 
     fn value<'a>(entry: &'a Entry, name: &str) -> Option<&'a str> {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use outbox_broker_kit::{Address, AddressError, Format, Login, Naming, OptionHelp, Tls};
+use outbox_broker_kit::{Address, AddressError, Login, MessageFormat, Naming, OptionHelp, Tls};
 use outbox_core::Pending;
 
 /// As the manual shows them.
@@ -17,7 +17,7 @@ pub const OPTIONS: &[OptionHelp] = &[
         default: "the regional endpoint",
         text: "A custom service URL, such as a VPC endpoint: `https://…`.",
     },
-    Format::OPTION,
+    MessageFormat::OPTION,
     // Our own certificate is of no use to Amazon: it asks for none.
     Tls::OPTIONS[0],
 ];
@@ -54,7 +54,7 @@ pub struct Options {
     pub profile: Option<String>,
     pub endpoint: Option<String>,
     pub ca: Option<PathBuf>,
-    pub format: Format,
+    pub format: MessageFormat,
     /// All messages go to one queue or topic.
     pub is_one: bool,
     naming: Naming,
@@ -91,7 +91,7 @@ impl Options {
             profile: address.option("profile").map(str::to_owned),
             endpoint: address.option("endpoint").map(str::to_owned),
             ca: tls.and_then(|tls| tls.ca),
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
             is_one: !template.contains('{'),
             naming: naming.map_err(|problem| address.error(problem))?,
         };

@@ -199,8 +199,12 @@ fn known(message: Message) -> Opened {
     if opened.id.is_none() {
         let id = message.message_id.unwrap_or_default();
         opened.id = Uuid::parse_str(&id).ok();
+    }
+    // The raw format has no key attribute either. There, a message without a key has its id as group.
+    if opened.topic.is_none() {
         let mut attributes = message.attributes.unwrap_or_default();
         let group = attributes.remove(&MessageSystemAttributeName::MessageGroupId);
+        let group = group.filter(|group| Uuid::parse_str(group).ok() != opened.id);
         opened.key = opened.key.or(group);
     }
     opened

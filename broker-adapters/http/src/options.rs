@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use outbox_broker_kit::{Address, AddressError, Format, Login, OptionHelp, Tls};
+use outbox_broker_kit::{Address, AddressError, Login, MessageFormat, OptionHelp, Tls};
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 
 use crate::signature::Signer;
@@ -50,7 +50,7 @@ pub const OPTIONS: &[OptionHelp] = &[
         default: "false",
         text: "`true` allows receivers on this machine or in a private network.",
     },
-    Format::OPTION,
+    MessageFormat::OPTION,
     Tls::OPTIONS[0],
     Tls::OPTIONS[1],
     Tls::OPTIONS[2],
@@ -74,7 +74,7 @@ pub struct Options {
     pub timeout: Duration,
     pub concurrency: usize,
     pub follow_redirects: bool,
-    pub format: Format,
+    pub format: MessageFormat,
     pub tls: Tls,
 }
 
@@ -98,7 +98,7 @@ impl Options {
             timeout: timeout(address)?,
             concurrency: concurrency(address)?,
             follow_redirects: address.flag("follow_redirects")?,
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
             tls: Tls::of_address(address)?
                 .if_encrypted(address, address.scheme() == "https", "https")?
                 .unwrap_or_default(),

@@ -59,7 +59,7 @@ const NEVER_OWN: [&str; 10] = [
 /// Headers and body for `message`, or why there can be none. The destination's headers come before those of
 /// the message: one of the message's own by such a name, or in [`NEVER_OWN`], arrives with `outbox-` before it.
 pub fn request_of(message: &Pending, options: &Options) -> Result<(HeaderMap, Bytes), String> {
-    let envelope = Envelope::of(message, options.format, PREFIX);
+    let envelope = Envelope::with_native_id(message, options.format, PREFIX);
     let mut headers = ours(message, &envelope, options).map_err(|e| e.to_string())?;
     let taken: Vec<_> = headers.keys().cloned().collect();
     for (name, value) in &envelope.headers {

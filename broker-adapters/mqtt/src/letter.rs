@@ -37,7 +37,7 @@ impl Letter {
         let topic = options.topic.of(message).into_owned();
         check_topic(&topic).map_err(|problem| format!("topic {topic:?}: {problem}"))?;
         options.topic.keep_out(message, "$")?;
-        let envelope = Envelope::of(message, options.format, PREFIX);
+        let envelope = Envelope::new(message, options.format, PREFIX);
         let headers = envelope.headers.into_iter();
         let headers =
             headers.map(|(name, value)| (name.into_owned(), printable(&value).into_owned()));

@@ -17,7 +17,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use outbox_broker_kit::{
-    Adapter, Address, AddressError, ConnectError, Endpoint, Format, OptionHelp, Promises, Tls,
+    Adapter, Address, AddressError, ConnectError, Endpoint, MessageFormat, OptionHelp, Promises,
+    Tls,
 };
 use outbox_core::Broker;
 
@@ -58,7 +59,7 @@ pub static ADAPTER: Adapter = Adapter {
             default: "60",
             text: "Seconds between pings on an idle connection. 0 disables them.",
         },
-        Format::OPTION,
+        MessageFormat::OPTION,
         Tls::OPTIONS[0],
         Tls::OPTIONS[1],
         Tls::OPTIONS[2],

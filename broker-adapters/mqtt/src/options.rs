@@ -1,6 +1,6 @@
 //! From an address to checked options.
 
-use outbox_broker_kit::{Address, AddressError, Format, Login, Naming};
+use outbox_broker_kit::{Address, AddressError, Login, MessageFormat, Naming};
 use rumqttc::{QoS, valid_topic};
 
 const PORT: u16 = 1883;
@@ -30,7 +30,7 @@ pub struct Options {
     /// Seconds between pings on an idle connection.
     pub keep_alive: u16,
     /// How an event travels.
-    pub format: Format,
+    pub format: MessageFormat,
 }
 
 impl Options {
@@ -82,7 +82,7 @@ impl Options {
             // The server keeps a retained message itself.
             holds_unheard: holds && !retain,
             keep_alive: keep_alive.unwrap_or(KEEP_ALIVE),
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
         })
     }
 }

@@ -13,7 +13,7 @@ use std::borrow::Cow;
 
 use async_nats::HeaderMap;
 use bytes::Bytes;
-use outbox_broker_kit::{Envelope, Opened, is_trace_header};
+use outbox_broker_kit::{Envelope, MessageFormat, Opened, is_trace_header};
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 /// How names of CloudEvents attributes begin.
@@ -25,7 +25,7 @@ const CONTENT_TYPE: &str = "content-type";
 const ATTRIBUTE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 
 /// The headers of a message.
-pub(crate) fn encoded(envelope: &Envelope<'_>) -> HeaderMap {
+pub(crate) fn encoded(envelope: &Envelope<'_>, format: MessageFormat) -> HeaderMap {
     let mut headers = HeaderMap::new();
     for (name, value) in &envelope.headers {
         let value = match name.starts_with(PREFIX) {
@@ -35,7 +35,9 @@ pub(crate) fn encoded(envelope: &Envelope<'_>) -> HeaderMap {
         };
         headers.insert(&*header_name(name), &*value);
     }
-    headers.insert(CONTENT_TYPE, &*text(envelope.content_type));
+    if !format.is_raw() {
+        headers.insert(CONTENT_TYPE, &*text(envelope.content_type));
+    }
     headers
 }
 
@@ -48,7 +50,9 @@ pub fn opened(headers: Option<&HeaderMap>, payload: Bytes) -> Opened {
     let content_type = headers.iter().find(|(name, _)| *name == CONTENT_TYPE);
     let content_type = content_type.map(|(_, value)| (*value).to_owned());
     // Other producers write attributes as we do, and all other headers as they are.
-    let is_ours = headers.iter().any(|(name, _)| *name == "ce-topic");
+    let has = |wanted: &str| headers.iter().any(|(name, _)| *name == wanted);
+    let is_raw = has("ce-id") && !has("ce-specversion");
+    let is_ours = has("ce-topic") || is_raw;
     let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
     let own = headers
         .into_iter()
@@ -135,7 +139,7 @@ mod tests {
                 .collect(),
             payload: Default::default(),
         };
-        let written = encoded(&envelope);
+        let written = encoded(&envelope, MessageFormat::Binary);
         for (_, _, name, value) in headers {
             assert_eq!(
                 written.get(name).map(|value| value.as_str()),

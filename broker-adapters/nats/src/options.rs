@@ -7,8 +7,8 @@ use std::time::Duration;
 use async_nats::{ConnectOptions, ServerAddr};
 use async_trait::async_trait;
 use outbox_broker_kit::{
-    Adapter, Address, AddressError, ConnectError, Endpoint, Format, Naming, OptionHelp, Promises,
-    ShelfSource, Tls,
+    Adapter, Address, AddressError, ConnectError, Endpoint, MessageFormat, Naming, OptionHelp,
+    Promises, ShelfSource, Tls,
 };
 use outbox_core::{Broker, Source};
 
@@ -48,7 +48,7 @@ pub static ADAPTER: Adapter = Adapter {
             text: "The subject prefix for acknowledgements. Set it if the user may not subscribe \
                    to `_INBOX.>`.",
         },
-        Format::OPTION,
+        MessageFormat::OPTION,
         Tls::OPTIONS[0],
         Tls::OPTIONS[1],
         Tls::OPTIONS[2],
@@ -77,7 +77,7 @@ pub(crate) struct Options {
     tls: Option<Tls>,
     inbox_prefix: Option<String>,
     pub subject: Naming,
-    pub format: Format,
+    pub format: MessageFormat,
 }
 
 #[derive(Clone)]
@@ -111,7 +111,7 @@ impl Options {
             tls: (address.scheme() == "tls" || tls != Tls::default()).then_some(tls),
             inbox_prefix: address.option("inbox_prefix").map(str::to_owned),
             subject: Naming::of_address(address, "subject", "{topic}", check_subject)?,
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
         })
     }
 

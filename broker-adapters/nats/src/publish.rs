@@ -86,12 +86,12 @@ impl NatsBroker {
         if let Some(failure) = self.places.refusal(&subject) {
             return Ok(Outcome::Failed(failure));
         }
-        let envelope = Envelope::of(message, self.options.format, PREFIX);
+        let envelope = Envelope::new(message, self.options.format, PREFIX);
         let first = message_id(&batch.fence.destination, &subject, message);
         let asked = Instant::now();
         let failure = loop {
             let attempt = self.ids.begin(&first);
-            let mut headers = encoded(&envelope);
+            let mut headers = encoded(&envelope, self.options.format);
             headers.insert(MESSAGE_ID, &*attempt.id);
             let answer = link.request(&subject, headers, envelope.payload.clone());
             match ack(&subject, answer.await)? {

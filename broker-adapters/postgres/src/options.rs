@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use outbox_broker_kit::{
-    Adapter, Address, AddressError, ConnectError, Endpoint, Format, OptionHelp, Promises, Tls,
+    Adapter, Address, AddressError, ConnectError, Endpoint, MessageFormat, OptionHelp, Promises,
+    Tls,
 };
 use outbox_core::Broker;
 use outbox_postgres_connect::Connector;
@@ -29,7 +30,7 @@ pub static ADAPTER: Adapter = Adapter {
             default: "prefer",
             text: "As in libpq: `disable`, `prefer`, `require`, `verify-ca` or `verify-full`.",
         },
-        Format::OPTION,
+        MessageFormat::OPTION,
         Tls::OPTIONS[0],
         Tls::OPTIONS[1],
         Tls::OPTIONS[2],
@@ -103,7 +104,7 @@ const fn libpq(name: &'static str, default: &'static str) -> OptionHelp {
 pub(crate) struct Options {
     pub connector: Connector,
     pub table: Table,
-    pub format: Format,
+    pub format: MessageFormat,
 }
 
 /// The table's name, quoted, and that of the one beside it.
@@ -128,7 +129,7 @@ impl Options {
         Ok(Self {
             connector,
             table: table(address)?,
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
         })
     }
 }

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use outbox_broker_kit::{Envelope, Format, deadline};
+use outbox_broker_kit::{Envelope, MessageFormat, deadline};
 use outbox_core::{
     Answer, Batch, Broker, Capabilities, CheckError, Class, Failure, Fence, KeyRef, Outcome,
     Pending, Stopped,
@@ -235,10 +235,10 @@ struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
-    fn of(messages: &[&'a Pending], format: Format) -> Self {
+    fn of(messages: &[&'a Pending], format: MessageFormat) -> Self {
         let mut columns = Self::default();
         for &message in messages {
-            let envelope = Envelope::of(message, format, "");
+            let envelope = Envelope::with_native_id(message, format, "");
             columns.id.push(message.id);
             columns.seq.push(message.seq);
             columns.redelivery.push(message.redelivery.cast_signed());

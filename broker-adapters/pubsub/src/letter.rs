@@ -1,7 +1,7 @@
 //! A message in Pub/Sub's terms: CloudEvents attributes and headers are attributes, as Google's own binding has it.
 
 use bytes::Bytes;
-use outbox_broker_kit::{Envelope, Format, Opened};
+use outbox_broker_kit::{Envelope, MessageFormat, Opened};
 use outbox_core::Pending;
 use prost::Message;
 use uuid::Uuid;
@@ -16,15 +16,15 @@ const CONTENT_TYPE: &str = "content-type";
 const NAMESPACE: Uuid = Uuid::from_u128(0x9a53_41d7_06be_5c0f_a2e8_74c1_3d90_b56e);
 
 /// `message` as it travels. Whoever keeps an order says by which key.
-pub fn letter(message: &Pending, format: Format, ordering_key: Option<&str>) -> Bytes {
-    let envelope = Envelope::of(message, format, PREFIX);
+pub fn letter(message: &Pending, format: MessageFormat, ordering_key: Option<&str>) -> Bytes {
+    let envelope = Envelope::new(message, format, PREFIX);
     let headers = envelope.headers.into_iter();
     let content_type = (CONTENT_TYPE.to_owned(), envelope.content_type.to_owned());
     let letter = PubsubMessage {
         data: envelope.payload,
         attributes: headers
             .map(|(name, value)| (name.into_owned(), value.into_owned()))
-            .chain([content_type])
+            .chain((!format.is_raw()).then_some(content_type))
             .collect(),
         message_id: String::new(),
         ordering_key: ordering_key.unwrap_or_default().to_owned(),
@@ -40,6 +40,9 @@ pub fn opened(mut letter: PubsubMessage, subscription: &str) -> Opened {
     if opened.id.is_none() {
         let name = format!("{subscription}\n{}", letter.message_id);
         opened.id = Some(Uuid::new_v5(&NAMESPACE, name.as_bytes()));
+    }
+    // The raw format has no key attribute either.
+    if opened.topic.is_none() {
         let key = Some(letter.ordering_key).filter(|key| !key.is_empty());
         opened.key = opened.key.or(key);
     }

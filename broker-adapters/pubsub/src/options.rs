@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use hyper::Uri;
-use outbox_broker_kit::{Address, AddressError, Format, Naming, OptionHelp, Tls};
+use outbox_broker_kit::{Address, AddressError, MessageFormat, Naming, OptionHelp, Tls};
 use outbox_core::Pending;
 
 /// As the manual shows them.
@@ -29,7 +29,7 @@ pub const OPTIONS: &[OptionHelp] = &[
         text: "A custom service URL: a regional endpoint, or `http://localhost:8085` for the \
                emulator.",
     },
-    Format::OPTION,
+    MessageFormat::OPTION,
     // Our own certificate is of no use to Google: it asks for none.
     Tls::OPTIONS[0],
 ];
@@ -46,7 +46,7 @@ pub struct Options {
     /// Scheme, host and perhaps port.
     pub endpoint: Uri,
     pub tls: Tls,
-    pub format: Format,
+    pub format: MessageFormat,
     project: String,
     topic: Naming,
 }
@@ -74,7 +74,7 @@ impl Options {
             credentials: text("credentials").map(PathBuf::from),
             endpoint,
             tls: tls.unwrap_or_default(),
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
             project: project.name.clone(),
             topic: Naming::of_address(address, "topic", "{topic}", legal)?,
         })

@@ -1,10 +1,13 @@
 //! A message in AMQP's terms.
 
+use std::time::Duration;
+
 use bytes::Bytes;
+use chrono::Utc;
 use lapin::BasicProperties;
 use lapin::message::Delivery;
 use lapin::types::{AMQPValue, FieldTable, ShortString};
-use outbox_broker_kit::{Envelope, Opened};
+use outbox_broker_kit::{AmqpProperties, Envelope, Opened, time_to_live};
 use outbox_core::Pending;
 use uuid::Uuid;
 
@@ -18,6 +21,10 @@ const PERSISTENT: u8 = 2;
 const HEADER_OVERHEAD: usize = 6;
 /// More than the properties beside the headers ever take: four short texts, and some numbers.
 const PROPERTIES_MAX: usize = 1_200;
+/// RabbitMQ closes the channel on a longer expiration: ten years.
+const EXPIRATION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
+/// RabbitMQ closes the channel on this `reply_to`, unless the publisher consumes the replies.
+const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
 /// Namespace of ids that are made of others. It must never change: inboxes would not know old messages again.
 const NAMESPACE: Uuid = Uuid::from_u128(0x3c1e_0d62_7a4f_5b8e_9d17_52c8_e06b_41fa);
@@ -45,7 +52,7 @@ impl Letter {
     /// # Errors
     /// What AMQP has no room for.
     pub fn of(message: &Pending, options: &Options, frame_max: usize) -> Result<Self, String> {
-        let envelope = Envelope::of(message, options.format, PREFIX);
+        let envelope = Envelope::with_native_id(message, options.format, PREFIX);
         let mut bytes = PROPERTIES_MAX;
         let mut headers = FieldTable::default();
         for (name, value) in envelope.headers {
@@ -71,22 +78,46 @@ impl Letter {
         let mut properties = BasicProperties::default()
             .with_content_type(short("content type", envelope.content_type)?)
             .with_message_id(id.clone())
-            .with_timestamp(created)
             .with_delivery_mode(PERSISTENT)
             .with_headers(headers);
-        // A longer one stands among the headers only.
-        if let Ok(kind) = short("type", kind.unwrap_or(&message.topic)) {
-            properties = properties.with_type(kind);
+        if !options.format.is_raw() {
+            properties = properties.with_timestamp(created);
+            // A longer one stands among the headers only.
+            if let Ok(kind) = short("type", kind.unwrap_or(&message.topic)) {
+                properties = properties.with_type(kind);
+            }
         }
         Ok(Self {
             exchange: short("exchange", options.exchange.of(message))?,
             routing_key: short("routing key", options.routing_key.of(message))?,
             id,
-            properties,
+            properties: with_optional(properties, message),
             mandatory: options.mandatory,
             payload: envelope.payload,
         })
     }
+}
+
+/// Adds the priority, reply address, correlation id and expiration of `message`. A value that
+/// RabbitMQ would reject is left out, so it never fails the message.
+fn with_optional(mut properties: BasicProperties, message: &Pending) -> BasicProperties {
+    let own = AmqpProperties::of(message);
+    let fitting = |text: String| ShortString::try_new(text).ok();
+    if let Some(priority) = own.priority {
+        properties = properties.with_priority(priority);
+    }
+    let reply_to = own.reply_to.filter(|queue| queue != DIRECT_REPLY_TO);
+    if let Some(queue) = reply_to.and_then(fitting) {
+        properties = properties.with_reply_to(queue);
+    }
+    if let Some(id) = own.correlation_id.and_then(fitting) {
+        properties = properties.with_correlation_id(id);
+    }
+    let ttl = time_to_live(message, Utc::now()).filter(|ttl| *ttl <= EXPIRATION_MAX);
+    if let Some(millis) = ttl.and_then(|ttl| fitting(ttl.as_millis().to_string())) {
+        properties = properties.with_expiration(millis);
+    }
+    properties
 }
 
 fn short(what: &str, text: impl Into<String>) -> Result<ShortString, String> {
@@ -106,6 +137,14 @@ pub fn opened(delivery: Delivery, queue: &str) -> Opened {
     if let (None, Some(id)) = (opened.id, properties.message_id()) {
         opened.id = Some(known_by(queue, id.as_str()));
     }
+    let owned = |text: &Option<ShortString>| text.as_ref().map(ToString::to_string);
+    let (reply_to, correlation_id) = (properties.reply_to(), properties.correlation_id());
+    AmqpProperties::new(
+        *properties.priority(),
+        owned(reply_to),
+        owned(correlation_id),
+    )
+    .add_to(&mut opened.headers);
     opened
 }
 

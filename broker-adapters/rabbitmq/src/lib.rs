@@ -26,7 +26,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use lapin::tcp::RustlsConnector;
 use outbox_broker_kit::{
-    Adapter, Address, AddressError, ConnectError, Endpoint, Format, OptionHelp, Promises,
+    Adapter, Address, AddressError, ConnectError, Endpoint, MessageFormat, OptionHelp, Promises,
     QueueSource, Tls,
 };
 use outbox_core::{Broker, Source};
@@ -88,7 +88,7 @@ pub static ADAPTER: Adapter = Adapter {
             default: "plain",
             text: "`plain`, `amqplain`, `anonymous`, or `external` to log in with the client certificate.",
         },
-        Format::OPTION,
+        MessageFormat::OPTION,
         Tls::OPTIONS[0],
         Tls::OPTIONS[1],
         Tls::OPTIONS[2],

@@ -8,7 +8,7 @@ use lapin::types::MAX_SHORT_STRING_LENGTH;
 use lapin::uri::{
     AMQPAuthority, AMQPQueryString, AMQPScheme, AMQPUri, AMQPUserInfo, SASLMechanism,
 };
-use outbox_broker_kit::{Address, AddressError, Format, Host, Naming, Tls};
+use outbox_broker_kit::{Address, AddressError, Host, MessageFormat, Naming, Tls};
 use percent_encoding::percent_decode_str;
 
 const PORT: u16 = 5672;
@@ -43,7 +43,7 @@ pub struct Options {
     /// Which routing key.
     pub routing_key: Naming,
     /// How an event travels.
-    pub format: Format,
+    pub format: MessageFormat,
     /// What a consumer reads.
     pub queue: Option<String>,
 }
@@ -82,7 +82,7 @@ impl Options {
             only_exchange: only_exchange.then(|| exchange.to_owned()),
             known_queues,
             routing_key,
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
             queue: queue.map(str::to_owned),
         })
     }

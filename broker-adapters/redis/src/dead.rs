@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use outbox_broker_kit::{Buried, Envelope, Format};
-use outbox_core::Pending;
+use outbox_broker_kit::{Buried, Envelope, MessageFormat};
 use outbox_core::limits::ERROR_TEXT_BYTES_MAX;
+use outbox_core::{Pending, encode_key};
 use redis::Cmd;
 
 use crate::entry::{PREFIX, added};
@@ -29,14 +29,12 @@ pub(crate) fn dead_letter(stream: &str, letter: &Buried) -> Cmd {
         ),
         ("outbox-dead-error".to_owned(), error.to_owned()),
     ]);
+    let key = record.key.as_deref();
     let message = Pending {
         seq: 0,
         id: record.id.unwrap_or_default(),
         topic: record.partition.topic.clone(),
-        key: record
-            .key
-            .as_deref()
-            .map(|key| String::from_utf8_lossy(key).into()),
+        key: key.map(|key| encode_key(key, &mut headers).into()),
         payload: record.payload.clone(),
         content_type: record.content_type.as_deref().unwrap_or(UNKNOWN).into(),
         headers: Some(Arc::new(headers)),
@@ -48,10 +46,10 @@ pub(crate) fn dead_letter(stream: &str, letter: &Buried) -> Cmd {
         redelivery: 0,
         unreadable: None,
     };
-    let mut envelope = Envelope::of(&message, Format::Binary, PREFIX);
+    let mut envelope = Envelope::new(&message, MessageFormat::Binary, PREFIX);
     if record.id.is_none() {
         // Of two letters with one id a consumer would apply the first only.
         envelope.headers.retain(|(name, _)| name != "ce_id");
     }
-    added(stream, None, &envelope)
+    added(stream, None, &envelope, MessageFormat::Binary)
 }

@@ -11,7 +11,7 @@
 
 use std::borrow::Cow;
 
-use outbox_broker_kit::{Envelope, Opened};
+use outbox_broker_kit::{Envelope, MessageFormat, Opened};
 use redis::{Cmd, cmd};
 
 /// The body.
@@ -24,14 +24,21 @@ pub const PREFIX: &str = "ce_";
 const ESCAPE: &str = "header:";
 
 /// The command that adds a message to `stream`, which is then trimmed to about `maxlen` entries.
-pub(crate) fn added(stream: &str, maxlen: Option<u64>, envelope: &Envelope<'_>) -> Cmd {
+pub(crate) fn added(
+    stream: &str,
+    maxlen: Option<u64>,
+    envelope: &Envelope<'_>,
+    format: MessageFormat,
+) -> Cmd {
     let mut add = cmd("XADD");
     add.arg(stream);
     if let Some(maxlen) = maxlen {
         add.arg("MAXLEN").arg("~").arg(maxlen);
     }
     add.arg("*").arg(PAYLOAD).arg(&envelope.payload[..]);
-    add.arg(CONTENT_TYPE).arg(envelope.content_type);
+    if !format.is_raw() {
+        add.arg(CONTENT_TYPE).arg(envelope.content_type);
+    }
     for (name, value) in &envelope.headers {
         let name = match name.as_ref() == PAYLOAD || name.starts_with(ESCAPE) {
             true => Cow::Owned(format!("{ESCAPE}{name}")),
@@ -63,7 +70,6 @@ pub fn opened(fields: impl IntoIterator<Item = (Vec<u8>, Vec<u8>)>) -> Opened {
 mod tests {
     use std::sync::Arc;
 
-    use outbox_broker_kit::Format;
     use outbox_broker_kit::testing::pending;
     use outbox_core::{Headers, Pending};
     use redis::Arg;
@@ -84,7 +90,8 @@ mod tests {
         let command = added(
             "orders",
             Some(5),
-            &Envelope::of(&message, Format::Binary, PREFIX),
+            &Envelope::new(&message, MessageFormat::Binary, PREFIX),
+            MessageFormat::Binary,
         );
         let arguments = command.args_iter().map(|argument| match argument {
             Arg::Simple(bytes) => bytes.to_vec(),

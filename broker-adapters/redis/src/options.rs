@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use outbox_broker_kit::{
-    Adapter, Address, AddressError, ConnectError, Endpoint, Format, Login, Naming, OptionHelp,
-    Promises, QueueSource, ShelfSource, Tls,
+    Adapter, Address, AddressError, ConnectError, Endpoint, Login, MessageFormat, Naming,
+    OptionHelp, Promises, QueueSource, ShelfSource, Tls,
 };
 use outbox_core::{Broker, Source};
 use rustls::ClientConfig;
@@ -57,7 +57,7 @@ pub static ADAPTER: Adapter = Adapter {
             default: "none",
             text: "The password of the sentinels, if they require one.",
         },
-        Format::OPTION,
+        MessageFormat::OPTION,
         Tls::OPTIONS[0],
         Tls::OPTIONS[1],
         Tls::OPTIONS[2],
@@ -94,7 +94,7 @@ pub(crate) struct Options {
     pub stream: Naming,
     pub maxlen: Option<u64>,
     pub confirmation: Confirmation,
-    pub format: Format,
+    pub format: MessageFormat,
 }
 
 /// How to find out who takes messages.
@@ -161,7 +161,7 @@ impl RedisAddress {
                 replicas,
                 fsync: address.flag("fsync")?,
             },
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
         };
         // Any of its options asks for TLS, as does the scheme.
         let tls =

@@ -77,8 +77,8 @@ impl RedisBroker {
         if server.lacks_confirmation_of(message) {
             return Ok(());
         }
-        let envelope = Envelope::of(message, self.options.format, PREFIX);
-        let add = added(stream, self.options.maxlen, &envelope);
+        let envelope = Envelope::new(message, self.options.format, PREFIX);
+        let add = added(stream, self.options.maxlen, &envelope, self.options.format);
         server.ask(&add).await.map(drop)
     }
 

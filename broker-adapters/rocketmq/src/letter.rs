@@ -10,7 +10,7 @@ use std::io::Read;
 
 use bytes::Bytes;
 use flate2::read::{MultiGzDecoder, ZlibDecoder};
-use outbox_broker_kit::{Envelope, Format, Opened};
+use outbox_broker_kit::{Envelope, MessageFormat, Opened};
 use outbox_core::Pending;
 use ring::digest::{SHA256, digest};
 use uuid::Uuid;
@@ -39,12 +39,14 @@ const NAMESPACE: Uuid = Uuid::from_u128(0x7b0d_94e1_2f35_5c6a_8e42_b1d7_09fa_63c
 pub fn letter(
     message: &Pending,
     topic: Option<Resource>,
-    format: Format,
+    format: MessageFormat,
     in_order: bool,
 ) -> Message {
-    let envelope = Envelope::of(message, format, PREFIX);
+    let envelope = Envelope::with_native_id(message, format, PREFIX);
     let mut properties = properties(envelope.headers);
-    properties.insert(CONTENT_TYPE.to_owned(), envelope.content_type.to_owned());
+    if !format.is_raw() {
+        properties.insert(CONTENT_TYPE.to_owned(), envelope.content_type.to_owned());
+    }
     let body = match envelope.payload.is_empty() {
         false => envelope.payload,
         true => {
@@ -143,7 +145,11 @@ pub fn opened(message: Message, topic: &str) -> Opened {
     let mut opened = Opened::of(headers, content_type, body, PREFIX);
     if opened.id.is_none() {
         opened.id = Some(known_by(topic, &system.message_id));
-        opened.key = opened.key.or(system.message_group);
+        // In the raw format, a message without a key has its id as group.
+        let group = system.message_group;
+        opened.key = opened
+            .key
+            .or(group.filter(|group| *group != system.message_id));
     }
     opened
 }
@@ -193,7 +199,7 @@ mod tests {
                 headers: Some(Arc::new(own.clone())),
                 ..pending(1, "orders", Some("clé"))
             };
-            let letter = letter(&message, None, Format::Binary, true);
+            let letter = letter(&message, None, MessageFormat::Binary, true);
             let properties = &letter.user_properties;
             assert_eq!(properties["tenant"], "7");
             let taken = |text: &String| !text.is_empty() && !text.contains(char::is_control);

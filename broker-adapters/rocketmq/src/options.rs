@@ -1,6 +1,6 @@
 //! From an address to checked options, and the names of topics.
 
-use outbox_broker_kit::{Address, AddressError, Format, Login, Naming, OptionHelp, Tls};
+use outbox_broker_kit::{Address, AddressError, Login, MessageFormat, Naming, OptionHelp, Tls};
 use outbox_core::Pending;
 
 /// As the manual shows them.
@@ -16,7 +16,7 @@ pub const OPTIONS: &[OptionHelp] = &[
         default: "none",
         text: "The namespace of topics and groups, for managed services that require one.",
     },
-    Format::OPTION,
+    MessageFormat::OPTION,
     Tls::OPTIONS[0],
     Tls::OPTIONS[1],
     Tls::OPTIONS[2],
@@ -36,7 +36,7 @@ pub struct Options {
     /// An access key and its secret.
     pub login: Option<Login>,
     pub namespace: String,
-    pub format: Format,
+    pub format: MessageFormat,
     /// The topic, when all messages go to one.
     pub only_topic: Option<String>,
     /// Topics whose names are certain before there is a message.
@@ -71,7 +71,7 @@ impl Options {
             tls: Tls::of_address(address)?.if_encrypted(address, encrypted, "rocketmqs")?,
             login: login.cloned(),
             namespace: address.option("namespace").unwrap_or_default().to_owned(),
-            format: Format::of_address(address)?,
+            format: MessageFormat::of_address(address)?,
             only_topic: known_topics.first().filter(|_| is_one).cloned(),
             known_topics,
             naming,
