@@ -1,0 +1,195 @@
+//! The outbox in a Diesel transaction on PostgreSQL.
+
+use diesel::connection::{Connection, LoadConnection, TransactionManager};
+use diesel::dsl::sql;
+use diesel::pg::Pg;
+use diesel::query_builder::{BoxedSqlQuery, SqlQuery};
+use diesel::sql_types::{Array, BigInt, Binary, Nullable, Text};
+use diesel::{RunQueryDsl, sql_query};
+use outbox_core::Message;
+use uuid::Uuid;
+
+use crate::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
+use crate::recorded;
+use crate::schema::Schema;
+use crate::statements::{self, Batch, CHECK_NOT_ABORTED, define_outbox};
+
+/// The error of this module. It can be the error type of `conn.transaction(…)`.
+pub type Error = crate::Error<diesel::result::Error>;
+
+impl From<diesel::result::Error> for Error {
+    fn from(error: diesel::result::Error) -> Self {
+        Self::Database(error)
+    }
+}
+
+define_outbox!();
+
+impl Outbox {
+    /// Enqueues a message and returns its id.
+    ///
+    /// # Errors
+    /// [`crate::Error::NoTransaction`] outside `conn.transaction(…)`. [`crate::Error::Invalid`]
+    /// leaves the transaction intact. Any other error aborts it.
+    pub fn enqueue(
+        &self,
+        conn: &mut impl Connection<Backend = Pg>,
+        message: Message,
+    ) -> Result<Uuid, Error> {
+        Ok(self.enqueue_all(conn, [message])?[0])
+    }
+
+    /// Enqueues messages in order with one statement, and returns their ids.
+    ///
+    /// # Errors
+    /// As [`Outbox::enqueue`]. One invalid message rejects them all.
+    pub fn enqueue_all(
+        &self,
+        conn: &mut impl Connection<Backend = Pg>,
+        messages: impl IntoIterator<Item = Message>,
+    ) -> Result<Vec<Uuid>, Error> {
+        check_transaction(conn)?;
+        let (query, ids) = enqueue_query(&self.schema, Batch::new(messages, &self.trace_context)?);
+        let sent = query.execute(conn);
+        sent.map_err(|error| with_hint(error, GRANT_WRITER))?;
+        Ok(ids)
+    }
+
+    /// Records `id` in the inbox. Returns `false` if `consumer` has already applied this message.
+    ///
+    /// # Errors
+    /// [`crate::Error::NoTransaction`] outside `conn.transaction(…)`, or the database's error.
+    pub fn accept(
+        &self,
+        conn: &mut impl Connection<Backend = Pg>,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<bool, Error> {
+        check_transaction(conn)?;
+        let rows = accept_query(&self.schema, consumer, id).execute(conn);
+        Ok(rows.map_err(|error| with_hint(error, GRANT_WRITER))? == 1)
+    }
+
+    /// Runs [`Outbox::accept`] and `handler` in one new transaction, or in a savepoint of the open
+    /// one. Returns `None` without running the handler if `consumer` has already applied this
+    /// message.
+    ///
+    /// # Errors
+    /// The handler's error or the database's. Both roll back. A handler that ignores a failed
+    /// statement gets an error too.
+    pub fn once<C, T, E>(
+        &self,
+        conn: &mut C,
+        consumer: &str,
+        id: Uuid,
+        handler: impl FnOnce(&mut C) -> Result<T, E>,
+    ) -> Result<Option<T>, E>
+    where
+        C: Connection<Backend = Pg>,
+        E: From<Error> + From<diesel::result::Error>,
+    {
+        conn.transaction(|conn| {
+            if !self.accept(conn, consumer, id)? {
+                return Ok(None);
+            }
+            let value = handler(conn)?;
+            conn.batch_execute(CHECK_NOT_ABORTED)?;
+            Ok(Some(value))
+        })
+    }
+}
+
+/// For tests: returns the messages that were enqueued since it started. The role needs
+/// `outbox_reader`.
+#[derive(Clone, Debug)]
+pub struct Recorder {
+    schema: Schema,
+    seq: i64,
+}
+
+impl Recorder {
+    /// Starts recording the schema `outbox`.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub fn start(conn: &mut impl LoadConnection<Backend = Pg>) -> Result<Self, Error> {
+        Self::start_in(conn, "outbox")
+    }
+
+    /// Starts recording another schema.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub fn start_in(
+        conn: &mut impl LoadConnection<Backend = Pg>,
+        schema: &str,
+    ) -> Result<Self, Error> {
+        let schema = Schema::new(schema);
+        let seq = sql::<BigInt>(&schema.last_seq()).get_result(conn);
+        let seq = seq.map_err(|error| with_hint(error, GRANT_READER))?;
+        Ok(Self { schema, seq })
+    }
+
+    /// Returns the messages that `conn` can see, in order, including its uncommitted ones.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub fn messages(
+        &self,
+        conn: &mut impl LoadConnection<Backend = Pg>,
+    ) -> Result<Vec<Message>, Error> {
+        to_messages(sql::<(Text, Binary)>(&self.schema.messages_after(self.seq)).load(conn))
+    }
+}
+
+fn check_transaction<C: Connection>(conn: &mut C) -> Result<(), Error> {
+    let status = C::TransactionManager::transaction_manager_status_mut(conn);
+    status.transaction_depth()?.ok_or(Error::NoTransaction)?;
+    Ok(())
+}
+
+type Query = BoxedSqlQuery<'static, Pg, SqlQuery>;
+
+pub(crate) fn enqueue_query(schema: &Schema, batch: Batch) -> (Query, Vec<Uuid>) {
+    let query = sql_query(statements::enqueue(schema)).into_boxed();
+    let mut query = query.bind::<Array<Binary>, _>(batch.payloads);
+    for column in batch.texts {
+        query = query.bind::<Array<Nullable<Text>>, _>(column);
+    }
+    (query, batch.ids)
+}
+
+pub(crate) fn accept_query(schema: &Schema, consumer: &str, id: Uuid) -> Query {
+    sql_query(statements::accept(schema))
+        .into_boxed()
+        .bind::<Text, _>(consumer.to_owned())
+        .bind::<Text, _>(id.to_string())
+}
+
+pub(crate) fn to_messages(
+    rows: diesel::QueryResult<Vec<(String, Vec<u8>)>>,
+) -> Result<Vec<Message>, Error> {
+    let rows = rows.map_err(|error| with_hint(error, GRANT_READER))?;
+    let message = |(fields, payload): (String, _)| recorded::message(&fields, payload);
+    Ok(rows.into_iter().map(message).collect())
+}
+
+/// Diesel does not expose the SQLSTATE, so only a server that reports in English gets a hint.
+pub(crate) fn with_hint(source: diesel::result::Error, grant: &'static str) -> Error {
+    let diesel::result::Error::DatabaseError(_, server) = &source else {
+        return Error::Database(source);
+    };
+    let problem = server.message().to_owned();
+    let hint = if problem.ends_with(" does not exist") {
+        INSTALL_SCHEMA
+    } else if problem.starts_with("permission denied ") {
+        grant
+    } else {
+        return Error::Database(source);
+    };
+    Error::Setup {
+        problem,
+        hint,
+        source,
+    }
+}

@@ -1,0 +1,150 @@
+//! The outbox in a diesel-async transaction on PostgreSQL.
+
+use diesel::dsl::sql;
+use diesel::sql_types::{BigInt, Binary, Text};
+use diesel_async::{
+    AnsiTransactionManager, AsyncPgConnection, RunQueryDsl, SimpleAsyncConnection,
+    TransactionManager,
+};
+use outbox_core::Message;
+use uuid::Uuid;
+
+use crate::diesel::{accept_query, enqueue_query, to_messages, with_hint};
+use crate::error::{GRANT_READER, GRANT_WRITER};
+use crate::schema::Schema;
+use crate::statements::{Batch, CHECK_NOT_ABORTED, define_outbox};
+
+pub use crate::diesel::Error;
+
+define_outbox!();
+
+impl Outbox {
+    /// Enqueues a message and returns its id.
+    ///
+    /// # Errors
+    /// [`crate::Error::NoTransaction`] outside `conn.transaction(…)`. [`crate::Error::Invalid`]
+    /// leaves the transaction intact. Any other error aborts it.
+    pub async fn enqueue(
+        &self,
+        conn: &mut AsyncPgConnection,
+        message: Message,
+    ) -> Result<Uuid, Error> {
+        Ok(self.enqueue_all(conn, [message]).await?[0])
+    }
+
+    /// Enqueues messages in order with one statement, and returns their ids.
+    ///
+    /// # Errors
+    /// As [`Outbox::enqueue`]. One invalid message rejects them all.
+    pub async fn enqueue_all(
+        &self,
+        conn: &mut AsyncPgConnection,
+        messages: impl IntoIterator<Item = Message>,
+    ) -> Result<Vec<Uuid>, Error> {
+        check_transaction(conn)?;
+        let (query, ids) = enqueue_query(&self.schema, Batch::new(messages, &self.trace_context)?);
+        let sent = query.execute(conn).await;
+        sent.map_err(|error| with_hint(error, GRANT_WRITER))?;
+        Ok(ids)
+    }
+
+    /// Records `id` in the inbox. Returns `false` if `consumer` has already applied this message.
+    ///
+    /// # Errors
+    /// [`crate::Error::NoTransaction`] outside `conn.transaction(…)`, or the database's error.
+    pub async fn accept(
+        &self,
+        conn: &mut AsyncPgConnection,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<bool, Error> {
+        check_transaction(conn)?;
+        let rows = accept_query(&self.schema, consumer, id).execute(conn).await;
+        Ok(rows.map_err(|error| with_hint(error, GRANT_WRITER))? == 1)
+    }
+
+    /// Runs [`Outbox::accept`] and `handler` in one new transaction, or in a savepoint of the open
+    /// one. Returns `None` without running the handler if `consumer` has already applied this
+    /// message.
+    ///
+    /// # Errors
+    /// The handler's error or the database's. Both roll back. A handler that ignores a failed
+    /// statement gets an error too.
+    ///
+    /// # Cancellation
+    /// Dropping the future leaves the transaction open, as with `conn.transaction(…)`. Discard the
+    /// connection then.
+    pub async fn once<T, E: From<Error>>(
+        &self,
+        conn: &mut AsyncPgConnection,
+        consumer: &str,
+        id: Uuid,
+        handler: impl AsyncFnOnce(&mut AsyncPgConnection) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        // The signature of `conn.transaction` differs between the supported versions.
+        let begun = AnsiTransactionManager::begin_transaction(conn).await;
+        begun.map_err(Error::Database)?;
+        let result: Result<_, E> = async {
+            if !self.accept(conn, consumer, id).await? {
+                return Ok(None);
+            }
+            let value = handler(conn).await?;
+            let checked = conn.batch_execute(CHECK_NOT_ABORTED).await;
+            checked.map_err(Error::Database)?;
+            Ok(Some(value))
+        }
+        .await;
+        if result.is_ok() {
+            let committed = AnsiTransactionManager::commit_transaction(conn).await;
+            committed.map_err(Error::Database)?;
+        } else {
+            // A failed rollback marks the connection as broken. The first error names the cause.
+            let _ = AnsiTransactionManager::rollback_transaction(conn).await;
+        }
+        result
+    }
+}
+
+/// For tests: returns the messages that were enqueued since it started. The role needs
+/// `outbox_reader`.
+#[derive(Clone, Debug)]
+pub struct Recorder {
+    schema: Schema,
+    seq: i64,
+}
+
+impl Recorder {
+    /// Starts recording the schema `outbox`.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn start(conn: &mut AsyncPgConnection) -> Result<Self, Error> {
+        Self::start_in(conn, "outbox").await
+    }
+
+    /// Starts recording another schema.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn start_in(conn: &mut AsyncPgConnection, schema: &str) -> Result<Self, Error> {
+        let schema = Schema::new(schema);
+        let seq = sql::<BigInt>(&schema.last_seq()).get_result(conn).await;
+        let seq = seq.map_err(|error| with_hint(error, GRANT_READER))?;
+        Ok(Self { schema, seq })
+    }
+
+    /// Returns the messages that `conn` can see, in order, including its uncommitted ones.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn messages(&self, conn: &mut AsyncPgConnection) -> Result<Vec<Message>, Error> {
+        let query = sql::<(Text, Binary)>(&self.schema.messages_after(self.seq));
+        to_messages(query.load(conn).await)
+    }
+}
+
+fn check_transaction(conn: &mut AsyncPgConnection) -> Result<(), Error> {
+    let status = AnsiTransactionManager::transaction_manager_status_mut(conn);
+    status.transaction_depth()?.ok_or(Error::NoTransaction)?;
+    Ok(())
+}

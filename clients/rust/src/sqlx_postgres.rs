@@ -1,0 +1,49 @@
+//! The outbox, the inbox and the store on PostgreSQL, through sqlx.
+
+use outbox_core::Message;
+use sqlx::{AssertSqlSafe, PgConnection};
+
+use crate::recorded;
+use crate::schema::Schema;
+
+pub use outbox_postgres::{Outbox, PostgresInbox, PostgresOptions, PostgresStore};
+
+/// For tests: returns the messages that were enqueued since it started. The role needs
+/// `outbox_reader`.
+#[derive(Clone, Debug)]
+pub struct Recorder {
+    schema: Schema,
+    seq: i64,
+}
+
+impl Recorder {
+    /// Starts recording the schema `outbox`.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn start(conn: &mut PgConnection) -> sqlx::Result<Self> {
+        Self::start_in(conn, "outbox").await
+    }
+
+    /// Starts recording another schema.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn start_in(conn: &mut PgConnection, schema: &str) -> sqlx::Result<Self> {
+        let schema = Schema::new(schema);
+        let query = sqlx::query_scalar(AssertSqlSafe(schema.last_seq()));
+        let seq = query.persistent(false).fetch_one(conn).await?;
+        Ok(Self { schema, seq })
+    }
+
+    /// Returns the messages that `conn` can see, in order, including its uncommitted ones.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn messages(&self, conn: &mut PgConnection) -> sqlx::Result<Vec<Message>> {
+        let query = sqlx::query_as(AssertSqlSafe(self.schema.messages_after(self.seq)));
+        let rows = query.persistent(false).fetch_all(conn).await?;
+        let message = |(fields, payload): (String, Vec<u8>)| recorded::message(&fields, payload);
+        Ok(rows.into_iter().map(message).collect())
+    }
+}

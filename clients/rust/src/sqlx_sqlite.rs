@@ -1,0 +1,44 @@
+//! The outbox, the inbox and the store on SQLite, through sqlx.
+
+use outbox_core::Message;
+use sqlx::SqliteConnection;
+
+use crate::recorded;
+
+pub use outbox_sqlite::{Outbox, SqliteInbox, SqliteStore, pool};
+
+const LAST_SEQ: &str = "select coalesce(max(seq), 0) from outbox_message";
+
+/// Selects the two arguments of [`recorded::message`].
+const MESSAGES_AFTER: &str = "
+    select json_array(hex(id), topic, key, content_type, json(headers), deliver_after, expires_at),
+           payload
+      from outbox_message where seq > ? order by seq";
+
+/// For tests: returns the messages that were enqueued since it started.
+#[derive(Clone, Debug)]
+pub struct Recorder {
+    seq: i64,
+}
+
+impl Recorder {
+    /// Starts recording.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn start(conn: &mut SqliteConnection) -> sqlx::Result<Self> {
+        let seq = sqlx::query_scalar(LAST_SEQ).fetch_one(conn).await?;
+        Ok(Self { seq })
+    }
+
+    /// Returns the messages that `conn` can see, in order, including its uncommitted ones.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn messages(&self, conn: &mut SqliteConnection) -> sqlx::Result<Vec<Message>> {
+        let query = sqlx::query_as(MESSAGES_AFTER).bind(self.seq);
+        let rows = query.fetch_all(conn).await?;
+        let message = |(fields, payload): (String, Vec<u8>)| recorded::message(&fields, payload);
+        Ok(rows.into_iter().map(message).collect())
+    }
+}

@@ -1,0 +1,99 @@
+//! The SQL that the tokio-postgres and Diesel modules share.
+//!
+//! Every parameter is text or bytea, so the drivers need no uuid, JSON or time features.
+
+use chrono::{DateTime, SecondsFormat, Utc};
+use outbox_core::{InvalidMessage, Message, TraceContext};
+use uuid::Uuid;
+
+use crate::schema::Schema;
+
+/// Fails in an aborted transaction, whose `COMMIT` would roll back and report success.
+pub(crate) const CHECK_NOT_ABORTED: &str = "select 1";
+
+/// Takes [`Batch::payloads`], then [`Batch::texts`].
+pub(crate) fn enqueue(schema: &Schema) -> String {
+    format!(
+        "select {schema}.enqueue_many_bytes($2::text[], $1::bytea[], $3::text[], $4::text[],
+                    $5::text[]::jsonb[], $6::text[]::timestamptz[], $7::text[]::timestamptz[],
+                    $8::text[]::uuid[])"
+    )
+}
+
+/// Takes a consumer name and a message id. Returns one row if the message is new, else none.
+pub(crate) fn accept(schema: &Schema) -> String {
+    format!("select 1 where {schema}.accept($1::text, $2::text::uuid)")
+}
+
+/// Validated messages, as one array for each field.
+#[derive(Default)]
+pub(crate) struct Batch {
+    pub(crate) ids: Vec<Uuid>,
+    pub(crate) payloads: Vec<Vec<u8>>,
+    /// Topics, content types, keys, headers, `deliver_after`, `expires_at` and ids.
+    pub(crate) texts: [Vec<Option<String>>; 7],
+}
+
+impl Batch {
+    pub(crate) fn new(
+        messages: impl IntoIterator<Item = Message>,
+        trace_context: &TraceContext,
+    ) -> Result<Self, InvalidMessage> {
+        let time = |time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Micros, true);
+        let mut batch = Self::default();
+        for message in messages {
+            message.validate()?;
+            let message = trace_context.add_to(message)?;
+            let texts = [
+                Some(message.topic),
+                Some(message.content_type),
+                message.key,
+                Some(serde_json::json!(message.headers).to_string()),
+                message.deliver_after.map(time),
+                message.expires_at.map(time),
+                Some(message.id.to_string()),
+            ];
+            for (column, text) in batch.texts.iter_mut().zip(texts) {
+                column.push(text);
+            }
+            batch.payloads.push(message.payload.into());
+            batch.ids.push(message.id);
+        }
+        Ok(batch)
+    }
+}
+
+/// Defines a driver's `Outbox` with its settings.
+macro_rules! define_outbox {
+    () => {
+        /// Enqueues and accepts messages in your transaction. The role needs only `outbox_writer`.
+        ///
+        /// The default uses the schema `outbox`. Cheap to clone.
+        #[derive(Clone, Debug, Default)]
+        pub struct Outbox {
+            schema: $crate::schema::Schema,
+            trace_context: outbox_core::TraceContext,
+        }
+
+        impl Outbox {
+            /// Uses another schema than `outbox`.
+            pub fn with_schema(schema: impl AsRef<str>) -> Self {
+                Self {
+                    schema: $crate::schema::Schema::new(schema.as_ref()),
+                    trace_context: outbox_core::TraceContext::default(),
+                }
+            }
+
+            /// Adds the headers that `current` returns to each message without a `traceparent`.
+            #[must_use]
+            pub fn with_trace_context(
+                mut self,
+                current: impl Fn() -> outbox_core::Headers + Send + Sync + 'static,
+            ) -> Self {
+                self.trace_context = outbox_core::TraceContext::new(current);
+                self
+            }
+        }
+    };
+}
+pub(crate) use define_outbox;

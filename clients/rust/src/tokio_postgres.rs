@@ -1,0 +1,160 @@
+//! The outbox in a tokio-postgres transaction.
+//!
+//! No statement is prepared by name, so all of it works behind a transaction pooler.
+
+use outbox_core::Message;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{GenericClient, Transaction};
+use uuid::Uuid;
+
+use crate::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
+use crate::recorded;
+use crate::schema::Schema;
+use crate::statements::{self, Batch, CHECK_NOT_ABORTED, define_outbox};
+
+/// The error of this module.
+pub type Error = crate::Error<tokio_postgres::Error>;
+
+impl From<tokio_postgres::Error> for Error {
+    fn from(error: tokio_postgres::Error) -> Self {
+        Self::Database(error)
+    }
+}
+
+type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
+
+define_outbox!();
+
+impl Outbox {
+    /// Enqueues a message and returns its id.
+    ///
+    /// # Errors
+    /// [`crate::Error::Invalid`] leaves the transaction intact. Any other error aborts it.
+    pub async fn enqueue(&self, tx: &Transaction<'_>, message: Message) -> Result<Uuid, Error> {
+        Ok(self.enqueue_all(tx, [message]).await?[0])
+    }
+
+    /// Enqueues messages in order with one statement, and returns their ids.
+    ///
+    /// # Errors
+    /// As [`Outbox::enqueue`]. One invalid message rejects them all.
+    pub async fn enqueue_all(
+        &self,
+        tx: &Transaction<'_>,
+        messages: impl IntoIterator<Item = Message>,
+    ) -> Result<Vec<Uuid>, Error> {
+        let batch = Batch::new(messages, &self.trace_context)?;
+        let mut parameters: Vec<Parameter<'_>> = vec![(&batch.payloads, Type::BYTEA_ARRAY)];
+        for column in &batch.texts {
+            parameters.push((column, Type::TEXT_ARRAY));
+        }
+        let sql = statements::enqueue(&self.schema);
+        let sent = tx.query_typed(&sql, &parameters).await;
+        sent.map_err(|error| with_hint(error, GRANT_WRITER))?;
+        Ok(batch.ids)
+    }
+
+    /// Records `id` in the inbox. Returns `false` if `consumer` has already applied this message.
+    ///
+    /// # Errors
+    /// The database's error, which aborts the transaction.
+    pub async fn accept(
+        &self,
+        tx: &Transaction<'_>,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<bool, Error> {
+        let (sql, id) = (statements::accept(&self.schema), id.to_string());
+        let parameters: [Parameter<'_>; 2] = [(&consumer, Type::TEXT), (&id, Type::TEXT)];
+        let rows = tx.query_typed(&sql, &parameters).await;
+        let rows = rows.map_err(|error| with_hint(error, GRANT_WRITER))?;
+        Ok(!rows.is_empty())
+    }
+
+    /// Runs [`Outbox::accept`] and `handler` in one new transaction. Returns `None` without running
+    /// the handler if `consumer` has already applied this message.
+    ///
+    /// # Errors
+    /// The handler's error or the database's. Both roll back. A handler that ignores a failed
+    /// statement gets an error too.
+    pub async fn once<T, E: From<Error>>(
+        &self,
+        client: &mut tokio_postgres::Client,
+        consumer: &str,
+        id: Uuid,
+        handler: impl AsyncFnOnce(&mut Transaction<'_>) -> Result<T, E>,
+    ) -> Result<Option<T>, E> {
+        let mut tx = client.transaction().await.map_err(Error::Database)?;
+        if !self.accept(&tx, consumer, id).await? {
+            return Ok(None);
+        }
+        let value = handler(&mut tx).await?;
+        let checked = tx.batch_execute(CHECK_NOT_ABORTED).await;
+        checked.map_err(Error::Database)?;
+        tx.commit().await.map_err(Error::Database)?;
+        Ok(Some(value))
+    }
+}
+
+/// For tests: returns the messages that were enqueued since it started. The role needs
+/// `outbox_reader`.
+#[derive(Clone, Debug)]
+pub struct Recorder {
+    schema: Schema,
+    seq: i64,
+}
+
+impl Recorder {
+    /// Starts recording the schema `outbox`.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn start(client: &impl GenericClient) -> Result<Self, Error> {
+        Self::start_in(client, "outbox").await
+    }
+
+    /// Starts recording another schema.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn start_in(client: &impl GenericClient, schema: &str) -> Result<Self, Error> {
+        let schema = Schema::new(schema);
+        let rows = client.query_typed(&schema.last_seq(), &[]).await;
+        let rows = rows.map_err(|error| with_hint(error, GRANT_READER))?;
+        let seq = rows[0].try_get(0)?;
+        Ok(Self { schema, seq })
+    }
+
+    /// Returns the messages that `client` can see, in order, including its uncommitted ones.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn messages(&self, client: &impl GenericClient) -> Result<Vec<Message>, Error> {
+        let sql = self.schema.messages_after(self.seq);
+        let rows = client.query_typed(&sql, &[]).await;
+        let rows = rows.map_err(|error| with_hint(error, GRANT_READER))?;
+        rows.iter()
+            .map(|row| Ok(recorded::message(row.try_get(0)?, row.try_get(1)?)))
+            .collect()
+    }
+}
+
+fn with_hint(source: tokio_postgres::Error, grant: &'static str) -> Error {
+    let Some(server) = source.as_db_error() else {
+        return Error::Database(source);
+    };
+    let hint = match *server.code() {
+        SqlState::INVALID_SCHEMA_NAME
+        | SqlState::UNDEFINED_FUNCTION
+        | SqlState::UNDEFINED_TABLE => INSTALL_SCHEMA,
+        // A consumer name that belongs to another role comes with its own hint.
+        SqlState::INSUFFICIENT_PRIVILEGE if server.hint().is_none() => grant,
+        _ => return Error::Database(source),
+    };
+    Error::Setup {
+        problem: server.message().to_owned(),
+        hint,
+        source,
+    }
+}
