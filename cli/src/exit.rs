@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn the_table_in_the_manual_lists_every_exit_status() {
-        let manual = include_str!("../../docs/reference/cli.md");
+        let manual = include_str!("cli.md");
         for exit in Exit::ALL {
             let row = format!("| {} | `{}` |", exit.code(), exit.word());
             assert!(

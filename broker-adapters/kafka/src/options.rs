@@ -462,10 +462,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_option() {
-        outbox_broker_kit::testing::expect_manual(
-            &crate::ADAPTER,
-            include_str!("../../../docs/brokers/kafka.md"),
-        );
+        outbox_broker_kit::testing::expect_manual(&crate::ADAPTER, include_str!("kafka.md"));
     }
 
     const BATCH: usize = 1_000;

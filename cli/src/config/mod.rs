@@ -253,7 +253,7 @@ mod tests {
 
     #[test]
     fn the_manual_names_every_setting_and_its_variable() {
-        let manual = include_str!("../../../docs/reference/configuration.md");
+        let manual = include_str!("configuration.md");
         let settings = Settings::default().in_force();
         assert!(settings.len() > 30, "{settings:?}");
         for key in settings.keys() {
