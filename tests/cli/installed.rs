@@ -21,6 +21,15 @@ fn it_says_which_version_it_is() {
     assert!(ran.ended_with(0).stdout.starts_with(version), "{ran:?}");
 }
 
+/// With `confirm_conf`, jemalloc prints the settings from each of its sources.
+#[test]
+fn allocator_settings_are_linked_into_the_binary() {
+    let variables = [("_RJEM_MALLOC_CONF", "confirm_conf:true")];
+    let ran = Place::new().run_with(&variables, &["--version"]);
+    let linked = "global variable malloc_conf): \"background_thread:true,dirty_decay_ms:1000,";
+    assert!(ran.ended_with(0).stderr.contains(linked), "{ran:?}");
+}
+
 #[test]
 fn completions_need_no_configuration_that_can_be_read() {
     let place = broken();
