@@ -1,16 +1,20 @@
 //! `outbox config check`: reads every layer and prints what is in force, without secrets.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use outbox_operations::difference::{self, Difference};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::configured::configuration;
 use super::{broker, default_destination, relay};
 use crate::args::ConfigCheck;
 use crate::brokers;
-use crate::config::{ClientSection, InboxSettings, ReconcileSettings, Settings};
+use crate::config::value::Span;
+use crate::config::{
+    ClientSection, DestinationSettings, InboxSettings, ReconcileSettings, Settings,
+};
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, table};
 use crate::store::{IfMissing, backend, open};
@@ -56,6 +60,9 @@ struct InForce {
     value: Value,
     /// `default`, the file, a variable or a flag.
     origin: String,
+    /// Whether the value equals the default, wherever it comes from.
+    #[serde(skip)]
+    is_default: bool,
 }
 
 /// Runs the command. Without `--connect` nothing is opened and nothing is connected to.
@@ -91,6 +98,7 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
         }
         false => (Exit::Ok, None, None),
     };
+    let defaults = Settings::default().in_force();
     let checked = Checked {
         file: settings
             .file
@@ -102,7 +110,15 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
             .map(|(key, value)| {
                 let origin = settings.origins.get(&key).cloned();
                 let origin = origin.unwrap_or_else(|| "default".to_owned());
-                (key, InForce { value, origin })
+                let is_default = defaults.get(&key) == Some(&value);
+                (
+                    key,
+                    InForce {
+                        value,
+                        origin,
+                        is_default,
+                    },
+                )
             })
             .collect(),
         destinations: settings
@@ -112,6 +128,7 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
                 let mut shown = serde_json::to_value(&d.destination).unwrap_or_default();
                 shown["exactly_once"] = d.exactly_once.into();
                 shown["rate"] = d.rate.map(|rate| rate.to_string()).into();
+                shown["overrides"] = overrides(settings, &d.destination.name);
                 shown
             })
             .collect(),
@@ -126,6 +143,15 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
     };
     output.emit(&checked, human)?;
     Ok(exit)
+}
+
+/// Returns the variable or flag behind each key of a destination that one of them has set.
+fn overrides(settings: &Settings, name: &str) -> Value {
+    let prefix = format!("destination.{name}.");
+    let of_destination = |(key, origin): (&String, &String)| {
+        Some((key.strip_prefix(&prefix)?.to_owned(), origin.clone()))
+    };
+    settings.origins.iter().filter_map(of_destination).collect()
 }
 
 fn tls(options: &outbox_broker::TlsOptions) -> Vec<String> {
@@ -206,21 +232,72 @@ fn is_to_be_made(settings: &Settings) -> bool {
     backend(&settings.store).is_ok_and(|store| store.is_to_be_made())
 }
 
-fn human(checked: &Checked) -> String {
+fn settings_table(checked: &Checked, is_default: bool) -> Option<String> {
     let mut settings = table(["SETTING", "VALUE", "FROM"]);
-    for (key, in_force) in &checked.settings {
+    let rows = || {
+        checked
+            .settings
+            .iter()
+            .filter(|(_, s)| s.is_default == is_default)
+    };
+    for (key, in_force) in rows() {
         settings.add_row([key.clone(), plain(&in_force.value), in_force.origin.clone()]);
     }
-    let mut destinations = table(["DESTINATION", "TOPICS", "BROKER", "ORDER", "ON DEAD"]);
-    for d in &checked.destinations {
-        destinations
-            .add_row(["name", "patterns", "broker", "order", "on_dead"].map(|k| plain(&d[k])));
+    rows().next().map(|_| settings.to_string())
+}
+
+/// Lists the settings of a destination that have no column and differ from their defaults.
+fn other_settings(destination: &Value) -> String {
+    let default = serde_json::to_value(DestinationSettings::default().destination);
+    let default = default.unwrap_or_default();
+    let mut changed = Vec::new();
+    for key in ["start", "paused", "exactly_once", "rate"] {
+        if destination[key] != default[key] && destination[key] != false {
+            changed.push(format!("{key}={}", as_written(&destination[key])));
+        }
     }
-    let file = checked
-        .file
-        .as_deref()
-        .unwrap_or("no outbox.toml found, using defaults");
-    let mut text = format!("valid: {file}\n\n{settings}\n\n{destinations}\n");
+    for (key, value) in destination["retry"].as_object().into_iter().flatten() {
+        if *value != default["retry"][key] {
+            changed.push(format!("retry.{key}={}", as_written(value)));
+        }
+    }
+    changed.join(" ")
+}
+
+/// Shows a value of a stored destination as the configuration spells it.
+fn as_written(value: &Value) -> String {
+    match (Duration::deserialize(value), value) {
+        (Ok(duration), _) => Span(duration).to_string(),
+        (_, Value::Null) => "unlimited".to_owned(),
+        _ => plain(value.get("at").unwrap_or(value)),
+    }
+}
+
+fn human(checked: &Checked) -> String {
+    let mut destinations = table([
+        "DESTINATION",
+        "TOPICS",
+        "BROKER",
+        "ORDER",
+        "ON DEAD",
+        "OTHER",
+    ]);
+    let mut overridden = String::new();
+    for d in &checked.destinations {
+        let columns = ["name", "patterns", "broker", "order", "on_dead"].map(|k| plain(&d[k]));
+        destinations.add_row(columns.into_iter().chain([other_settings(d)]));
+        for (key, origin) in d["overrides"].as_object().into_iter().flatten() {
+            let (name, origin) = (plain(&d["name"]), plain(origin));
+            overridden.push_str(&format!(" {name}.{key} comes from {origin}\n"));
+        }
+    }
+    let file = checked.file.as_deref().unwrap_or("no outbox.toml found");
+    let changed = match settings_table(checked, false) {
+        Some(table) => format!("Settings that differ from the defaults:\n{table}"),
+        None => "No setting differs from its default.".to_owned(),
+    };
+    let mut text =
+        format!("valid: {file}\n\n{changed}\n\nDestinations:\n{destinations}\n{overridden}");
     for (what, said) in [
         ("user", &checked.users),
         ("rule", &checked.rules),
@@ -229,6 +306,9 @@ fn human(checked: &Checked) -> String {
         for said in said {
             text.push_str(&format!("\nbroker {what}: {said}"));
         }
+    }
+    if let Some(defaults) = settings_table(checked, true) {
+        text = format!("{}\n\nDefaults:\n{defaults}\n", text.trim_end());
     }
     for connection in checked.connections.iter().flatten() {
         let told = match &connection.problem {
