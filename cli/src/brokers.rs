@@ -27,7 +27,7 @@ pub async fn open(
     for destination in destinations {
         let name = &destination.destination.name;
         let broker = connect(destination).await?;
-        match ask(&*broker).await {
+        match ask(&*broker, PATIENCE).await {
             Ok(()) => {}
             Err(CheckError::Unavailable(error)) => {
                 let text = "broker unavailable; starting anyway";
@@ -68,6 +68,14 @@ pub async fn note_logs(
 /// [`Exit::Unreachable`] when nobody answers or what is there is damaged, [`Exit::Config`] when somebody else
 /// does.
 pub async fn check(destination: &DestinationSettings) -> Result<(), Problem> {
+    check_within(destination, PATIENCE).await
+}
+
+/// Like [`check`], with another timeout.
+pub async fn check_within(
+    destination: &DestinationSettings,
+    timeout: Duration,
+) -> Result<(), Problem> {
     let name = &destination.destination.name;
     let failed = |e: ConnectError| unopened(name, &e);
     let address = destination.address().map_err(|e| failed(e.into()))?;
@@ -75,7 +83,8 @@ pub async fn check(destination: &DestinationSettings) -> Result<(), Problem> {
         Some(folder) => check_folder(name, &folder),
         None => {
             let broker = connect(destination).await?;
-            ask(&*broker).await.map_err(|error| refused(name, &error))
+            let checked = ask(&*broker, timeout).await;
+            checked.map_err(|error| refused(name, &error))
         }
     }
 }
@@ -141,10 +150,10 @@ fn check_folder(name: &str, folder: &Path) -> Result<(), Problem> {
     }
 }
 
-async fn ask(broker: &dyn Broker) -> Result<(), CheckError> {
-    let checked = tokio::time::timeout(PATIENCE, broker.check()).await;
+async fn ask(broker: &dyn Broker, timeout: Duration) -> Result<(), CheckError> {
+    let checked = tokio::time::timeout(timeout, broker.check()).await;
     checked.unwrap_or_else(|_| {
-        let text = format!("no response within {PATIENCE:?}");
+        let text = format!("no response within {timeout:?}");
         Err(CheckError::Unavailable(text))
     })
 }

@@ -69,6 +69,7 @@ fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
         false => config::Settings::default(),
     };
     warn_about_unknown_variables(&overrides);
+    settings.log_warnings();
     if let Command::Demo(demo) = &cli.command {
         // The demo owns its runtimes: it kills some of them.
         return demo::run(demo, &settings, output);
@@ -95,8 +96,13 @@ fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
 
 /// The settings as they are now, for the command line that this process was started with.
 fn configured() -> Result<config::Settings, Problem> {
+    config::Settings::load(&overrides()?)
+}
+
+/// Returns the flags and variables of this process.
+fn overrides() -> Result<config::Overrides, Problem> {
     let cli = Cli::try_parse().map_err(|e| Problem::new(Exit::Usage, e.to_string()))?;
-    config::Settings::load(&cli.overrides(utf8_variables()))
+    Ok(cli.overrides(utf8_variables()))
 }
 
 /// Help and version are no errors. A wrong command line is told in clap's words, or as JSON.
@@ -140,6 +146,7 @@ fn warn_about_unknown_variables(overrides: &config::Overrides) {
     for name in overrides.variables.keys().filter(ours) {
         let known = settings.contains(name)
             || KNOWN_VARIABLES.contains(&name.as_str())
+            || config::is_destination_variable(name)
             || name.starts_with("OUTBOX_TEST_");
         if !known {
             tracing::warn!(variable = %name, "unknown variable: no setting has this name");

@@ -112,6 +112,11 @@ pub trait Backend: Send + Sync {
     /// the privileges for.
     async fn migrate(&self, trust_owner: Option<&str>) -> Result<(u32, Vec<Finding>), Problem>;
 
+    /// Opens a plain connection if the store is PostgreSQL.
+    async fn postgres_connection(&self) -> Result<Option<sqlx::PgConnection>, Problem> {
+        Ok(None)
+    }
+
     /// Returns whether the store does not exist yet and a relay would create it.
     fn is_to_be_made(&self) -> bool {
         false

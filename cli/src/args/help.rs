@@ -7,7 +7,7 @@ use super::Command;
 
 /// The headings of `outbox --help`, with their commands. Every command must be in one group.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Set up", &["migrate", "config", "completions"]),
+    ("Set up", &["init", "migrate", "config", "completions"]),
     ("Run", &["relay", "send", "destination", "demo"]),
     ("Inspect", &["status", "doctor", "health", "audit"]),
     (
@@ -23,8 +23,8 @@ const GROUPS: &[(&str, &[&str])] = &[
 /// The examples of `outbox --help`.
 const OVERVIEW: &[&str] = &[
     "outbox demo",
-    "outbox migrate --store postgres://app@localhost/shop",
-    "outbox relay --config outbox.toml",
+    "outbox init --store postgres://app@localhost/shop --broker kafka://localhost:9092",
+    "outbox relay",
     "outbox status",
     "outbox help dead resend",
 ];
@@ -55,6 +55,9 @@ const EXAMPLES: &[&str] = &[
     "outbox group describe billing",
     "outbox group reset-offsets billing --topic orders.placed --to-time 2h --dry-run",
     "outbox health --listen 127.0.0.1:9187",
+    "outbox init --store postgres://app@localhost/shop --broker kafka://localhost:9092",
+    "outbox init --test-message",
+    "outbox init --writer shop --relay-login shop_relay",
     "outbox log tail --topic orders.placed -n 20",
     "outbox log find --key customer-17 --since 1h",
     "outbox log verify --dir ./outbox-data/log",
@@ -64,6 +67,8 @@ const EXAMPLES: &[&str] = &[
     "outbox reconcile -d orders --since 24h",
     "outbox reconcile -d orders --inbox postgres://ops@localhost/billing --resend",
     "outbox relay --config outbox.toml",
+    "outbox relay --store postgres://app@localhost/shop --broker kafka://localhost:9092",
+    "outbox relay --destination orders.rate=500/s",
     "outbox relay --listen 127.0.0.1:9187",
     "outbox resend -d orders --ids missing.csv",
     "outbox resend -d search --since 2h --topic 'products.*' --rate 500 --wait",

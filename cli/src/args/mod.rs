@@ -5,13 +5,14 @@ use std::path::PathBuf;
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::config::Overrides;
 use crate::config::value::Address;
+use crate::config::{DestinationFlags, Overrides};
 use crate::input::Charset;
 use crate::time::Moment;
 
 mod dead;
 mod help;
+mod init;
 mod operate;
 mod remote;
 
@@ -19,6 +20,7 @@ pub use dead::{
     Dead, DeadEdit, DeadFilter, DeadMessages, DeadResend, DeadSelection, LetterFilter,
     LetterSelection, Letters, LettersList, Redrive,
 };
+pub use init::{Destinations, Init};
 pub use operate::{Audit, Consent, Destination, Reconcile, Resend, Unrouted};
 pub use remote::{
     Group, GroupCommand, GroupDrain, GroupReset, Publisher, PublisherCommand, Remote, Topic,
@@ -64,6 +66,8 @@ pub struct Global {
 /// What to do.
 #[derive(Debug, Subcommand)]
 pub enum Command {
+    /// Check a database and a broker, create the schema, and write outbox.toml
+    Init(Init),
     /// Run a self-contained demo that kills its relay and checks that nothing is lost
     Demo(Demo),
     /// Deliver pending messages to their brokers until SIGTERM or SIGINT
@@ -138,6 +142,8 @@ pub struct Demo {
 /// `outbox relay`
 #[derive(Debug, Default, Args)]
 pub struct Relay {
+    #[command(flatten)]
+    pub destinations: Destinations,
     /// Unique name of this relay [default: host name and a random suffix]
     #[arg(long)]
     pub name: Option<String>,
@@ -356,6 +362,8 @@ pub struct ConfigCheck {
     /// Also connect to the store and each broker to check that a relay could start
     #[arg(long)]
     pub connect: bool,
+    #[command(flatten)]
+    pub destinations: Destinations,
 }
 
 impl Command {
@@ -373,7 +381,8 @@ impl Command {
     pub fn is_configured(&self) -> bool {
         match self {
             Self::Health(health) => health.listen.is_none(),
-            Self::Completions(_) => false,
+            // `init` reads the configuration itself, because the file may not exist yet.
+            Self::Completions(_) | Self::Init(_) => false,
             Self::Log(log) => log.folder().dir.is_none(),
             _ => true,
         }
@@ -400,7 +409,7 @@ impl Command {
             Self::Config(_) => &[],
             Self::Relay(_) => &["broker"],
             Self::Reconcile(asked) if asked.scheduled => &["alerts", "broker", "inbox", "prepared"],
-            Self::Doctor | Self::Reconcile(_) => {
+            Self::Doctor | Self::Init(_) | Self::Reconcile(_) => {
                 &["alerts", "broker", "inbox", "prepared", "reconcile"]
             }
             Self::Broker(_) => &["alerts", "destination", "inbox", "prepared", "reconcile"],
@@ -454,6 +463,13 @@ impl Cli {
             file: self.global.config.clone(),
             variables: variables.collect(),
             flags,
+            destinations: match &self.command {
+                Command::Init(init) => init.destination.flags(),
+                Command::Relay(relay) => relay.destinations.flags(),
+                Command::Config(Config::Check(check)) => check.destinations.flags(),
+                _ => DestinationFlags::default(),
+            },
+            without_file: false,
             unused: self.command.unused(),
         }
     }

@@ -17,7 +17,7 @@ pub(super) fn configuration(settings: &Settings) -> Configuration {
     let configured = |d: &DestinationSettings| Configured::new(d.destination.clone(), d.says_start);
     let mut configuration = Configuration::default();
     configuration.destinations = settings.destinations.iter().map(configured).collect();
-    configuration.from_file = settings.file.is_some();
+    configuration.from_file = settings.file.is_some() || !settings.has_default_destination;
     configuration
 }
 

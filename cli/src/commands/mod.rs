@@ -15,6 +15,7 @@ mod drain;
 mod group;
 mod groups;
 mod health;
+mod init;
 mod letters;
 mod log;
 mod migrate;
@@ -47,6 +48,7 @@ pub async fn run(command: &Command, settings: &Settings, output: Output) -> Resu
         // Runs outside of this runtime, which is one that it must be able to kill.
         Command::Demo(demo) => crate::demo::run(demo, settings, output),
         Command::Config(Config::Check(args)) => config_check::run(args, settings, output).await,
+        Command::Init(args) => init::run(args, output).await,
         Command::Relay(_) => relay::run(settings, output).await,
         Command::Broker(_) => broker::run(settings, output).await,
         Command::Topic(args) => topic::run(args, settings, output).await,

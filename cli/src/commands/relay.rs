@@ -1,5 +1,7 @@
 //! `outbox relay`: the daemon.
 
+mod reload;
+
 use std::sync::Arc;
 
 use outbox_core::{Admin, AlertSink, Destination, PageLimit};
@@ -9,6 +11,7 @@ use outbox_relay::{
     PreparedOptions, Relay, RelayError, RelayOptions, WebhookFormat, WebhookSink,
 };
 use serde::Serialize;
+use tokio::sync::watch;
 
 use super::configured::configuration;
 use super::{default_destination, reconcile, watching};
@@ -17,6 +20,7 @@ use crate::config::{Alerts, Settings};
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
 use crate::store::{IfMissing, backend, open};
+use reload::{Reloader, Webhook};
 
 /// What was run, for `--json`: printed when it has stopped.
 #[derive(Debug, Serialize)]
@@ -25,10 +29,12 @@ struct Stopped {
     destinations: Vec<String>,
 }
 
-/// Runs the command until SIGTERM or SIGINT.
+/// Runs the command until SIGTERM or SIGINT. SIGHUP reloads the configuration.
 pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
-    let mut options = options(settings)?;
+    let webhooks = webhooks(&settings.alerts)?;
+    let mut options = options(settings, &webhooks);
     let shutdown = crate::signals::shutdown(output)?;
+    let hangup = crate::signals::hangup()?;
     let store = open(&settings.store, IfMissing::Create).await?;
     // First of all, so that a login without any role hears of the one for relays.
     store.store.check().await?;
@@ -39,21 +45,56 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     default_destination::check(settings, &*store.admin).await?;
     default_destination::warn(settings);
     let brokers = brokers::open(&settings.destinations).await?;
+    declare(settings, &*store.admin, &options.instance).await?;
+    let (effective, current) = watch::channel(settings.clone());
+    options.reconciling = reconcile::scheduled(&current, &store.admin);
+    options.watching = watching::watching(settings);
+    options.prepared = prepared_options(settings).await?;
+    let instance = options.instance.clone();
+    let relay = Relay::new(store.store, brokers, options);
+    let reloader = Reloader {
+        effective,
+        instance,
+        admin: store.admin,
+        brokers: relay.brokers(),
+        webhooks,
+    };
+    // An unfinished reload is dropped at shutdown. The next start declares the destinations again.
+    tokio::select! {
+        ran = relay.run(shutdown) => ran.map_err(problem)?,
+        never = reloader.run(hangup) => match never {},
+    }
+    let stopped = Stopped {
+        stopped: true,
+        destinations: (current.borrow().destinations.iter())
+            .map(|d| d.destination.name.clone())
+            .collect(),
+    };
+    output.emit(&stopped, |_| "stopped: leases released".to_owned())?;
+    Ok(Exit::Ok)
+}
+
+/// Declares the destinations in the store. `instance` is this relay's name.
+async fn declare(settings: &Settings, admin: &dyn Admin, instance: &str) -> Result<(), Problem> {
     let destinations: Vec<Destination> = settings
         .destinations
         .iter()
         .map(|d| d.destination.clone())
         .collect();
-    let differences = difference::find(&*store.admin, &configuration(settings)).await?;
-    let before = store.admin.declared().await?;
+    let differences = difference::find(admin, &configuration(settings)).await?;
+    let before = admin.declared().await?;
+    let running = match differences.is_empty() {
+        true => Vec::new(),
+        false => other_relays(admin, instance).await?,
+    };
     refuse_new_name(settings, &before)?;
-    store.admin.declare(&destinations).await?;
-    if let Err(refused) = brokers::note_logs(&settings.destinations, &*store.admin).await {
+    admin.declare(&destinations).await?;
+    if let Err(refused) = brokers::note_logs(&settings.destinations, admin).await {
         // A relay that does not run must not decide for those that do.
-        store.admin.declare(&before).await?;
+        admin.declare(&before).await?;
         return Err(refused);
     }
-    warn_of_others(differences, &*store.admin).await?;
+    warn_of_others(differences, &running);
     for destination in &destinations {
         tracing::info!(
             destination = destination.name,
@@ -62,23 +103,18 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
             "delivering"
         );
     }
-    options.reconciling = reconcile::scheduled(settings, &store.admin);
-    options.watching = watching::watching(settings);
-    options.prepared = prepared_options(settings).await?;
-    Relay::new(store.store, brokers, options)
-        .run(shutdown)
-        .await
-        .map_err(problem)?;
-    let stopped = Stopped {
-        stopped: true,
-        destinations: destinations.into_iter().map(|d| d.name).collect(),
-    };
-    output.emit(&stopped, |_| "stopped: leases released".to_owned())?;
-    Ok(Exit::Ok)
+    Ok(())
+}
+
+/// Returns the names of the live relays, except `instance`.
+async fn other_relays(admin: &dyn Admin, instance: &str) -> Result<Vec<String>, Problem> {
+    let relays = admin.status().await?.relays.into_iter();
+    let others = relays.filter(|r| r.alive && r.instance != instance);
+    Ok(others.map(|r| r.instance).collect())
 }
 
 /// It would send everything that is retained once more.
-fn refuse_new_name(settings: &Settings, stored: &[Destination]) -> Result<(), Problem> {
+pub(super) fn refuse_new_name(settings: &Settings, stored: &[Destination]) -> Result<(), Problem> {
     let configuration = configuration(settings);
     let Some((old, new)) = difference::renamed(&configuration, stored) else {
         return Ok(());
@@ -94,12 +130,7 @@ fn refuse_new_name(settings: &Settings, stored: &[Destination]) -> Result<(), Pr
 
 /// Says what this relay has changed under others that run. It may be the first one with a new file, or one
 /// that was forgotten with an old one: only a person can tell.
-async fn warn_of_others(differences: Vec<Difference>, admin: &dyn Admin) -> Result<(), Problem> {
-    if differences.is_empty() {
-        return Ok(());
-    }
-    let relays = admin.status().await?.relays.into_iter();
-    let running: Vec<String> = relays.filter(|r| r.alive).map(|r| r.instance).collect();
+fn warn_of_others(differences: Vec<Difference>, running: &[String]) {
     for Difference {
         destination,
         changes,
@@ -118,12 +149,12 @@ async fn warn_of_others(differences: Vec<Difference>, admin: &dyn Admin) -> Resu
             ),
         }
     }
-    Ok(())
 }
 
 /// Whether a relay could listen where this says. Nothing is opened, and nothing listened to.
 pub fn check(settings: &Settings) -> Result<(), Problem> {
-    let served = options(settings)?.http.filter(HttpOptions::is_exposed);
+    let options = options(settings, &webhooks(&settings.alerts)?);
+    let served = options.http.filter(HttpOptions::is_exposed);
     let prepared = prepared_http(settings).filter(HttpOptions::is_exposed);
     let refused = served.map(|http| HttpError::NotLoopback { addr: http.addr });
     let in_the_clear = prepared.map(|http| HttpError::InTheClear { addr: http.addr });
@@ -133,11 +164,11 @@ pub fn check(settings: &Settings) -> Result<(), Problem> {
     }
 }
 
-fn options(settings: &Settings) -> Result<RelayOptions, Problem> {
+fn options(settings: &Settings, webhooks: &[Arc<Webhook>]) -> RelayOptions {
     let (relay, maintenance) = (&settings.relay, &settings.maintenance);
     let default = RelayOptions::default();
     warn_of_impossible_schedules(settings);
-    Ok(RelayOptions {
+    RelayOptions {
         instance: match &relay.name {
             Some(name) => name.0.clone(),
             None => default.instance.clone(),
@@ -153,7 +184,7 @@ fn options(settings: &Settings) -> Result<RelayOptions, Problem> {
             allow_remote: relay.allow_remote,
         }),
         alerts: AlertOptions {
-            sinks: sinks(&settings.alerts)?,
+            sinks: sinks(&settings.alerts, webhooks),
             ..AlertOptions::default()
         },
         maintenance: Some(MaintenanceOptions {
@@ -162,7 +193,7 @@ fn options(settings: &Settings) -> Result<RelayOptions, Problem> {
             ..MaintenanceOptions::default()
         }),
         ..default
-    })
+    }
 }
 
 /// Only warns, because a date such as 31 February is also a way to switch a job off.
@@ -202,31 +233,39 @@ fn prepared_http(settings: &Settings) -> Option<HttpOptions> {
     })
 }
 
-fn sinks(alerts: &Alerts) -> Result<Vec<Arc<dyn AlertSink>>, Problem> {
-    let mut sinks: Vec<Arc<dyn AlertSink>> = Vec::new();
-    if alerts.log {
-        sinks.push(Arc::new(LogSink));
-    }
-    let webhooks = [
+fn webhooks(alerts: &Alerts) -> Result<Vec<Arc<Webhook>>, Problem> {
+    let configured = [
         ("alerts.webhook", &alerts.webhook, WebhookFormat::Json),
         ("alerts.slack", &alerts.slack, WebhookFormat::Slack),
     ];
-    for (key, url, format) in webhooks {
+    let mut webhooks = Vec::new();
+    for (key, url, format) in configured {
         if let Some(url) = url {
             let sink = WebhookSink::new(url.expose(), format).map_err(|e| {
                 Problem::new(Exit::Config, format!("read the configuration: {key}: {e}"))
             })?;
-            sinks.push(Arc::new(sink));
+            webhooks.push(Arc::new(Webhook::new(key, sink)));
         }
+    }
+    Ok(webhooks)
+}
+
+fn sinks(alerts: &Alerts, webhooks: &[Arc<Webhook>]) -> Vec<Arc<dyn AlertSink>> {
+    let mut sinks: Vec<Arc<dyn AlertSink>> = Vec::new();
+    if alerts.log {
+        sinks.push(Arc::new(LogSink));
+    }
+    for webhook in webhooks {
+        sinks.push(webhook.clone());
     }
     if let Some((program, arguments)) = alerts.command.as_ref().and_then(|c| c.split_first()) {
         let sink = CommandSink::new(program, arguments);
         sinks.push(Arc::new(sink.pass_env(alerts.command_env.iter().flatten())));
     }
-    Ok(sinks)
+    sinks
 }
 
-fn problem(error: RelayError) -> Problem {
+pub(super) fn problem(error: RelayError) -> Problem {
     let exit = match error {
         RelayError::Store(error) => return error.into(),
         RelayError::Http(ref error) => error.into(),

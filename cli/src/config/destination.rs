@@ -47,6 +47,38 @@ impl DestinationSettings {
         Ok(address.with_exactly_once(self.exactly_once))
     }
 
+    /// Returns the broker's URL, without the options beside it.
+    pub fn broker(&self) -> &Secret {
+        &self.broker
+    }
+
+    /// Returns whether any part of the broker's URL is hidden when it is shown.
+    pub fn broker_is_secret(&self) -> bool {
+        let (url, shown) = (self.broker.expose(), &self.destination.broker);
+        // An HTTP URL is shown without its login and query.
+        shown.contains("***")
+            || ['@', '?']
+                .iter()
+                .any(|&c| url.contains(c) && !shown.contains(c))
+    }
+
+    /// Returns whether a broker that was opened for `self` also serves `other`.
+    pub fn has_same_broker(&self, other: &Self) -> bool {
+        (&self.broker, &self.options, &self.rename)
+            == (&other.broker, &other.options, &other.rename)
+            && (self.exactly_once, self.rate) == (other.exactly_once, other.rate)
+    }
+
+    /// Returns settings whose broker check also covers `topic`. Adapters check the target of every
+    /// renamed topic, so the topic is renamed to itself.
+    pub fn expecting(&self, topic: &str) -> Self {
+        let name = self.rename.get(topic).map_or(topic, String::as_str);
+        Self {
+            rename: BTreeMap::from([(topic.to_owned(), name.to_owned())]),
+            ..self.clone()
+        }
+    }
+
     /// Like [`Self::address`], but reads the files that hold secrets again.
     ///
     /// # Errors
@@ -70,6 +102,14 @@ impl DestinationSettings {
     ) -> Result<(), String> {
         let setting = format!("the broker of destination {:?}", self.destination.name);
         self.broker.fetch(&setting, &variable)?;
+        if let Some(scheme) = missing_scheme(self.broker.expose()) {
+            let servers = self.broker.expose();
+            return Err(format!(
+                "destination {:?}: broker {servers:?} has no scheme. Hint: start with the broker \
+                 type, as in {scheme}://{servers}",
+                self.destination.name
+            ));
+        }
         for (name, value) in &mut self.options {
             let setting = format!("option {name:?} of {setting}");
             value.0.fetch(&setting, &variable)?;
@@ -108,6 +148,23 @@ impl DestinationSettings {
             )),
         }
     }
+}
+
+/// Returns the likely scheme if `url` is only a list of `host:port`.
+fn missing_scheme(url: &str) -> Option<&'static str> {
+    if url.contains(['/', '@', '?']) || url.starts_with("log:") {
+        return None;
+    }
+    let port = |server: &str| server.rsplit_once(':')?.1.parse::<u16>().ok();
+    let ports: Option<Vec<u16>> = url.split(',').map(port).collect();
+    Some(match ports?.first()? {
+        5672 => "amqp",
+        5671 => "amqps",
+        4222 => "nats",
+        6379 => "redis",
+        1883 => "mqtt",
+        _ => "kafka",
+    })
 }
 
 /// The one destination when none is configured.

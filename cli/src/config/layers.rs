@@ -3,16 +3,16 @@
 //! Each layer is read as [`Settings`] on its own first, so that a mistake is told with its place. What they
 //! make together is read once more; what is not written keeps its default.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
 use serde::de::value::{MapDeserializer, SeqDeserializer};
 use serde::de::{Deserializer, Error as _, IntoDeserializer, Visitor};
 use toml::de::Error;
 
-use super::Settings;
 use super::file::Document;
 use super::value::told;
+use super::{Overrides, Settings, destination_overrides};
 
 /// What was written so far, and by whom.
 #[derive(Debug, Default)]
@@ -20,6 +20,8 @@ pub struct Layers {
     written: BTreeMap<String, Written>,
     /// `store.url` to the file, variable or flag that gave it.
     origins: BTreeMap<String, String>,
+    /// The variables that the file names in `{ env = … }`.
+    referenced: BTreeSet<String>,
 }
 
 /// Something written, with as much of a type as its layer gave it.
@@ -42,6 +44,7 @@ impl Layers {
         let table = document.parse().map_err(|error| error.to_string())?;
         let origin = document.path.display().to_string();
         for (section, value) in table {
+            find_references(&value, &mut self.referenced);
             match value {
                 toml::Value::Table(settings) => {
                     for (name, value) in settings {
@@ -74,6 +77,25 @@ impl Layers {
         Ok(())
     }
 
+    /// Applies the variables and flags that configure destinations. Returns warnings.
+    ///
+    /// # Errors
+    /// Names the variable or flag.
+    pub fn destinations(&mut self, overrides: &Overrides) -> Result<Vec<String>, String> {
+        const SECTION: &str = "destination";
+        let in_file = match self.written.remove(SECTION) {
+            Some(Written::Value(toml::Value::Array(all))) => all,
+            _ => Vec::new(),
+        };
+        let tables = in_file.iter().filter_map(toml::Value::as_table);
+        let mut tables = tables.cloned().collect();
+        let applied = destination_overrides::apply(&mut tables, &self.referenced, overrides)?;
+        let all = toml::Value::Array(tables.into_iter().map(toml::Value::Table).collect());
+        self.written.insert(SECTION.to_owned(), Written::Value(all));
+        self.origins.extend(applied.origins);
+        Ok(applied.warnings)
+    }
+
     /// What all layers say together.
     ///
     /// # Errors
@@ -93,6 +115,27 @@ impl Layers {
         }
         let key = format!("{section}.{name}");
         self.origins.insert(key, origin.to_owned());
+    }
+}
+
+fn find_references(value: &toml::Value, found: &mut BTreeSet<String>) {
+    match value {
+        toml::Value::Array(items) => items.iter().for_each(|item| find_references(item, found)),
+        toml::Value::Table(table) => {
+            let variable = table.get("env").and_then(toml::Value::as_str);
+            found.extend(variable.map(str::to_owned));
+            table.values().for_each(|item| find_references(item, found));
+        }
+        _ => {}
+    }
+}
+
+/// Parses the boolean of a variable or flag.
+pub fn boolean(text: &str) -> Result<bool, String> {
+    match &*text.trim().to_lowercase() {
+        "true" | "yes" | "on" | "1" => Ok(true),
+        "false" | "no" | "off" | "0" => Ok(false),
+        _ => Err(format!("{text:?} is not true or false")),
     }
 }
 
@@ -119,11 +162,7 @@ impl<'de> Deserializer<'de> for Written {
 
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self {
-            Self::Text(text) => match &*text.trim().to_lowercase() {
-                "true" | "yes" | "on" | "1" => visitor.visit_bool(true),
-                "false" | "no" | "off" | "0" => visitor.visit_bool(false),
-                _ => Err(Error::custom(format!("{text:?} is not true or false"))),
-            },
+            Self::Text(text) => visitor.visit_bool(boolean(&text).map_err(Error::custom)?),
             written => written.deserialize_any(visitor),
         }
     }

@@ -7,6 +7,7 @@
 mod access;
 mod broker;
 mod destination;
+mod destination_overrides;
 pub mod file;
 mod inbox;
 mod layers;
@@ -26,6 +27,7 @@ use serde_json::Value;
 use crate::exit::{Exit, Problem};
 pub use broker::BrokerSettings;
 pub use destination::DestinationSettings;
+pub use destination_overrides::{DEFAULT_NAME, DestinationFlags, is_destination_variable};
 use file::Document;
 pub use inbox::{InboxSettings, unapplied_after};
 use layers::Layers;
@@ -84,6 +86,9 @@ pub struct Settings {
     /// Where each setting came from, when it is not the default.
     #[serde(skip)]
     pub origins: BTreeMap<String, String>,
+    /// One warning for each variable that had no effect.
+    #[serde(skip)]
+    warnings: Vec<String>,
 }
 
 /// What stands above the file: the process's variables and the command's flags.
@@ -97,6 +102,22 @@ pub struct Overrides {
     pub flags: Vec<(&'static str, &'static str, String)>,
     /// Sections whose secrets the command does without: they need not be where the file says.
     pub unused: &'static [&'static str],
+    /// The flags that configure destinations.
+    pub destinations: DestinationFlags,
+    /// Read no file, because `outbox init` is about to write it.
+    pub without_file: bool,
+}
+
+impl Overrides {
+    /// Returns the path of the configuration file, which need not exist.
+    pub fn path(&self) -> PathBuf {
+        self.named_file().unwrap_or_else(|| DEFAULT_FILE.into())
+    }
+
+    fn named_file(&self) -> Option<PathBuf> {
+        let variable = self.variables.get(FILE_VARIABLE).filter(|v| !v.is_empty());
+        self.file.clone().or_else(|| variable.map(PathBuf::from))
+    }
 }
 
 impl Settings {
@@ -107,6 +128,13 @@ impl Settings {
     pub fn load(overrides: &Overrides) -> Result<Self, Problem> {
         Self::layered(overrides)
             .map_err(|text| Problem::new(Exit::Config, format!("read the configuration: {text}")))
+    }
+
+    /// Logs the variables that had no effect.
+    pub fn log_warnings(&self) {
+        for warning in &self.warnings {
+            tracing::warn!("{warning}");
+        }
     }
 
     fn layered(overrides: &Overrides) -> Result<Self, String> {
@@ -124,7 +152,13 @@ impl Settings {
         for (flag, key, text) in &overrides.flags {
             layers.text(flag, key, text)?;
         }
+        let is_used = |section: &str| !overrides.unused.contains(&section);
+        let warnings = match is_used("destination") {
+            true => layers.destinations(overrides)?,
+            false => Vec::new(),
+        };
         let mut settings = layers.settings()?;
+        settings.warnings = warnings;
         let places = file
             .as_ref()
             .map(|(path, text)| Document { path, text }.brokers());
@@ -134,7 +168,6 @@ impl Settings {
             settings.destinations.push(DestinationSettings::default());
         }
         let variable = |name: &str| overrides.variables.get(name).cloned();
-        let is_used = |section: &str| !overrides.unused.contains(&section);
         settings.fetch(variable, is_used, &places.unwrap_or_default())?;
         crate::store::validate(&settings)?;
         Ok(settings)
@@ -171,7 +204,9 @@ impl Settings {
         let destinations = self.destinations.iter_mut().enumerate();
         for (number, destination) in destinations.filter(|_| is_used("destination")) {
             let fetched = destination.fetch(&variable);
-            fetched.map_err(|e| format!("{}: {e}", places.get(number).unwrap_or(&file)))?;
+            let key = format!("destination.{}.broker", destination.destination.name);
+            let place = origins.get(&key).or(places.get(number)).unwrap_or(&file);
+            fetched.map_err(|e| format!("{place}: {e}"))?;
         }
         let names = self.destinations.iter().map(|d| d.destination.name.clone());
         let names: Vec<_> = names.collect();
@@ -218,15 +253,9 @@ pub fn variable(key: &str) -> String {
 
 /// The file's text, its path, or nothing when none was named and the default one is not there.
 fn find_file(overrides: &Overrides) -> Result<Option<(PathBuf, String)>, String> {
-    let named = overrides.file.clone().or_else(|| {
-        overrides
-            .variables
-            .get(FILE_VARIABLE)
-            .filter(|v| !v.is_empty())
-            .map(PathBuf::from)
-    });
-    let path = named.clone().unwrap_or_else(|| PathBuf::from(DEFAULT_FILE));
-    if named.is_none() && matches!(path.try_exists(), Ok(false)) {
+    let path = overrides.path();
+    let is_optional = overrides.named_file().is_none();
+    if overrides.without_file || is_optional && matches!(path.try_exists(), Ok(false)) {
         return Ok(None);
     }
     // TOML does not allow a bare CR as a line end.

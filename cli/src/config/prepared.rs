@@ -1,6 +1,6 @@
 //! `[prepared]`: services whose data is in another database, and where they prepare messages.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use outbox_core::{RetryPolicy, TopicPattern};
 use outbox_relay::PreparedClient;
@@ -67,6 +67,12 @@ impl PreparedSettings {
     /// When a client is asked again.
     pub fn retry(&self) -> RetryPolicy {
         self.retry.policy()
+    }
+
+    /// Returns the topics of each client, by name.
+    pub fn client_topics(&self) -> BTreeMap<&str, &[TopicPattern]> {
+        let clients = self.client.iter();
+        clients.map(|c| (&*c.name.0, &*c.topics)).collect()
     }
 
     /// Finds tokens and check URLs, wherever they are kept, and looks whether they will do.

@@ -85,6 +85,12 @@ impl Backend for Postgres {
         Ok((schema_version, undone(&store).await))
     }
 
+    async fn postgres_connection(&self) -> Result<Option<sqlx::PgConnection>, Problem> {
+        let connector = outbox_postgres::Connector::new(&self.options.url)?;
+        let connector = connector.with_settings(&self.connection);
+        Ok(Some(connector.connect().await?.0))
+    }
+
     fn has_schemas(&self) -> bool {
         true
     }

@@ -8,6 +8,7 @@ use outbox_core::{Admin, Reconciled};
 use outbox_operations::reconcile;
 use outbox_reconcile::Verdict;
 use outbox_relay::{Reconciler, Reconciling};
+use tokio::sync::watch;
 
 use super::{compare, verdict};
 use crate::args;
@@ -18,7 +19,8 @@ use crate::time::Moment;
 
 struct Scheduled {
     args: args::Reconcile,
-    settings: Settings,
+    /// A reload replaces the destinations.
+    settings: watch::Receiver<Settings>,
     admin: Arc<dyn Admin>,
 }
 
@@ -73,8 +75,8 @@ pub(super) fn now(
 }
 
 /// What the relay of these settings is to compare.
-pub fn scheduled(settings: &Settings, admin: &Arc<dyn Admin>) -> Vec<Reconciling> {
-    pairs(settings)
+pub fn scheduled(settings: &watch::Receiver<Settings>, admin: &Arc<dyn Admin>) -> Vec<Reconciling> {
+    pairs(&settings.borrow())
         .map(|(of, name)| Reconciling {
             destination: name.clone(),
             schedule: of.schedule(),
@@ -117,7 +119,8 @@ impl Reconciler for Scheduled {
     async fn reconcile(&self) -> Result<Reconciled, String> {
         // Nobody watches a progress bar here.
         let output = Output { json: true };
-        let outcome = compare(&self.args, &self.settings, &*self.admin, output).await;
+        let settings = self.settings.borrow().clone();
+        let outcome = compare(&self.args, &settings, &*self.admin, output).await;
         let outcome = outcome.map_err(|problem| problem.text)?;
         let (report, strict) = (&outcome.report, self.args.fail_on_unknown);
         if verdict::of(report, strict) == Verdict::Unknown {

@@ -1,0 +1,71 @@
+//! Arguments of `outbox init`, and the destination flags that it shares with other commands.
+
+use clap::Args;
+
+use crate::config::DestinationFlags;
+
+/// `outbox init`
+#[derive(Debug, Args)]
+pub struct Init {
+    #[command(flatten)]
+    pub destination: OneDestination,
+    /// Let this PostgreSQL login enqueue and consume; repeatable [default: the login of --store]
+    #[arg(long, value_name = "LOGIN")]
+    pub writer: Vec<String>,
+    /// Let this PostgreSQL login run a relay; repeatable
+    #[arg(long, value_name = "LOGIN")]
+    pub relay_login: Vec<String>,
+    /// Let this PostgreSQL login resend, discard and pause; repeatable
+    #[arg(long, value_name = "LOGIN")]
+    pub operator: Vec<String>,
+    /// Let this PostgreSQL login read the status and the messages; repeatable
+    #[arg(long, value_name = "LOGIN")]
+    pub reader: Vec<String>,
+    /// Send a message through the outbox and show it arriving [default topic: outbox.test]
+    #[arg(long, value_name = "TOPIC")]
+    pub test_message: Option<Option<String>>,
+    /// Replace a configuration file, or a destination in the store, that has other settings
+    #[arg(long)]
+    pub force: bool,
+}
+
+/// The short form, for one destination.
+#[derive(Debug, Default, Args)]
+pub struct OneDestination {
+    /// Broker URL, such as kafka://localhost:9092 [variable: OUTBOX_BROKER]
+    #[arg(long, value_name = "URL")]
+    pub broker: Option<String>,
+    /// Topic patterns to deliver, separated by commas [default: *; variable: OUTBOX_TOPICS]
+    #[arg(long, value_name = "PATTERNS")]
+    pub topics: Vec<String>,
+}
+
+/// The short form and the general form.
+#[derive(Debug, Default, Args)]
+pub struct Destinations {
+    #[command(flatten)]
+    pub one: OneDestination,
+    /// One setting of a destination, such as orders.rate=500/s; repeatable [variable:
+    /// OUTBOX_DESTINATION_ORDERS_RATE]
+    #[arg(long, value_name = "NAME.KEY=VALUE")]
+    pub destination: Vec<String>,
+}
+
+impl OneDestination {
+    pub(super) fn flags(&self) -> DestinationFlags {
+        DestinationFlags {
+            broker: self.broker.clone(),
+            topics: (!self.topics.is_empty()).then(|| self.topics.join(",")),
+            settings: Vec::new(),
+        }
+    }
+}
+
+impl Destinations {
+    pub(super) fn flags(&self) -> DestinationFlags {
+        DestinationFlags {
+            settings: self.destination.clone(),
+            ..self.one.flags()
+        }
+    }
+}

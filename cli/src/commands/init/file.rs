@@ -1,0 +1,285 @@
+//! The configuration file that `outbox init` keeps or writes. It never contains a secret.
+
+use std::collections::BTreeMap;
+use std::fs::{DirBuilder, Permissions};
+use std::io::{self, Write};
+use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::path::{Path, PathBuf};
+
+use serde::Serialize;
+use tempfile::NamedTempFile;
+use toml::Value;
+
+use crate::config::{
+    DEFAULT_NAME, DestinationFlags, DestinationSettings, Overrides, Secret, Settings, StoreSettings,
+};
+use crate::exit::{Exit, Problem};
+
+/// The directory, beside the configuration file, for URLs that no variable holds.
+const SECRETS: &str = ".outbox-secrets";
+
+/// What happens to the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Action {
+    Created,
+    Replaced,
+    Unchanged,
+}
+
+/// The file after `init`.
+#[derive(Debug, Serialize)]
+pub struct Written {
+    pub path: String,
+    pub action: Action,
+    /// Environment variables that the new file refers to.
+    pub variables: Vec<String>,
+    /// Files with mode 0600 that were written for it.
+    pub secret_files: Vec<String>,
+}
+
+/// The settings to set up, and what happens to the file.
+pub struct Plan {
+    pub settings: Settings,
+    pub path: PathBuf,
+    action: Action,
+    /// The variables without the flags: what a later `outbox relay` sees.
+    environment: Overrides,
+}
+
+impl Plan {
+    /// Keeps a file that agrees with the flags. Changes nothing.
+    pub fn new(overrides: &Overrides, force: bool) -> Result<Self, Problem> {
+        let path = overrides.path();
+        let environment = Overrides {
+            flags: Vec::new(),
+            destinations: DestinationFlags::default(),
+            ..overrides.clone()
+        };
+        let plan = |settings, action| Self {
+            settings,
+            path: path.clone(),
+            action,
+            environment: environment.clone(),
+        };
+        let wanted = || {
+            Settings::load(&Overrides {
+                without_file: true,
+                ..overrides.clone()
+            })
+        };
+        let mut action = Action::Created;
+        if path.symlink_metadata().is_ok() {
+            let conflict = match Settings::load(&environment) {
+                Ok(existing) => match difference(&existing, overrides, wanted)? {
+                    None => return Ok(plan(existing, Action::Unchanged)),
+                    Some(difference) => format!("it exists, and {difference}"),
+                },
+                Err(problem) => format!("it exists, and init failed to {}", problem.text),
+            };
+            if !force {
+                let text = format!(
+                    "write {}: {conflict}. Hint: edit the file, replace it with --force, or write \
+                     another one with --config FILE",
+                    path.display()
+                );
+                return Err(Problem::new(Exit::Refused, text));
+            }
+            action = Action::Replaced;
+        }
+        let settings = wanted()?;
+        if settings.has_default_destination || !settings.origins.contains_key("store.url") {
+            let text = format!(
+                "write {}: it needs a store and a broker. Hint: run `outbox init --store \
+                 postgres://user@localhost/db --broker kafka://localhost:9092`",
+                path.display()
+            );
+            return Err(Problem::new(Exit::Usage, text));
+        }
+        tempfile::tempfile_in(directory(&path)).map_err(|error| unwritable(&path, &error))?;
+        Ok(plan(settings, action))
+    }
+
+    pub fn keeps_file(&self) -> bool {
+        self.action == Action::Unchanged
+    }
+
+    /// Writes the file and its secrets, unless the existing file is kept.
+    pub fn write(&self) -> Result<Written, Problem> {
+        let mut written = Written {
+            path: self.path.display().to_string(),
+            action: self.action,
+            variables: Vec::new(),
+            secret_files: Vec::new(),
+        };
+        if !self.keeps_file() {
+            let text = self.text(&mut written)?;
+            let replace = self.action == Action::Replaced;
+            save(&self.path, &text, 0o644, replace).map_err(|e| unwritable(&self.path, &e))?;
+        }
+        Ok(written)
+    }
+
+    /// Returns a warning if a variable would make a relay use other URLs than the new file has.
+    pub fn overridden(&self) -> Option<String> {
+        let (ours, relay) = (&self.settings, Settings::load(&self.environment).ok()?);
+        let broker = |settings| default_destination(settings).map(|d| d.broker().expose());
+        let key = if relay.store.url.expose() != ours.store.url.expose() {
+            "store.url".to_owned()
+        } else if relay.store.schema != ours.store.schema {
+            "store.schema".to_owned()
+        } else if broker(&relay) != broker(ours) {
+            format!("destination.{DEFAULT_NAME}.broker")
+        } else {
+            return None;
+        };
+        Some(format!(
+            "{} overrides {}. Hint: unset it before you start the relay",
+            relay.origins.get(&key)?,
+            self.path.display()
+        ))
+    }
+
+    fn text(&self, written: &mut Written) -> Result<String, Problem> {
+        let store = &self.settings.store;
+        let is_secret = store.url.masked_url() != store.url.expose();
+        let url = self.value(&store.url, is_secret, "store", written)?;
+        let mut text = format!(
+            "# Written by `outbox init`. `outbox config check` shows the effective settings.\n\n\
+             [store]\nurl = {url}\n"
+        );
+        if store.schema != StoreSettings::default().schema {
+            text += &format!("schema = {}\n", Value::from(store.schema.as_str()));
+        }
+        if let Some(default) = default_destination(&self.settings) {
+            let is_secret = default.broker_is_secret();
+            let broker = self.value(default.broker(), is_secret, "broker", written)?;
+            let patterns = default.destination.patterns.iter();
+            let topics = Value::Array(patterns.map(|p| p.as_str().into()).collect());
+            text += &format!(
+                "\n[[destination]]\nname = \"{DEFAULT_NAME}\"\ntopics = {topics}\nbroker = {broker}\n"
+            );
+        }
+        Ok(text)
+    }
+
+    /// Returns the TOML for a URL: the URL itself, or a reference to where it is kept.
+    fn value(
+        &self,
+        url: &Secret,
+        is_secret: bool,
+        what: &str,
+        written: &mut Written,
+    ) -> Result<String, Problem> {
+        let reference = |kind: &str, to: &str| format!("{{ {kind} = {} }}", Value::from(to));
+        if let Some(path) = url.file() {
+            return Ok(reference("file", &path.display().to_string()));
+        }
+        if !is_secret {
+            return Ok(Value::from(url.expose()).to_string());
+        }
+        if let Some(name) = variable_with(url.expose(), &self.environment.variables) {
+            written.variables.push(name.clone());
+            return Ok(reference("env", name));
+        }
+        let path = self.save_secret(what, url.expose());
+        let path = path.map_err(|e| unwritable(&directory(&self.path).join(SECRETS), &e))?;
+        let path = path.display().to_string();
+        written.secret_files.push(path.clone());
+        Ok(reference("file", &path))
+    }
+
+    fn save_secret(&self, what: &str, secret: &str) -> io::Result<PathBuf> {
+        // A relative path in the file starts at the relay's directory, not at the file's.
+        let secrets = match directory(&self.path) {
+            here if here == Path::new(".") => PathBuf::from(SECRETS),
+            elsewhere => std::path::absolute(elsewhere.join(SECRETS))?,
+        };
+        let mut builder = DirBuilder::new();
+        builder.recursive(true).mode(0o700).create(&secrets)?;
+        save(&secrets.join(".gitignore"), "*\n", 0o600, true)?;
+        let file = self.path.file_name().unwrap_or_default().display();
+        let path = secrets.join(format!("{file}.{what}"));
+        save(&path, &format!("{secret}\n"), 0o600, true)?;
+        Ok(path)
+    }
+}
+
+/// Describes the first flag that contradicts the existing file. `wanted` loads the flags alone.
+fn difference(
+    existing: &Settings,
+    overrides: &Overrides,
+    wanted: impl Fn() -> Result<Settings, Problem>,
+) -> Result<Option<String>, Problem> {
+    let differs = |flag: &str| Ok(Some(format!("{flag} differs from its setting")));
+    for (flag, key, text) in &overrides.flags {
+        let value = match *key {
+            "store.url" => existing.store.url.expose(),
+            _ => &existing.store.schema,
+        };
+        if value != text {
+            return differs(flag);
+        }
+    }
+    if existing.has_default_destination {
+        return Ok(Some("it has no [[destination]]".to_owned()));
+    }
+    let mut candidates: Vec<_> = existing.destinations.iter().collect();
+    if overrides.destinations.broker.is_some() {
+        let wanted = wanted()?;
+        let broker = default_destination(&wanted).map(|d| d.broker().expose());
+        candidates.retain(|d| Some(d.broker().expose()) == broker);
+        if candidates.is_empty() {
+            return differs("--broker");
+        }
+    }
+    if let Some(topics) = &overrides.destinations.topics {
+        let topics = || topics.split(',').map(str::trim).filter(|t| !t.is_empty());
+        let patterns = candidates.iter().map(|d| &d.destination.patterns);
+        let mut same = patterns.filter(|p| p.iter().map(|p| p.as_str()).eq(topics()));
+        if same.next().is_none() {
+            return differs("--topics");
+        }
+    }
+    Ok(None)
+}
+
+fn default_destination(settings: &Settings) -> Option<&DestinationSettings> {
+    let mut all = settings.destinations.iter();
+    all.find(|d| d.destination.name == DEFAULT_NAME)
+}
+
+/// Returns the name of a variable whose value is `value`.
+fn variable_with<'a>(value: &str, variables: &'a BTreeMap<String, String>) -> Option<&'a String> {
+    // Shells set `_` to the last argument of the previous command.
+    let holding = variables.iter().filter(|(n, v)| *v == value && *n != "_");
+    let is_unusual = |name: &&String| !["DATABASE_URL", "BROKER_URL"].contains(&name.as_str());
+    holding.map(|(name, _)| name).min_by_key(is_unusual)
+}
+
+fn directory(path: &Path) -> &Path {
+    let parent = path.parent().filter(|p| !p.as_os_str().is_empty());
+    parent.unwrap_or(Path::new("."))
+}
+
+/// Writes a file atomically. It never has wider permissions than `mode`.
+fn save(path: &Path, text: &str, mode: u32, replace: bool) -> io::Result<()> {
+    let mut file = NamedTempFile::new_in(directory(path))?;
+    file.write_all(text.as_bytes())?;
+    file.as_file()
+        .set_permissions(Permissions::from_mode(mode))?;
+    file.as_file().sync_all()?;
+    match replace {
+        true => file.persist(path)?,
+        false => file.persist_noclobber(path)?,
+    };
+    Ok(())
+}
+
+fn unwritable(path: &Path, error: &io::Error) -> Problem {
+    let text = format!(
+        "write {}: {error}. Hint: pass --config with a path in a writable directory",
+        path.display()
+    );
+    Problem::new(Exit::Config, text)
+}

@@ -1,0 +1,176 @@
+//! `outbox init`: from a database and a broker to a relay that is ready to start.
+//!
+//! Every check comes before the first change, and every step can be repeated.
+
+mod file;
+mod report;
+mod roles;
+mod test_message;
+
+use std::time::Duration;
+
+use outbox_core::{Admin, Destination};
+use outbox_operations::difference;
+
+use super::configured::configuration;
+use super::relay::refuse_new_name;
+use crate::args::Init;
+use crate::brokers;
+use crate::config::Settings;
+use crate::exit::{Exit, Problem};
+use crate::output::Output;
+use crate::store::{Backend, IfMissing, backend};
+use file::Plan;
+use report::Report;
+use roles::Roles;
+
+/// How long a broker may take to respond. A first connection can include DNS, TLS and a token.
+const BROKER_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Runs the command.
+pub async fn run(args: &Init, output: Output) -> Result<Exit, Problem> {
+    let plan = Plan::new(&crate::overrides()?, args.force)?;
+    let settings = &plan.settings;
+    settings.log_warnings();
+    let test_topic = test_message::topic(args, settings)?;
+    let store = backend(&settings.store)?;
+    let roles = Roles::inspect(&*store, args, &settings.store.schema);
+    let mut roles = match tokio::join!(roles, check_brokers(settings)) {
+        (Ok(roles), Ok(())) => roles,
+        (Err(problem), Ok(())) | (Ok(_), Err(problem)) => return Err(problem),
+        (Err(store), Err(broker)) => {
+            let text = format!("{}\nAlso failed to {}", store.text, broker.text);
+            return Err(Problem::new(store.exit, text));
+        }
+    };
+    // A schema that is missing or outdated cannot be read yet, so `set_up` checks again.
+    if let Ok(open) = store.open(IfMissing::Fail).await
+        && let Ok(stored) = open.admin.declared().await
+    {
+        refuse_conflict(&plan, &stored, args.force)?;
+    }
+
+    let mut report = Report::new(&plan);
+    match roles.as_ref().and_then(Roles::schema_script) {
+        Some(script) => report.superuser_script = Some(script),
+        None => set_up(args, &plan, &*store, roles.as_mut(), &mut report).await?,
+    }
+    if let Some(topic) = test_topic.filter(|_| report.ready) {
+        let open = store.open(IfMissing::Fail).await?;
+        report.test_messages = test_message::send(&topic, settings, &open).await?;
+    }
+    // After the test message, which may have created its topic.
+    report.warnings.extend(missing_topics(settings).await);
+    let exit = report.finish();
+    output.emit(&report, report::human)?;
+    Ok(exit)
+}
+
+async fn set_up(
+    args: &Init,
+    plan: &Plan,
+    store: &dyn Backend,
+    roles: Option<&mut Roles>,
+    report: &mut Report,
+) -> Result<(), Problem> {
+    if roles.as_ref().is_none_or(|roles| roles.can_migrate()) {
+        report.schema_version = Some(store.migrate(None).await?.0);
+    }
+    report.ready = true;
+    if let Some(roles) = roles {
+        let granted = roles.grant().await?;
+        report.ready = granted.login_can_relay;
+        report.superuser_script = granted.script;
+        report.owner = granted.owner;
+        report.grants = granted.grants;
+    }
+    if report.ready {
+        let open = store.open(IfMissing::Create).await?;
+        open.store.check().await?;
+        declare(plan, &*open.admin, args.force, &mut report.warnings).await?;
+    }
+    report.file = Some(plan.write()?);
+    report.warnings.extend(plan.overridden());
+    Ok(())
+}
+
+async fn check_brokers(settings: &Settings) -> Result<(), Problem> {
+    for destination in &settings.destinations {
+        brokers::check_within(destination, BROKER_TIMEOUT).await?;
+    }
+    Ok(())
+}
+
+/// Returns a warning for each topic that is listed by name and that its broker lacks.
+async fn missing_topics(settings: &Settings) -> Vec<String> {
+    let mut warnings = Vec::new();
+    for destination in &settings.destinations {
+        let patterns = destination.destination.patterns.iter();
+        for topic in patterns.map(|p| p.as_str()).filter(|p| !p.contains('*')) {
+            let expecting = destination.expecting(topic);
+            if let Err(problem) = brokers::check_within(&expecting, BROKER_TIMEOUT).await {
+                let cause = problem.text.split_once(": ").map(|(_, cause)| cause);
+                let cause = cause.unwrap_or(&problem.text);
+                warnings.push(format!("messages of topic {topic:?} will wait: {cause}"));
+            }
+        }
+    }
+    warnings
+}
+
+/// A new file must not redirect another relay's destination, or resend its messages elsewhere.
+fn refuse_conflict(plan: &Plan, stored: &[Destination], force: bool) -> Result<(), Problem> {
+    if plan.keeps_file() {
+        return refuse_new_name(&plan.settings, stored);
+    }
+    if force {
+        return Ok(());
+    }
+    for wanted in plan.settings.destinations.iter().map(|d| &d.destination) {
+        let name = &wanted.name;
+        let conflict = match stored.iter().find(|stored| stored.name == *name) {
+            Some(known) if wanted.changes(known).is_empty() => continue,
+            Some(known) => format!(
+                "the store already has it with other settings, and init would apply these changes: \
+                 {}",
+                wanted.changes(known).join("; ")
+            ),
+            None if stored.is_empty() => continue,
+            None => {
+                let names: Vec<_> = stored.iter().map(|d| format!("{:?}", d.name)).collect();
+                format!(
+                    "the store already has other destinations ({}), and a new one receives all \
+                     retained messages again",
+                    names.join(", ")
+                )
+            }
+        };
+        let text = format!(
+            "set up destination {name:?}: {conflict}. Hint: pass the existing relay's file with \
+             --config, or pass --force to continue"
+        );
+        return Err(Problem::new(Exit::Refused, text));
+    }
+    Ok(())
+}
+
+/// Declares the destinations, so that the store keeps their messages until a relay starts.
+async fn declare(
+    plan: &Plan,
+    admin: &dyn Admin,
+    force: bool,
+    warnings: &mut Vec<String>,
+) -> Result<(), Problem> {
+    let stored = admin.declared().await?;
+    refuse_conflict(plan, &stored, force)?;
+    let configured = plan.settings.destinations.iter();
+    let mut wanted: Vec<Destination> = configured.map(|d| d.destination.clone()).collect();
+    if plan.keeps_file() {
+        // The user's own edits take effect when a relay starts or reloads.
+        wanted.retain(|wanted| stored.iter().all(|known| known.name != wanted.name));
+        let differences = difference::find(admin, &configuration(&plan.settings)).await?;
+        let warning = |change| format!("a relay with this configuration will change {change}");
+        warnings.extend(differences.iter().map(warning));
+    }
+    Ok(admin.declare(&wanted).await?)
+}

@@ -1,0 +1,316 @@
+//! Grants the outbox's PostgreSQL roles, or writes the script with which a superuser does.
+
+use outbox_migrations::quote_identifier;
+use serde::Serialize;
+use sqlx::postgres::PgRow;
+use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
+
+use crate::args::Init;
+use crate::exit::{Exit, Problem};
+use crate::store::Backend;
+
+const WRITER: &str = "outbox_writer";
+const RELAY: &str = "outbox_relay";
+const OPERATOR: &str = "outbox_operator";
+const READER: &str = "outbox_reader";
+/// Owns the tables if a superuser created them.
+const OWNER: &str = "outbox_owner";
+
+const INSUFFICIENT_PRIVILEGE: &str = "42501";
+const UNDEFINED_OBJECT: &str = "42704";
+
+/// The connected login, and the schema `$1`.
+const FACTS: &str = "
+    select me.rolname::text as login, me.rolsuper as is_superuser,
+           current_database()::text as database, owner.rolname::text as owner,
+           coalesce(pg_has_role(owner.oid, 'usage'), false) as is_owner,
+           coalesce(owner.rolsuper, false) as owner_is_superuser,
+           n.oid is null and not has_database_privilege(current_database(), 'create') as needs_schema,
+           (select count(*) < 4 from pg_roles
+             where rolname in ('outbox_writer', 'outbox_relay', 'outbox_operator', 'outbox_reader'))
+               as lacks_roles
+      from pg_roles me
+      left join pg_namespace n on n.nspname::text = $1
+      left join pg_class c on c.relnamespace = n.oid and c.relname = '_migrations'
+      left join pg_roles owner on owner.oid = c.relowner
+     where me.rolname = current_user";
+
+/// Whether login `$1` has the privileges of role `$2` or `$3`. No row if it does not exist.
+const HAS_ROLE: &str = "
+    select exists (select from pg_roles r
+                    where r.rolname::text in ($2, $3) and pg_has_role(l.oid, r.oid, 'usage'))
+      from pg_roles l where l.rolname::text = $1";
+
+const CREATE_ROLES: &str = "\
+do $$
+declare
+    name text;
+begin
+    foreach name in array '{outbox_writer,outbox_relay,outbox_operator,outbox_reader}'::text[] loop
+        if to_regrole(name) is null then
+            execute format('create role %I nologin', name);
+        end if;
+    end loop;
+end
+$$;
+alter role outbox_relay set row_security = off;
+alter role outbox_relay set plan_cache_mode = force_custom_plan;
+alter role outbox_relay set default_transaction_isolation = 'read committed';
+";
+
+/// One role for one login.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Grant {
+    pub login: String,
+    pub role: &'static str,
+    /// `false` until a superuser has run the script.
+    pub granted: bool,
+}
+
+/// The result of [`Roles::grant`].
+pub struct Granted {
+    pub grants: Vec<Grant>,
+    /// The connected login, if it has every privilege as the owner or as a superuser.
+    pub owner: Option<String>,
+    pub login_can_relay: bool,
+    /// What is left for a superuser.
+    pub script: Option<String>,
+}
+
+struct Facts {
+    login: String,
+    is_superuser: bool,
+    database: String,
+    /// The owner of the tables; `None` before the first migration.
+    owner: Option<String>,
+    is_owner: bool,
+    owner_is_superuser: bool,
+    /// The schema is missing, and the login cannot create it.
+    needs_schema: bool,
+    lacks_roles: bool,
+}
+
+/// The roles of a PostgreSQL store.
+pub struct Roles {
+    connection: PgConnection,
+    schema: String,
+    facts: Facts,
+    /// What the flags ask for.
+    named: Vec<Grant>,
+}
+
+impl Roles {
+    /// Connects, and checks the logins that the flags name. Changes nothing. Returns `None` for a
+    /// store without roles.
+    pub async fn inspect(
+        store: &dyn Backend,
+        args: &Init,
+        schema: &str,
+    ) -> Result<Option<Self>, Problem> {
+        let named = named(args);
+        let Some(mut connection) = store.postgres_connection().await? else {
+            let text = "grant roles: a SQLite store has no logins. Hint: omit --writer, \
+                        --relay-login, --operator and --reader";
+            return match named.is_empty() {
+                true => Ok(None),
+                false => Err(Problem::new(Exit::Usage, text)),
+            };
+        };
+        let facts = facts(&mut connection, schema).await?;
+        if let Some(owner) = facts.owner.as_deref()
+            && facts.is_superuser
+            && !facts.owner_is_superuser
+            && owner != OWNER
+        {
+            let text = format!(
+                "set up schema {schema:?}: it belongs to {owner:?}, whose code would run with this \
+                 superuser's privileges. Hint: log in as {owner:?} with --store"
+            );
+            return Err(Problem::new(Exit::Refused, text));
+        }
+        for Grant { login, role, .. } in &named {
+            if has_role(&mut connection, login, role, "").await?.is_none() {
+                let text = format!(
+                    "grant {role} to {login:?}: this login does not exist. Hint: check the name, \
+                     or create it with `create role {} login password '…'`",
+                    quote_identifier(login)
+                );
+                return Err(Problem::new(Exit::NotFound, text));
+            }
+        }
+        Ok(Some(Self {
+            connection,
+            schema: schema.to_owned(),
+            facts,
+            named,
+        }))
+    }
+
+    /// Returns whether the schema is new, or belongs to the connected login.
+    pub fn can_migrate(&self) -> bool {
+        self.facts.owner.is_none() || self.facts.is_owner
+    }
+
+    /// Returns the script for a superuser if the login cannot create the schema.
+    pub fn schema_script(&self) -> Option<String> {
+        let create = format!(
+            "create schema if not exists {} authorization {};\n",
+            quote_identifier(&self.schema),
+            quote_identifier(&self.facts.login)
+        );
+        let script = || self.script(&create, &self.named);
+        self.facts.needs_schema.then(script)
+    }
+
+    /// Grants every role that the login is allowed to grant. The schema must exist.
+    pub async fn grant(&mut self) -> Result<Granted, Problem> {
+        self.facts = facts(&mut self.connection, &self.schema).await?;
+        let (login, owner) = (&self.facts.login, self.facts.owner.as_deref());
+        let mut grants = self.named.clone();
+        if !self.facts.is_owner {
+            let writer = grants.iter().all(|g| g.role != WRITER).then_some(WRITER);
+            for role in writer.into_iter().chain([RELAY, OPERATOR]) {
+                add(&mut grants, login, role);
+            }
+        }
+        for grant in &mut grants {
+            let owner = owner.unwrap_or_default();
+            let has = has_role(&mut self.connection, &grant.login, grant.role, owner).await?;
+            grant.granted = has == Some(true) || try_grant(&mut self.connection, grant).await?;
+        }
+        let pending: Vec<Grant> = grants.iter().filter(|g| !g.granted).cloned().collect();
+        let blocks_relay = |g: &Grant| g.login == *login && [RELAY, OPERATOR].contains(&g.role);
+        let is_left = self.facts.lacks_roles || !pending.is_empty();
+        Ok(Granted {
+            owner: self.facts.is_owner.then(|| login.clone()),
+            login_can_relay: !pending.iter().any(blocks_relay),
+            script: is_left.then(|| self.script(&self.give_privileges(), &pending)),
+            grants,
+        })
+    }
+
+    /// Returns the SQL that gives the roles their privileges on the schema.
+    fn give_privileges(&self) -> String {
+        let call = format!("select {}.give_rights();\n", quote_identifier(&self.schema));
+        match self.facts.owner.as_deref() {
+            Some(owner) if owner != OWNER => {
+                format!("set role {};\n{call}reset role;\n", quote_identifier(owner))
+            }
+            _ => call,
+        }
+    }
+
+    fn script(&self, schema_step: &str, grants: &[Grant]) -> String {
+        let database = &self.facts.database;
+        let mut script = format!("-- Run as a superuser in the database {database:?}.\nbegin;\n");
+        if self.facts.lacks_roles {
+            script += CREATE_ROLES;
+        }
+        script += schema_step;
+        for grant in grants {
+            script += &format!("{};\n", statement(grant));
+        }
+        script + "commit;\n"
+    }
+}
+
+fn named(args: &Init) -> Vec<Grant> {
+    // A relay declares its destinations, which takes the operator's role.
+    let flags = [
+        (&args.writer, WRITER),
+        (&args.relay_login, RELAY),
+        (&args.relay_login, OPERATOR),
+        (&args.operator, OPERATOR),
+        (&args.reader, READER),
+    ];
+    let mut grants = Vec::new();
+    for (logins, role) in flags {
+        for login in logins {
+            add(&mut grants, login, role);
+        }
+    }
+    grants
+}
+
+fn add(grants: &mut Vec<Grant>, login: &str, role: &'static str) {
+    let grant = Grant {
+        login: login.to_owned(),
+        role,
+        granted: false,
+    };
+    if !grants.contains(&grant) {
+        grants.push(grant);
+    }
+}
+
+fn statement(grant: &Grant) -> String {
+    format!("grant {} to {}", grant.role, quote_identifier(&grant.login))
+}
+
+/// Returns `false` if the role is missing, or the connected login may not grant it.
+async fn try_grant(connection: &mut PgConnection, grant: &Grant) -> Result<bool, Problem> {
+    let sql = sqlx::raw_sql(AssertSqlSafe(statement(grant)));
+    let Err(error) = sql.execute(connection).await else {
+        return Ok(true);
+    };
+    let code = error.as_database_error().and_then(|error| error.code());
+    match code.as_deref() {
+        Some(INSUFFICIENT_PRIVILEGE | UNDEFINED_OBJECT) => Ok(false),
+        _ => Err(failed(&statement(grant), &error)),
+    }
+}
+
+async fn has_role(
+    connection: &mut PgConnection,
+    login: &str,
+    role: &str,
+    owner: &str,
+) -> Result<Option<bool>, Problem> {
+    let row = fetch(connection, HAS_ROLE, &[login, role, owner]).await;
+    let has = row.and_then(|row| row.map(|row| row.try_get(0)).transpose());
+    has.map_err(|error| failed("read the roles", &error))
+}
+
+async fn facts(connection: &mut PgConnection, schema: &str) -> Result<Facts, Problem> {
+    let read = |row: Option<PgRow>| -> sqlx::Result<Facts> {
+        let row = row.ok_or(sqlx::Error::RowNotFound)?;
+        Ok(Facts {
+            login: row.try_get("login")?,
+            is_superuser: row.try_get("is_superuser")?,
+            database: row.try_get("database")?,
+            owner: row.try_get("owner")?,
+            is_owner: row.try_get("is_owner")?,
+            owner_is_superuser: row.try_get("owner_is_superuser")?,
+            needs_schema: row.try_get("needs_schema")?,
+            lacks_roles: row.try_get("lacks_roles")?,
+        })
+    };
+    let facts = fetch(connection, FACTS, &[schema]).await.and_then(read);
+    facts.map_err(|error| failed("read the login's privileges", &error))
+}
+
+/// Runs a catalog query. The transaction keeps it on one server connection behind a pooler.
+async fn fetch(
+    connection: &mut PgConnection,
+    sql: &'static str,
+    parameters: &[&str],
+) -> sqlx::Result<Option<PgRow>> {
+    let mut tx = connection.begin().await?;
+    let pin = sqlx::raw_sql("set local search_path = pg_catalog, pg_temp");
+    pin.execute(&mut *tx).await?;
+    let mut query = sqlx::query(sql).persistent(false);
+    for parameter in parameters {
+        query = query.bind(*parameter);
+    }
+    let row = query.fetch_optional(&mut *tx).await?;
+    tx.commit().await?;
+    Ok(row)
+}
+
+fn failed(what: &str, error: &sqlx::Error) -> Problem {
+    let exit = match error.as_database_error() {
+        Some(_) => Exit::Refused,
+        None => Exit::Unreachable,
+    };
+    Problem::new(exit, format!("{what}: {error}"))
+}
