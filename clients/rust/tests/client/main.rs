@@ -1,5 +1,8 @@
 //! Every feature of the crate, against real PostgreSQL and SQLite.
 
+use commitsend::relay::Admin;
+use commitsend::sqlx_postgres::{PostgresOptions, PostgresStore};
+
 mod manual;
 mod messages;
 mod support;
@@ -8,9 +11,24 @@ mod with_diesel_async;
 mod with_sqlx;
 mod with_tokio_postgres;
 
-/// The code of `docs/quickstart/rust.md`. `clients/conformance/test_rust.py` compares and runs it.
+/// The code of `docs/quickstart/rust.md`. `clients/conformance/test_rust.py` compares the two.
 #[expect(dead_code, reason = "only compiled here")]
 mod quickstart {
     mod consumer;
     mod producer;
+}
+
+/// Runs in its own thread, so that both synchronous and asynchronous tests can call it.
+fn migrate(url: &str) -> support::Outcome {
+    let options = PostgresOptions {
+        url: url.to_owned(),
+        ..PostgresOptions::default()
+    };
+    let thread = std::thread::spawn(|| -> support::Outcome {
+        tokio::runtime::Runtime::new()?.block_on(async {
+            PostgresStore::connect(options).await?.migrate().await?;
+            Ok(())
+        })
+    });
+    thread.join().expect("the migration does not panic")
 }

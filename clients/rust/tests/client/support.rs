@@ -34,10 +34,8 @@ impl Database {
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}dbname={name}");
         let database = Self { url, name, server };
-        let schema = std::fs::read_to_string("../schema.sql")?;
+        crate::migrate(&database.url)?;
         let mut conn = database.connect()?;
-        conn.batch_execute("set client_min_messages = warning")?;
-        conn.transaction(|conn| conn.batch_execute(&schema))?;
         conn.batch_execute("create table effect (); grant insert on effect to public")?;
         Ok(database)
     }
