@@ -500,3 +500,30 @@ async fn a_message_larger_than_its_topic_takes_fails_alone_and_holds_its_key() {
     assert_eq!(words, ["sent", "dead", "untried", "sent", "sent"]);
     assert_eq!(everything(&rig.source).await.len(), 3);
 }
+
+#[tokio::test]
+async fn tombstones_and_binary_keys_are_stored_as_in_kafka() {
+    let rig = rig();
+    let marked = |seq, payload, own: outbox_core::Message| Pending {
+        headers: Some(Arc::new(own.headers)),
+        ..message(seq, own.key.as_deref(), payload)
+    };
+    let tombstone = || outbox_core::Message::tombstone("t", "k");
+    let sent = vec![
+        marked(1, "", tombstone().binary_key(b"abc")),
+        message(2, Some("abc"), ""),
+        marked(3, "1", tombstone()),
+    ];
+    let answer = rig.broker.publish(&batch(1, sent)).await;
+    let words: Vec<_> = answer.outcomes.iter().map(word).collect();
+    assert_eq!(words, ["sent", "sent", "dead"]);
+    let records = everything(&rig.source).await;
+    let [deleted, empty] = &records[..] else {
+        panic!("{records:?}");
+    };
+    assert!(deleted.is_tombstone() && !empty.is_tombstone());
+    assert_eq!(
+        (&deleted.key, &deleted.partition),
+        (&empty.key, &empty.partition)
+    );
+}

@@ -282,3 +282,28 @@ async fn a_database_without_an_inbox_is_told() {
         .ended_with(3)
         .complained("store.url");
 }
+
+#[tokio::test]
+async fn redrive_keeps_a_tombstone_and_its_binary_key() {
+    let place = Place::new();
+    let file = place.path().join("billing.db");
+    let inbox = SqliteInbox::new(outbox_sqlite::pool(&file).await.expect("opens"));
+    inbox.migrate().await.expect("migrated");
+    let mut tombstone = record(FIRST, 7, b"");
+    tombstone.key = Some(b"\xff\x00"[..].into());
+    tombstone.mark_null_value(true);
+    let mut tx = inbox.begin().await.expect("begun");
+    let kept = inbox.dead_letter(&mut tx, "billing", &tombstone, 12, "no such account");
+    kept.await.expect("kept");
+    inbox.commit(tx).await.expect("committed");
+
+    let addresses = ["--store", "sqlite:billing.db", "--broker", "log:./log"];
+    let redrive = [&["dead", "redrive", "1"][..], &addresses].concat();
+    place.run(&redrive).ended_with(0);
+    let id = FIRST.to_string();
+    let found = place.run(&["log", "find", "--id", &id, "--dir", "log", "--json"]);
+    let found = found.ended_with(0).json();
+    let stored = &found["records"][0];
+    assert_eq!(stored["value"], json!(null), "{found}");
+    assert_eq!(stored["key"], json!({"hex": "ff00"}), "{found}");
+}

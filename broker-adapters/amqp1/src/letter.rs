@@ -221,6 +221,38 @@ mod tests {
     use super::*;
 
     #[test]
+    fn foreign_properties_become_headers() {
+        let received = |priority| {
+            let header = Header {
+                priority: Priority(priority),
+                ..Header::default()
+            };
+            let properties = Properties {
+                reply_to: Some("replies".to_owned()),
+                correlation_id: Some(MessageId::Ulong(42)),
+                ..Properties::default()
+            };
+            let message = Message::builder().header(header).properties(properties);
+            let message = message.body(Body::<Value>::Empty).build();
+            format!("{:?}", opened(message, "orders").headers)
+        };
+        let expected = r#"{"correlation-id": "42", "priority": "7", "reply-to": "replies"}"#;
+        assert_eq!(received(7), expected);
+        assert!(!received(4).contains("priority"), "4 is the default");
+    }
+
+    #[test]
+    fn raw_resend_keeps_its_id() {
+        let address = "amqp1://localhost?format=raw".parse().expect("an address");
+        let options = Options::of_address(&address).expect("valid options");
+        let mut message = outbox_broker_kit::testing::pending(1, "orders", None);
+        message.redelivery = 1;
+        let letter = Letter::of(&message, &options).expect("a letter");
+        let sent = letter.message.message.map_body(|_| Body::Empty);
+        assert_eq!(opened(sent, "orders").id, Some(message.id));
+    }
+
+    #[test]
     fn oversized_key_becomes_a_digest_only_for_service_bus() {
         let options = |address: &str| {
             Options::of_address(&address.parse().expect("an address")).expect("valid options")

@@ -1,5 +1,6 @@
 //! The adapter in front of a real ActiveMQ Classic.
 
+mod properties;
 mod stand;
 
 use async_trait::async_trait;
@@ -14,6 +15,7 @@ outbox_broker_kit::conformance! {
         bytes_headers_and_id_arrive_unchanged,
         what_a_writer_chooses_changes_no_delivery,
         a_structured_event_reads_back,
+        raw_format_adds_only_the_id,
         messages_of_a_key_keep_their_order,
         a_message_too_large_fails_alone,
         a_forbidden_place_holds_up_its_own_messages_only,
@@ -89,4 +91,11 @@ impl Stand for ClassicStand {
     async fn mend(&self, _topic: &str, _refusal: Refusal) {
         activemq::forbid(&self.0.node.get(), &[]).expect("allowed");
     }
+}
+
+#[test]
+fn valid_headers_become_properties_and_invalid_ones_fail_nothing() {
+    GROUND.run_among_others(async |stand: &ClassicStand| {
+        properties::headers_become_properties(stand, &stand.0, "queue://replies").await;
+    });
 }

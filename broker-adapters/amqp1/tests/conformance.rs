@@ -1,5 +1,6 @@
 //! The adapter in front of a real ActiveMQ Artemis.
 
+mod properties;
 mod stand;
 
 use async_trait::async_trait;
@@ -19,6 +20,7 @@ outbox_broker_kit::conformance! {
         bytes_headers_and_id_arrive_unchanged,
         what_a_writer_chooses_changes_no_delivery,
         a_structured_event_reads_back,
+        raw_format_adds_only_the_id,
         messages_of_a_key_keep_their_order,
         a_message_too_large_fails_alone,
         a_missing_place_holds_up_its_own_messages_only,
@@ -234,5 +236,12 @@ fn resend_passes_duplicate_detection() {
             .filter_map(|message| message.properties?.message_id)
             .collect();
         assert_eq!(ids, [id.to_string().into(), format!("{id}:1").into()]);
+    });
+}
+
+#[test]
+fn valid_headers_become_properties_and_invalid_ones_fail_nothing() {
+    GROUND.run_among_others(async |stand: &ArtemisStand| {
+        properties::headers_become_properties(stand, &stand.running, "replies").await;
     });
 }

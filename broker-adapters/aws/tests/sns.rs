@@ -132,6 +132,7 @@ outbox_broker_kit::conformance! {
         bytes_headers_and_id_arrive_unchanged,
         what_a_writer_chooses_changes_no_delivery,
         a_structured_event_reads_back,
+        raw_format_adds_only_the_id,
         a_message_too_large_fails_alone,
         a_certificate_of_another_name_is_refused,
         security_option_is_obeyed_or_rejected,

@@ -170,9 +170,17 @@ fn opened(line: &str) -> Opened {
     let headers: Vec<_> = headers.collect();
     let content_type = headers.iter().find(|(name, _)| name == "content-type");
     let content_type = content_type.map(|(_, value)| value.clone());
+    let id = headers.iter().find(|(name, _)| name == "webhook-id");
+    let id = id.and_then(|(_, id)| id.parse().ok());
     let own = headers.into_iter();
     let own = own.filter(|(name, _)| !OF_THE_REQUEST.contains(&name.as_str()));
-    Opened::of(own, content_type, body.expect("base64").into(), "ce-")
+    let mut opened = Opened::of(own, content_type, body.expect("base64").into(), "ce-");
+    // The raw format has no CloudEvents attributes.
+    if opened.topic.is_none() {
+        assert_eq!(opened.id, None);
+        opened.id = id;
+    }
+    opened
 }
 
 outbox_broker_kit::conformance! {
@@ -180,6 +188,7 @@ outbox_broker_kit::conformance! {
         bytes_headers_and_id_arrive_unchanged,
         what_a_writer_chooses_changes_no_delivery,
         a_structured_event_reads_back,
+        raw_format_adds_only_the_id,
         messages_of_a_key_keep_their_order,
         a_message_too_large_fails_alone,
         a_missing_place_holds_up_its_own_messages_only,

@@ -1,7 +1,9 @@
 //! The adapter in front of Apache Kafka.
 
+mod formats;
 mod illegal;
 mod limits;
+mod long_debezium;
 mod looking;
 mod oauth;
 mod stand;
@@ -23,6 +25,7 @@ outbox_broker_kit::conformance! {
         bytes_headers_and_id_arrive_unchanged,
         what_a_writer_chooses_changes_no_delivery,
         a_structured_event_reads_back,
+        raw_format_adds_only_the_id,
         messages_of_a_key_keep_their_order,
         a_message_too_large_fails_alone,
         a_missing_place_holds_up_its_own_messages_only,
@@ -211,4 +214,19 @@ fn who_looks_sees_every_record_and_since_when_a_topic_is_whole() {
 #[test]
 fn who_cannot_look_is_told_why() {
     GROUND.run("unseen", looking::who_cannot_look_is_told_why);
+}
+
+#[test]
+fn tombstones_and_binary_keys_in_every_format() {
+    GROUND.run_among_others(formats::tombstones_and_binary_keys_in_every_format);
+}
+
+#[test]
+fn consumer_sees_tombstones_and_binary_keys() {
+    GROUND.run_among_others(formats::consumer_sees_tombstones_and_binary_keys);
+}
+
+#[test]
+fn id_header_counts_only_in_the_debezium_format() {
+    GROUND.run_among_others(formats::id_header_counts_only_in_the_debezium_format);
 }

@@ -1,5 +1,6 @@
 //! The same with `exactly_once = true`, seen by a reader of what is committed.
 
+mod formats;
 mod illegal;
 mod looking;
 mod policy;
@@ -87,4 +88,9 @@ fn many_that_are_too_large_hold_up_no_others() {
 #[test]
 fn who_looks_sees_every_record_and_since_when_a_topic_is_whole() {
     GROUND.run("seen", looking::every_record_is_seen);
+}
+
+#[test]
+fn tombstones_and_binary_keys_in_every_format() {
+    GROUND.run_among_others(formats::tombstones_and_binary_keys_in_every_format);
 }

@@ -111,7 +111,12 @@ fn opened(message: Message<Body<Value>>) -> Opened {
     let data = message.body.try_into_data().expect("bytes");
     let payload: Vec<u8> = data.flat_map(|part| part.into_vec()).collect();
     let content_type = properties.content_type.map(|symbol| symbol.0);
-    let opened = Opened::of(headers, content_type, payload.into(), "cloudEvents_");
+    let mut opened = Opened::of(headers, content_type, payload.into(), "cloudEvents_");
+    // The raw format has the id and the key only as properties.
+    if let (None, Some(MessageId::String(id))) = (opened.id, &properties.message_id) {
+        assert_eq!(properties.subject, None);
+        (opened.id, opened.key) = (id.parse().ok(), properties.group_id.clone());
+    }
     let id = opened.id.map(|id| MessageId::String(id.to_string()));
     assert_eq!(properties.message_id, id);
     assert_eq!(properties.group_id, opened.key);

@@ -165,7 +165,13 @@ impl Stand for PubsubStand {
             let data = BASE64.decode(stored.data.unwrap_or_default());
             let data = data.expect("base64").into();
             let opened = Opened::of(attributes, content_type, data, "ce-");
-            assert_eq!(stored.ordering_key, opened.key.clone().unwrap_or_default());
+            match opened.topic {
+                Some(_) => assert_eq!(stored.ordering_key, opened.key.clone().unwrap_or_default()),
+                None => assert_eq!(
+                    opened.content_type, None,
+                    "the raw format adds no attribute"
+                ),
+            }
             opened
         });
         opened.collect()

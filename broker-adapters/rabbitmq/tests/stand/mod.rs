@@ -267,5 +267,11 @@ fn opened(delivery: lapin::message::Delivery) -> Opened {
     });
     let content_type = properties.content_type().as_ref();
     let content_type = content_type.map(ToString::to_string);
-    Opened::of(headers, content_type, delivery.data.into(), "cloudEvents:")
+    let mut opened = Opened::of(headers, content_type, delivery.data.into(), "cloudEvents:");
+    // The raw format has the id only as a property.
+    if let (None, Some(id)) = (opened.id, properties.message_id()) {
+        assert_eq!((properties.kind(), properties.timestamp()), (&None, &None));
+        opened.id = id.as_str().parse().ok();
+    }
+    opened
 }

@@ -9,6 +9,7 @@ outbox_broker_kit::conformance! {
         bytes_headers_and_id_arrive_unchanged,
         what_a_writer_chooses_changes_no_delivery,
         a_structured_event_reads_back,
+        raw_format_adds_only_the_id,
         messages_of_a_key_keep_their_order,
         a_message_too_large_fails_alone,
         a_forbidden_place_holds_up_its_own_messages_only,

@@ -94,6 +94,8 @@ fn opened(log: &mut Bytes) -> Opened {
     let properties = String::from_utf8(properties).expect("text");
     let properties = properties.split('\u{2}').filter(|pair| !pair.is_empty());
     let properties = properties.map(|pair| pair.split_once('\u{1}').expect("name and value"));
+    let id = properties.clone().find(|(name, _)| *name == "UNIQ_KEY");
+    let id = id.and_then(|(_, id)| id.parse().ok());
     // Those in capitals are RocketMQ's own.
     let own =
         |name: &str| name.starts_with("__") || !name.contains(|c: char| c.is_ascii_lowercase());
@@ -105,5 +107,11 @@ fn opened(log: &mut Bytes) -> Opened {
         Some(_) => Bytes::new(),
         None => body,
     };
-    Opened::of(headers, content_type, body, "CE_")
+    let mut opened = Opened::of(headers, content_type, body, "CE_");
+    // The raw format has only the native message id.
+    if opened.topic.is_none() {
+        assert_eq!((opened.id, &opened.content_type), (None, &None));
+        opened.id = id;
+    }
+    opened
 }
