@@ -142,7 +142,9 @@ def test_session_cannot_commit_or_roll_back_on_its_own(engine, name, effects, de
 
 def test_psycopg_rollback_is_a_failed_attempt(database, name, dead):
     def handler(received, tx):
-        raise psycopg.Rollback
+        if received.attempt == 1:
+            raise psycopg.Rollback
+        tx.execute("rollback")
 
     MemoryConsumer(name, handler, database, [message()]).run()
     assert [attempts for attempts, _ in dead()] == [2]

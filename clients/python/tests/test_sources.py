@@ -142,6 +142,7 @@ def test_kafka_pauses_a_stuck_partition_and_never_commits_past_it(producer, brok
         stuck = source._partitions["t", 0]
         poll_until(lambda: stuck.paused)
         assert len(stuck.unfinished) == 10
+        poll_until(lambda: source.waiting == 30)
 
         producer.produce("t", None, key=b"b", partition=1)
         producer.produce("t", b"unfinished", partition=0)

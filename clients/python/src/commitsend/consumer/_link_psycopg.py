@@ -30,8 +30,9 @@ def with_defaults(url: str, options: Mapping[str, Any]) -> dict[str, Any]:
             "invalid database URL. Hint: write postgres://USER:PASSWORD@HOST:PORT/DATABASE"
         ) from None
     timeouts = {name: value for name, value in _TIMEOUTS.items() if name not in in_url}
-    # Prepared statements do not work behind every transaction pooler.
-    return {**timeouts, "prepare_threshold": None, **options}
+    # Prepared statements do not work behind every transaction pooler. Autocommit reveals a
+    # handler that ends its transaction by SQL, because no new one begins implicitly.
+    return {**timeouts, "prepare_threshold": None, **options, "autocommit": True}
 
 
 class PsycopgLink:
