@@ -100,10 +100,13 @@ impl RabbitQueue {
                 return Err(SourceError::Outage(text));
             };
             let delivery = next.map_err(|error| self.outage(&error))?;
-            deliveries.push(Delivery {
-                tag: delivery.acker.clone(),
-                message: opened(delivery, &self.name),
-            });
+            // Only on request, because other producers' messages have the queue's name as topic.
+            let is_raw = self.options.format.is_raw();
+            let routing_key = is_raw.then(|| delivery.routing_key.to_string());
+            let tag = delivery.acker.clone();
+            let mut message = opened(delivery, &self.name);
+            message.topic = message.topic.or(routing_key);
+            deliveries.push(Delivery { tag, message });
         }
         Ok(deliveries)
     }

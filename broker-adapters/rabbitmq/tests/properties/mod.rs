@@ -5,15 +5,17 @@ use std::sync::Arc;
 use chrono::{TimeDelta, Utc};
 use lapin::BasicProperties;
 use lapin::options::BasicGetOptions;
+use outbox_broker_kit::Address;
 use outbox_broker_kit::conformance::cases::created;
 use outbox_broker_kit::conformance::consuming::{Inbox, applied, consumer};
-use outbox_broker_kit::conformance::{Relay, Stand};
+use outbox_broker_kit::conformance::{PASSWORD, Relay, Stand};
 use outbox_broker_kit::testing::pending;
 use outbox_core::{KEY_ENCODING_HEADER, Pending, TOMBSTONE_HEADER};
+use outbox_rabbitmq::ADAPTER;
 use tokio_util::sync::CancellationToken;
 
 use crate::GROUND;
-use crate::stand::RabbitStand;
+use crate::stand::{EVENTS, RabbitStand, Way};
 
 fn message(topic: &str, seq: i64, headers: &[(&str, &str)], expires_in: TimeDelta) -> Pending {
     let headers = headers
@@ -118,5 +120,43 @@ fn consumer_sees_foreign_properties_tombstones_and_binary_keys() {
         seen.sort();
         let headers = r#"{"correlation-id": "c-1", "priority": "7", "reply-to": "replies"}"#;
         assert_eq!(seen, ["Some([255, 0])", headers]);
+    });
+}
+
+#[test]
+fn raw_consumer_gets_the_id_and_the_routing_key_as_topic() {
+    GROUND.run_among_others(async |stand: &RabbitStand| {
+        let stand = stand.by(Way::Topics);
+        let queue = created(&stand, "billing").await;
+        let (_connection, channel) = stand.channel().await;
+        let (name, exchange, topic) = (queue.as_str().into(), EVENTS.into(), "raw.placed");
+        let bound = channel.queue_bind(
+            name,
+            exchange,
+            topic.into(),
+            Default::default(),
+            Default::default(),
+        );
+        bound.await.expect("a binding");
+        let raw = |address: Address| {
+            let address = address.with_options([("format".to_owned(), "raw".to_owned())]);
+            address.expect("one option")
+        };
+        let endpoint = (ADAPTER.configure)(&raw(stand.address(PASSWORD))).expect("valid");
+        let relay = Relay::new(endpoint.broker().await.expect("a broker"), 1);
+        let sent = pending(1, topic, None);
+        assert_eq!(relay.send(vec![sent.clone()]).await, []);
+
+        let (inbox, stop) = (Inbox::new(), CancellationToken::new());
+        let consumer = consumer(&stand, &raw(stand.source_address(&queue)), &inbox).await;
+        let consumer = consumer.on(topic, async |record, mut tx| {
+            tx.push((format!("{:?}", record.id), 0));
+            Ok(())
+        });
+        let running = tokio::spawn(consumer.run(stop.clone()));
+        applied(&inbox, 1).await;
+        stop.cancel();
+        running.await.expect("no panic").expect("it stops");
+        assert_eq!(inbox.effects(), [(format!("Some({})", sent.id), 0)]);
     });
 }
