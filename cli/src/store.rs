@@ -117,6 +117,11 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
+    /// Opens the store if it is PostgreSQL.
+    async fn postgres(&self) -> Result<Option<outbox_postgres::PostgresStore>, Problem> {
+        Ok(None)
+    }
+
     /// Returns whether the store does not exist yet and a relay would create it.
     fn is_to_be_made(&self) -> bool {
         false

@@ -14,6 +14,7 @@
 //! - `recovery`: messages that were committed below a cursor. `charset`: foreign text.
 //! - `standbys`, `standby_wait`: a page waits for standbys; `wal`: which WAL functions work.
 //! - `prepared`: messages that are enqueued once a service elsewhere has committed.
+//! - [`capture`]: a trigger that copies the inserts of an existing outbox table.
 //! - `sql`: every statement, one file each.
 //! - [`PostgresInbox`]: the consumer's side.
 //!
@@ -22,6 +23,7 @@
 mod admin;
 mod applied;
 mod bell;
+pub mod capture;
 mod charset;
 mod connect;
 mod dead_letters;

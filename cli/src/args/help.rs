@@ -7,7 +7,10 @@ use super::Command;
 
 /// The headings of `outbox --help`, with their commands. Every command must be in one group.
 const GROUPS: &[(&str, &[&str])] = &[
-    ("Set up", &["init", "migrate", "config", "completions"]),
+    (
+        "Set up",
+        &["init", "migrate", "capture", "config", "completions"],
+    ),
     ("Run", &["relay", "send", "destination", "demo"]),
     ("Inspect", &["status", "doctor", "health", "audit"]),
     (
@@ -35,6 +38,10 @@ const EXAMPLES: &[&str] = &[
     "outbox adopt --yes",
     "outbox audit --since 24h",
     "outbox broker --data-dir ./outbox-data/log --listen 127.0.0.1:9092",
+    "outbox capture outboxevent --preset debezium --dry-run",
+    "outbox capture cap.published --preset cap --backfill",
+    "outbox capture events --topic 'orders.{type}' --payload body --key order_id --id id",
+    "outbox capture events --remove",
     "outbox completions bash",
     "outbox config check",
     "outbox config check --connect",

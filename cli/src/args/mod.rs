@@ -10,12 +10,14 @@ use crate::config::{DestinationFlags, Overrides};
 use crate::input::Charset;
 use crate::time::Moment;
 
+mod capture;
 mod dead;
 mod help;
 mod init;
 mod operate;
 mod remote;
 
+pub use capture::{Capture, CapturePreset};
 pub use dead::{
     Dead, DeadEdit, DeadFilter, DeadMessages, DeadResend, DeadSelection, LetterFilter,
     LetterSelection, Letters, LettersList, Redrive,
@@ -82,6 +84,8 @@ pub enum Command {
     Publisher(Publisher),
     /// Create or upgrade the database schema
     Migrate(Migrate),
+    /// Copy each insert into an existing outbox table (Debezium, CAP, ...) to this outbox
+    Capture(Box<Capture>),
     /// Enqueue messages from a JSON or CSV file; a repeated run resumes where it stopped
     Send(Send),
     /// Show the backlog, throughput and failures of each destination

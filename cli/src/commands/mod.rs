@@ -4,6 +4,7 @@ mod adopt;
 mod ask;
 mod audit;
 mod broker;
+mod capture;
 mod completions;
 mod config_check;
 mod configured;
@@ -55,6 +56,7 @@ pub async fn run(command: &Command, settings: &Settings, output: Output) -> Resu
         Command::Group(args) => group::run(args, settings, output).await,
         Command::Publisher(args) => publisher::run(args, settings, output).await,
         Command::Migrate(args) => migrate::run(args, settings, output).await,
+        Command::Capture(args) => capture::run(args, settings, output).await,
         Command::Send(args) => send::run(args, &settings.store, output).await,
         Command::Status => status::run(&*admin(settings).await?, output).await,
         Command::Dead(Dead::Messages(dead)) => {

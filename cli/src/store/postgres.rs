@@ -91,6 +91,10 @@ impl Backend for Postgres {
         Ok(Some(connector.connect().await?.0))
     }
 
+    async fn postgres(&self) -> Result<Option<PostgresStore>, Problem> {
+        self.connect().await.map(Some)
+    }
+
     fn has_schemas(&self) -> bool {
         true
     }

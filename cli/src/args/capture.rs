@@ -1,0 +1,82 @@
+//! The arguments of `outbox capture`.
+
+use clap::{Args, ValueEnum};
+
+/// `outbox capture`
+#[derive(Debug, Args)]
+pub struct Capture {
+    /// The existing outbox table, as in SQL: outboxevent, cap.published or '"Shop"."Outbox"'
+    pub table: String,
+    /// Use the column map of a well-known table; other flags override its parts
+    #[arg(long, value_name = "NAME")]
+    pub preset: Option<CapturePreset>,
+    /// Topic: text with optional {column} placeholders, such as 'orders.{type}'
+    #[arg(long, value_name = "TEMPLATE", required_unless_present_any = ["preset", "remove"])]
+    pub topic: Option<String>,
+    /// Use the topic TO where --topic gives FROM; repeatable
+    #[arg(long, value_name = "FROM=TO", value_parser = pair)]
+    pub topic_map: Vec<(String, String)>,
+    /// Column or template that holds the payload
+    #[arg(long, value_name = "COLUMN", required_unless_present_any = ["preset", "remove"])]
+    pub payload: Option<String>,
+    /// Column or template that holds the key; COLUMN/a/b for a field of its JSON
+    #[arg(long, value_name = "COLUMN")]
+    pub key: Option<String>,
+    /// Column or template that holds the ID; a value that is not a UUID gives a stable UUID
+    #[arg(long, value_name = "COLUMN")]
+    pub id: Option<String>,
+    /// Content type [default: from the type of the payload column]
+    #[arg(long, value_name = "TEMPLATE")]
+    pub content_type: Option<String>,
+    /// Add a header, such as 'type={type}'; repeatable
+    #[arg(long, value_name = "NAME=TEMPLATE", value_parser = pair)]
+    pub header: Vec<(String, String)>,
+    /// Column that holds headers as a JSON object
+    #[arg(long, value_name = "COLUMN")]
+    pub headers_from: Option<String>,
+    /// Copy only the rows that satisfy this SQL condition
+    #[arg(long = "where", value_name = "SQL")]
+    pub filter: Option<String>,
+    /// Also copy the unsent rows that the table already holds, once
+    #[arg(long)]
+    pub backfill: bool,
+    /// With --backfill: the SQL condition for unsent rows [default: the preset's]
+    #[arg(long, value_name = "SQL", requires = "backfill")]
+    pub unsent: Option<String>,
+    /// With --backfill: the columns that order the rows [default: the preset's, or an integer
+    /// primary key]
+    #[arg(
+        long,
+        value_name = "COLUMNS",
+        requires = "backfill",
+        value_delimiter = ','
+    )]
+    pub order_by: Vec<String>,
+    /// As a superuser, continue although this role owns the table and could gain your privileges
+    #[arg(long, value_name = "ROLE")]
+    pub trust_owner: Option<String>,
+    /// Stop capturing: drop the trigger and its function
+    #[arg(long, conflicts_with_all = [
+        "preset", "topic", "topic_map", "payload", "key", "id", "content_type", "header",
+        "headers_from", "filter", "backfill", "unsent", "order_by",
+    ])]
+    pub remove: bool,
+    /// Check everything and print the SQL, without changing anything
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// The values of `--preset`.
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum CapturePreset {
+    Debezium,
+    Cap,
+    SpringModulith,
+}
+
+fn pair(text: &str) -> Result<(String, String), &'static str> {
+    let (name, value) = text
+        .split_once('=')
+        .ok_or("expected two parts joined by =")?;
+    Ok((name.to_owned(), value.to_owned()))
+}
