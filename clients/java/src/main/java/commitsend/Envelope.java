@@ -1,0 +1,141 @@
+package commitsend;
+
+import java.nio.charset.StandardCharsets;
+import java.time.Instant;
+import java.time.OffsetDateTime;
+import java.time.format.DateTimeParseException;
+import java.util.Arrays;
+import java.util.Base64;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.UUID;
+import tools.jackson.core.JsonParser;
+import tools.jackson.core.JsonToken;
+
+/**
+ * A broker message without its CloudEvents envelope, in binary or structured format. The source
+ * completes the fields from what the broker provides, and they do not change after that.
+ */
+final class Envelope {
+  final Map<String, byte[]> rawHeaders;
+  final Map<String, String> headers = new LinkedHashMap<>();
+  UUID id;
+  String topic;
+  byte[] key;
+  byte[] payload;
+  String contentType;
+  Instant time;
+  boolean tombstone;
+  int partition;
+  long offset;
+
+  /** {@code prefix} marks attributes in this broker's headers. {@code idHeader} may be null. */
+  Envelope(
+      Map<String, byte[]> raw, String contentType, byte[] payload, String prefix, String idHeader) {
+    this.rawHeaders = raw;
+    this.contentType = contentType;
+    this.payload = payload;
+    raw.forEach(
+        (name, value) -> {
+          if (name.startsWith(prefix)) {
+            setAttribute(name.substring(prefix.length()), text(value));
+          } else if (!name.equals("content-type")) {
+            headers.put(name, text(value));
+          }
+        });
+    if (contentType != null && contentType.startsWith("application/cloudevents+json")) {
+      openDocument();
+    }
+    headers.remove("ce_type", topic);
+    headers.remove("ce_source", "outbox");
+    UUID named = idHeader == null ? null : Ids.ofHeader(raw.get(idHeader));
+    id = named != null ? named : id;
+    tombstone = this.payload.length == 0 && "true".equals(headers.get(Message.TOMBSTONE));
+  }
+
+  static String text(byte[] value) {
+    return value == null ? "" : new String(value, StandardCharsets.UTF_8);
+  }
+
+  /** Returns the approximate memory use in bytes. */
+  long size() {
+    long size = payload.length + (key == null ? 0 : key.length);
+    for (var header : rawHeaders.entrySet()) {
+      byte[] value = header.getValue();
+      size += 100 + header.getKey().length() + (value == null ? 0 : 2L * value.length);
+    }
+    return size;
+  }
+
+  private void setAttribute(String name, String value) {
+    switch (name) {
+      case "id" -> {
+        id = Ids.parse(value);
+        if (id == null) {
+          headers.put("ce_id", value);
+        }
+      }
+      case "time" -> {
+        try {
+          time = OffsetDateTime.parse(value).toInstant();
+        } catch (DateTimeParseException e) {
+          headers.put("ce_time", value);
+        }
+      }
+      case "topic" -> topic = value;
+      case "partitionkey" -> key = value.getBytes(StandardCharsets.UTF_8);
+      case "specversion" -> {}
+      default -> headers.put("ce_" + name, value);
+    }
+  }
+
+  /** An unreadable document stays the payload, so the handler or the dead letter shows it. */
+  private void openDocument() {
+    var attributes = new LinkedHashMap<String, String>();
+    byte[] data = null;
+    try (JsonParser parser = Json.parser(payload)) {
+      if (parser.nextToken() != JsonToken.START_OBJECT) {
+        return;
+      }
+      parser.nextToken();
+      while (parser.currentToken() == JsonToken.PROPERTY_NAME) {
+        String name = parser.currentName();
+        JsonToken kind = parser.nextToken();
+        if (kind == JsonToken.VALUE_NULL) {
+          parser.nextToken();
+        } else if (name.equals("data")) {
+          data = rawValue(parser);
+        } else if (kind == JsonToken.VALUE_STRING) {
+          attributes.put(name, parser.getString());
+          parser.nextToken();
+        } else {
+          attributes.put(name, text(rawValue(parser)));
+        }
+      }
+      if (parser.nextToken() != null) {
+        return;
+      }
+      String base64 = attributes.remove("data_base64");
+      if (data == null) {
+        data = base64 == null ? new byte[0] : Base64.getDecoder().decode(base64);
+      }
+    } catch (RuntimeException e) {
+      return;
+    }
+    payload = data;
+    contentType = attributes.remove("datacontenttype");
+    attributes.forEach(this::setAttribute);
+  }
+
+  /** Returns the exact bytes of the current value, and advances to the token after it. */
+  private byte[] rawValue(JsonParser parser) {
+    int start = (int) parser.currentTokenLocation().getByteOffset();
+    parser.skipChildren();
+    parser.nextToken();
+    int end = (int) parser.currentTokenLocation().getByteOffset();
+    while (", \t\r\n".indexOf(payload[end - 1]) >= 0) {
+      end--;
+    }
+    return Arrays.copyOfRange(payload, start, end);
+  }
+}

@@ -1,0 +1,36 @@
+package commitsend;
+
+import java.sql.SQLException;
+import java.util.Objects;
+import java.util.stream.Stream;
+
+/** Inspects exceptions, which frameworks often wrap several times. */
+final class Errors {
+  private Errors() {}
+
+  static Stream<Throwable> causes(Throwable error) {
+    // The limit ends a cyclic chain.
+    return Stream.iterate(error, Objects::nonNull, Throwable::getCause).limit(20);
+  }
+
+  static Stream<String> sqlStates(Throwable error) {
+    return causes(error)
+        .map(cause -> cause instanceof SQLException e ? e.getSQLState() : null)
+        .filter(Objects::nonNull);
+  }
+
+  static boolean hasOutageState(Throwable error) {
+    return sqlStates(error).anyMatch(state -> state.matches("08...|53...|57P..|25006"));
+  }
+
+  /** Returns the error and those of its causes that add information. */
+  static String describe(Throwable error) {
+    var text = new StringBuilder(error.toString());
+    for (Throwable cause : causes(error).skip(1).toList()) {
+      if (text.indexOf(Objects.toString(cause.getMessage(), cause.toString())) < 0) {
+        text.append("; caused by ").append(cause);
+      }
+    }
+    return text.toString();
+  }
+}

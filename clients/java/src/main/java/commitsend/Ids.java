@@ -1,0 +1,71 @@
+package commitsend;
+
+import java.nio.ByteBuffer;
+import java.nio.charset.StandardCharsets;
+import java.security.MessageDigest;
+import java.security.NoSuchAlgorithmException;
+import java.util.UUID;
+import java.util.regex.Pattern;
+import org.apache.kafka.common.header.Header;
+
+/** Message ids. They must match the Rust consumer's, because both may share one inbox. */
+final class Ids {
+  private static final UUID POSITIONS = UUID.fromString("8f1f53b4-91d3-5f7e-a1d2-6c1b7c0e42aa");
+  private static final UUID AMQP_IDS = UUID.fromString("3c1e0d62-7a4f-5b8e-9d17-52c8e06b41fa");
+  private static final boolean HAS_KAFKA = Classpath.has("org.apache.kafka.common.header.Header");
+  private static final String HYPHENATED = "\\p{XDigit}{8}(?:-\\p{XDigit}{4}){3}-\\p{XDigit}{12}";
+  private static final Pattern FORMATS =
+      Pattern.compile("\\p{XDigit}{32}|(?:urn:uuid:)?" + HYPHENATED + "|\\{" + HYPHENATED + "}");
+
+  private Ids() {}
+
+  /** Returns null for an invalid UUID. {@code UUID.fromString} would accept "1-2-3-4-5". */
+  static UUID parse(String text) {
+    if (text == null || !FORMATS.matcher(text).matches()) {
+      return null;
+    }
+    String hex = text.replaceAll("urn:uuid:|[-{}]", "");
+    return new UUID(
+        Long.parseUnsignedLong(hex, 0, 16, 16), Long.parseUnsignedLong(hex, 16, 32, 16));
+  }
+
+  static UUID ofHeader(Object value) {
+    if (HAS_KAFKA && value instanceof Header header) {
+      return ofHeader(header.value());
+    }
+    return parse(
+        value instanceof byte[] bytes
+            ? new String(bytes, StandardCharsets.UTF_8)
+            : String.valueOf(value));
+  }
+
+  static UUID ofPosition(String topic, int partition, long offset) {
+    return version5(POSITIONS, topic + "\n" + partition + "\n" + offset);
+  }
+
+  static UUID ofAmqpMessageId(String queue, String messageId) {
+    if (messageId == null) {
+      return UUID.randomUUID();
+    }
+    UUID id = parse(messageId);
+    return id != null ? id : version5(AMQP_IDS, queue + "\n" + messageId);
+  }
+
+  private static UUID version5(UUID namespace, String name) {
+    MessageDigest sha1;
+    try {
+      sha1 = MessageDigest.getInstance("SHA-1");
+    } catch (NoSuchAlgorithmException e) {
+      throw new IllegalStateException("this JVM has no SHA-1", e);
+    }
+    sha1.update(
+        ByteBuffer.allocate(16)
+            .putLong(namespace.getMostSignificantBits())
+            .putLong(namespace.getLeastSignificantBits())
+            .array());
+    ByteBuffer hash = ByteBuffer.wrap(sha1.digest(name.getBytes(StandardCharsets.UTF_8)));
+    long high = (hash.getLong() & ~0xf000L) | 0x5000L;
+    long low = (hash.getLong() & (-1L >>> 2)) | Long.MIN_VALUE;
+    return new UUID(high, low);
+  }
+}

@@ -1,0 +1,50 @@
+package commitsend;
+
+import java.io.StringWriter;
+import java.util.Map;
+import tools.jackson.core.JsonGenerator;
+import tools.jackson.core.JsonParser;
+import tools.jackson.core.ObjectReadContext;
+import tools.jackson.core.ObjectWriteContext;
+import tools.jackson.core.json.JsonFactory;
+
+/** JSON that the library itself reads and writes, independent of the user's serializer. */
+final class Json {
+  /** Creates its mapper on first use, so an application with its own serializer never loads it. */
+  static final JsonSerializer DEFAULT =
+      new JsonSerializer() {
+        @Override
+        public byte[] serialize(Object value) {
+          return new Jackson3Serializer().serialize(value);
+        }
+
+        @Override
+        public <T> T deserialize(byte[] json, Class<T> type) {
+          return new Jackson3Serializer().deserialize(json, type);
+        }
+      };
+
+  private static final JsonFactory FACTORY = new JsonFactory();
+
+  private Json() {}
+
+  static JsonParser parser(byte[] json) {
+    return FACTORY.createParser(ObjectReadContext.empty(), json);
+  }
+
+  static String object(Map<String, String> members) {
+    var out = new StringWriter();
+    try (JsonGenerator generator = FACTORY.createGenerator(ObjectWriteContext.empty(), out)) {
+      generator.writeStartObject();
+      members.forEach(generator::writeStringProperty);
+      generator.writeEndObject();
+    }
+    return out.toString();
+  }
+
+  static void requireFinite(double value) {
+    if (!Double.isFinite(value)) {
+      throw new IllegalArgumentException("JSON cannot represent the number " + value);
+    }
+  }
+}

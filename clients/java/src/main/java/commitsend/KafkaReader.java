@@ -1,0 +1,240 @@
+package commitsend;
+
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.Collection;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.LinkedHashSet;
+import java.util.List;
+import java.util.Map;
+import java.util.OptionalLong;
+import java.util.Set;
+import org.apache.kafka.clients.consumer.ConsumerRebalanceListener;
+import org.apache.kafka.clients.consumer.ConsumerRecord;
+import org.apache.kafka.clients.consumer.KafkaConsumer;
+import org.apache.kafka.clients.consumer.OffsetAndMetadata;
+import org.apache.kafka.common.KafkaException;
+import org.apache.kafka.common.TopicPartition;
+import org.apache.kafka.common.errors.AuthenticationException;
+import org.apache.kafka.common.errors.AuthorizationException;
+import org.apache.kafka.common.errors.FencedInstanceIdException;
+import org.apache.kafka.common.errors.InconsistentGroupProtocolException;
+import org.apache.kafka.common.errors.InvalidSessionTimeoutException;
+import org.apache.kafka.common.errors.InvalidTopicException;
+import org.apache.kafka.common.serialization.ByteArrayDeserializer;
+
+/** Polls Kafka on one thread, and commits offsets up to the first unfinished record. */
+final class KafkaReader implements ConsumerRebalanceListener {
+  private static final Duration POLL = Duration.ofMillis(100);
+  private static final Duration COMMIT_TIMEOUT = Duration.ofSeconds(3);
+  private static final long COMMIT_INTERVAL_NANOS = Duration.ofMillis(200).toNanos();
+
+  /** Limits on unfinished records. Each assigned partition gets an equal share. */
+  private static final int MAX_RECORDS = 10_000;
+
+  private static final long MAX_BYTES = 64L << 20;
+
+  private final Session session;
+  private final Map<String, Object> properties;
+  private final List<String> topics;
+  private final Map<TopicPartition, Partition> partitions = new HashMap<>();
+  private KafkaConsumer<byte[], byte[]> client;
+  private long lastCommit = System.nanoTime();
+
+  KafkaReader(Session session, Map<String, Object> properties, List<String> topics) {
+    this.session = session;
+    this.topics = topics;
+    this.properties = new HashMap<>(properties);
+    this.properties.put("group.id", session.settings.inbox().consumer);
+    this.properties.put("enable.auto.commit", "false");
+  }
+
+  void run() throws InterruptedException {
+    while (!session.stop.isSet()) {
+      client = null;
+      try {
+        consume();
+      } catch (KafkaException e) {
+        if (isFatal(e)) {
+          throw e;
+        }
+        session.sourceUnavailable("cannot read from Kafka", e);
+      }
+    }
+  }
+
+  private boolean isFatal(KafkaException error) {
+    if (client == null) {
+      // The constructor resolves host names. Its other errors are in the configuration.
+      return !Errors.describe(error).contains("No resolvable bootstrap urls");
+    }
+    return error instanceof AuthenticationException
+        || error instanceof AuthorizationException
+        || error instanceof FencedInstanceIdException
+        || error instanceof InconsistentGroupProtocolException
+        || error instanceof InvalidSessionTimeoutException
+        || error instanceof InvalidTopicException;
+  }
+
+  // The replacement for close(Duration) does not exist in kafka-clients 3.
+  @SuppressWarnings("deprecation")
+  private void consume() throws InterruptedException {
+    var bytes = new ByteArrayDeserializer();
+    client = new KafkaConsumer<>(properties, bytes, bytes);
+    try {
+      client.subscribe(topics, this);
+      while (!session.stop.isSet()) {
+        client.poll(POLL).forEach(this::submit);
+        applyBackpressure();
+        if (System.nanoTime() - lastCommit >= COMMIT_INTERVAL_NANOS) {
+          lastCommit = System.nanoTime();
+          commitAsync();
+          session.waiting = lag();
+        }
+      }
+      session.dispatcher.drain();
+    } finally {
+      onPartitionsRevoked(List.copyOf(partitions.keySet()));
+      client.close(COMMIT_TIMEOUT);
+    }
+  }
+
+  @Override
+  public void onPartitionsAssigned(Collection<TopicPartition> assigned) {
+    assigned.forEach(name -> partitions.putIfAbsent(name, new Partition()));
+    session.sourceAvailable();
+  }
+
+  /** Does not wait for running handlers: the next owner's accept waits for their transactions. */
+  @Override
+  public void onPartitionsRevoked(Collection<TopicPartition> revoked) {
+    var offsets = new HashMap<TopicPartition, OffsetAndMetadata>();
+    for (TopicPartition name : revoked) {
+      long offset = partitions.containsKey(name) ? partitions.get(name).committable() : -1;
+      if (offset >= 0) {
+        offsets.put(name, new OffsetAndMetadata(offset));
+      }
+    }
+    onPartitionsLost(revoked);
+    try {
+      if (!offsets.isEmpty()) {
+        client.commitSync(offsets, COMMIT_TIMEOUT);
+      }
+    } catch (KafkaException e) {
+      session.settings.warn("cannot commit offsets; the inbox will skip the duplicates", e);
+    }
+  }
+
+  @Override
+  public void onPartitionsLost(Collection<TopicPartition> lost) {
+    lost.forEach(name -> session.dispatcher.cancel(partitions.remove(name)));
+  }
+
+  private void submit(ConsumerRecord<byte[], byte[]> record) {
+    Partition partition = partitions.get(new TopicPartition(record.topic(), record.partition()));
+    Envelope envelope = open(record, session.settings.idHeader());
+    partition.add(envelope);
+    session.dispatcher.submit(new Job(envelope, partition, () -> partition.finish(envelope)));
+  }
+
+  static Envelope open(ConsumerRecord<byte[], byte[]> record, String idHeader) {
+    var headers = new LinkedHashMap<String, byte[]>();
+    record.headers().forEach(header -> headers.put(header.key(), header.value()));
+    byte[] type = headers.get("content-type");
+    byte[] payload = record.value() == null ? new byte[0] : record.value();
+    var envelope =
+        new Envelope(headers, type == null ? null : Envelope.text(type), payload, "ce_", idHeader);
+    envelope.topic = record.topic();
+    envelope.partition = record.partition();
+    envelope.offset = record.offset();
+    envelope.key = record.key();
+    envelope.tombstone |= record.value() == null;
+    if (envelope.id == null) {
+      envelope.id = Ids.ofPosition(record.topic(), record.partition(), record.offset());
+    }
+    if (envelope.time == null) {
+      envelope.time =
+          record.timestamp() < 0 ? Instant.now() : Instant.ofEpochMilli(record.timestamp());
+    }
+    return envelope;
+  }
+
+  private void applyBackpressure() {
+    var full = new ArrayList<TopicPartition>();
+    var open = new ArrayList<TopicPartition>();
+    partitions.forEach((name, state) -> (state.isFull(partitions.size()) ? full : open).add(name));
+    client.pause(full);
+    client.resume(open);
+  }
+
+  private void commitAsync() {
+    var offsets = new HashMap<TopicPartition, OffsetAndMetadata>();
+    var changed = new ArrayList<Partition>();
+    partitions.forEach(
+        (name, partition) -> {
+          long offset = partition.committable();
+          if (offset >= 0 && offset != partition.committed) {
+            partition.committed = offset;
+            offsets.put(name, new OffsetAndMetadata(offset));
+            changed.add(partition);
+          }
+        });
+    if (!offsets.isEmpty()) {
+      client.commitAsync(
+          offsets,
+          (sent, error) -> {
+            if (error != null) {
+              changed.forEach(partition -> partition.committed = -1);
+            }
+          });
+    }
+  }
+
+  private Long lag() {
+    long total = 0;
+    for (var partition : partitions.entrySet()) {
+      OptionalLong unread = client.currentLag(partition.getKey());
+      if (unread.isEmpty()) {
+        return null;
+      }
+      total += Math.max(0, unread.getAsLong()) + partition.getValue().size();
+    }
+    return partitions.isEmpty() ? null : total;
+  }
+
+  /** The unfinished records of one assignment of a partition, in the order of their offsets. */
+  private static final class Partition {
+    private final Set<Envelope> unfinished = new LinkedHashSet<>();
+    private long bytes;
+    private long next = -1;
+
+    /** The offset last sent to the broker. Used only by the polling thread. */
+    long committed = -1;
+
+    synchronized void add(Envelope record) {
+      unfinished.add(record);
+      bytes += record.size();
+      next = record.offset + 1;
+    }
+
+    synchronized void finish(Envelope record) {
+      unfinished.remove(record);
+      bytes -= record.size();
+    }
+
+    /** Returns -1 before the first record. */
+    synchronized long committable() {
+      return unfinished.isEmpty() ? next : unfinished.iterator().next().offset;
+    }
+
+    synchronized int size() {
+      return unfinished.size();
+    }
+
+    synchronized boolean isFull(int shares) {
+      return unfinished.size() > MAX_RECORDS / shares || bytes > MAX_BYTES / shares;
+    }
+  }
+}

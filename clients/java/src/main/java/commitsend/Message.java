@@ -1,0 +1,139 @@
+package commitsend;
+
+import java.nio.charset.StandardCharsets;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.Base64;
+import java.util.LinkedHashMap;
+import java.util.Map;
+import java.util.Objects;
+import java.util.UUID;
+
+/** A message to enqueue. Each setter changes this message and returns it. Not thread-safe. */
+public final class Message {
+  static final String KEY_ENCODING = "outbox-key-encoding";
+  static final String TOMBSTONE = "outbox-tombstone";
+  static final String JSON = "application/json";
+
+  final String topic;
+  final Object payload;
+  final Map<String, String> headers = new LinkedHashMap<>();
+  String contentType;
+  String key;
+  UUID id;
+  Instant deliverAfter;
+  Duration delay;
+  Instant expiresAt;
+  Duration expiresIn;
+
+  private Message(String topic, Object payload) {
+    this.topic = Checks.text("topic", topic);
+    if (payload instanceof String text) {
+      if (!StandardCharsets.UTF_8.newEncoder().canEncode(text)) {
+        throw new IllegalArgumentException("the payload contains a lone surrogate");
+      }
+      this.payload = text.getBytes(StandardCharsets.UTF_8);
+      this.contentType = "text/plain; charset=utf-8";
+    } else {
+      this.payload = Objects.requireNonNull(payload, "payload");
+      this.contentType = payload instanceof byte[] ? "application/octet-stream" : JSON;
+    }
+  }
+
+  /**
+   * Creates a message. A {@code byte[]} payload is sent unchanged, and a {@code String} as UTF-8
+   * text. Any other payload is serialized as JSON.
+   */
+  public static Message of(String topic, Object payload) {
+    if (payload instanceof Message) {
+      throw new IllegalArgumentException(
+          "the payload is a Message. Hint: enqueue the Message without a topic argument");
+    }
+    return new Message(topic, payload);
+  }
+
+  /** Creates a message from JSON that is already encoded. The text is sent unchanged. */
+  public static Message rawJson(String topic, String json) {
+    return of(topic, json).contentType(JSON);
+  }
+
+  /** Creates a Kafka tombstone. It needs a key. */
+  public static Message tombstone(String topic) {
+    return of(topic, new byte[0]).header(TOMBSTONE, "true");
+  }
+
+  /** Sets the key. Messages with the same topic and key are delivered in order. */
+  public Message key(String key) {
+    this.key = Checks.text("key", key);
+    headers.remove(KEY_ENCODING);
+    return this;
+  }
+
+  /** Sets the key to the decimal text of a number. */
+  public Message key(long key) {
+    return key(Long.toString(key));
+  }
+
+  /** Sets the key to the text of a UUID. */
+  public Message key(UUID key) {
+    return key(Objects.requireNonNull(key, "key").toString());
+  }
+
+  /** Sets a binary key. It is stored as base64, and Kafka receives the original bytes. */
+  public Message key(byte[] key) {
+    return key(Base64.getEncoder().encodeToString(Objects.requireNonNull(key, "key")))
+        .header(KEY_ENCODING, "base64");
+  }
+
+  /** Sets a header. */
+  public Message header(String name, String value) {
+    headers.put(Checks.text("header name", name), Checks.text("header \"" + name + "\"", value));
+    return this;
+  }
+
+  /** Sets several headers. */
+  public Message headers(Map<String, String> headers) {
+    headers.forEach(this::header);
+    return this;
+  }
+
+  /** Sets the media type of the payload. */
+  public Message contentType(String contentType) {
+    this.contentType = Checks.text("contentType", contentType);
+    return this;
+  }
+
+  /** Sets the message id. The default is a new UUIDv7. */
+  public Message id(UUID id) {
+    this.id = Objects.requireNonNull(id, "id");
+    return this;
+  }
+
+  /** Delays delivery, measured by the database's clock. Replaces {@link #deliverAfter}. */
+  public Message delay(Duration delay) {
+    this.delay = Checks.notNegative("delay", delay);
+    this.deliverAfter = null;
+    return this;
+  }
+
+  /** Delays delivery until a point in time. Replaces {@link #delay}. */
+  public Message deliverAfter(Instant time) {
+    this.deliverAfter = Objects.requireNonNull(time, "deliverAfter");
+    this.delay = null;
+    return this;
+  }
+
+  /** Sets the expiry, measured by the database's clock. Replaces {@link #expiresAt}. */
+  public Message expiresIn(Duration lifetime) {
+    this.expiresIn = Checks.positive("expiresIn", lifetime);
+    this.expiresAt = null;
+    return this;
+  }
+
+  /** Sets the expiry to a point in time. Replaces {@link #expiresIn}. */
+  public Message expiresAt(Instant time) {
+    this.expiresAt = Objects.requireNonNull(time, "expiresAt");
+    this.expiresIn = null;
+    return this;
+  }
+}

@@ -1,0 +1,135 @@
+package commitsend;
+
+import java.sql.Connection;
+import java.sql.SQLException;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Objects;
+import java.util.UUID;
+
+/** Enqueues messages in the caller's JDBC transaction. Immutable and thread-safe. */
+public final class Outbox {
+  private static final String ENQUEUE =
+      """
+      enqueue_bytes(?::text, ?::bytea, ?::text, ?::text, ?::text::jsonb,
+        coalesce(?::text::timestamptz, clock_timestamp() + ?::text::interval),
+        coalesce(?::text::timestamptz, clock_timestamp() + ?::text::interval), ?::text::uuid)\
+      """;
+  private static final String TIMES =
+      """
+      array(select coalesce(t::timestamptz, clock_timestamp() + d::interval)
+        from unnest(?::text[], ?::text[]) with ordinality times(t, d, n) order by n),\
+      """;
+  private static final String ENQUEUE_MANY =
+      "enqueue_many_bytes(?::text[], ?::bytea[], ?::text[], ?::text[], ?::text[]::jsonb[],"
+          + TIMES
+          + TIMES
+          + "?::text[]::uuid[])";
+
+  final Schema schema;
+  final JsonSerializer serializer;
+  private final boolean autoCommitAllowed;
+
+  /** Uses the schema {@code outbox} and Jackson 3. */
+  public Outbox() {
+    this(Schema.DEFAULT, Json.DEFAULT, false);
+  }
+
+  private Outbox(Schema schema, JsonSerializer serializer, boolean autoCommitAllowed) {
+    this.schema = schema;
+    this.serializer = Objects.requireNonNull(serializer, "serializer");
+    this.autoCommitAllowed = autoCommitAllowed;
+  }
+
+  /** Returns a copy that uses another schema. */
+  public Outbox withSchema(String name) {
+    return new Outbox(new Schema(name), serializer, autoCommitAllowed);
+  }
+
+  /** Returns a copy that uses another serializer. */
+  public Outbox withSerializer(JsonSerializer serializer) {
+    return new Outbox(schema, serializer, autoCommitAllowed);
+  }
+
+  /** Returns a copy that also enqueues outside a transaction, where each call commits at once. */
+  public Outbox withoutTransactionCheck() {
+    return new Outbox(schema, serializer, true);
+  }
+
+  /** Enqueues {@code Message.of(topic, payload)} and returns its id. */
+  public UUID enqueue(Connection tx, String topic, Object payload) throws SQLException {
+    return enqueue(tx, Message.of(topic, payload));
+  }
+
+  /**
+   * Enqueues a message and returns its id. The relay publishes it after {@code tx} commits.
+   *
+   * @throws NoTransactionException if {@code tx} is in auto-commit mode
+   * @throws IllegalArgumentException if the payload cannot be serialized
+   */
+  public UUID enqueue(Connection tx, Message message) throws SQLException {
+    requireTransaction(tx);
+    return schema.call(tx, ENQUEUE, row -> row.getObject(1, UUID.class), values(message));
+  }
+
+  /** Enqueues all messages or none in one statement, and returns their ids in the same order. */
+  public List<UUID> enqueueMany(Connection tx, List<Message> messages) throws SQLException {
+    requireTransaction(tx);
+    if (messages.isEmpty()) {
+      return List.of();
+    }
+    List<Object[]> rows = messages.stream().map(this::values).toList();
+    Object[] arrays = new Object[rows.get(0).length];
+    for (int i = 0; i < arrays.length; i++) {
+      int column = i;
+      var values = rows.stream().map(row -> row[column]);
+      arrays[i] =
+          rows.get(0)[i] instanceof byte[]
+              ? tx.createArrayOf("bytea", values.toArray(byte[][]::new))
+              : tx.createArrayOf("text", values.toArray(String[]::new));
+    }
+    return schema.call(
+        tx, ENQUEUE_MANY, row -> List.of((UUID[]) row.getArray(1).getArray()), arrays);
+  }
+
+  private void requireTransaction(Connection tx) throws SQLException {
+    if (!autoCommitAllowed && tx.getAutoCommit()) {
+      throw new NoTransactionException(
+          "cannot enqueue outside a transaction: the connection is in auto-commit mode. Hint: call"
+              + " setAutoCommit(false) on it, or use Outbox.withoutTransactionCheck()");
+    }
+  }
+
+  /** Returns the statement's parameters: bytes for the payload, and text for all others. */
+  private Object[] values(Message message) {
+    if (message.key == null && "true".equals(message.headers.get(Message.TOMBSTONE))) {
+      throw new IllegalArgumentException("a tombstone needs a key. Hint: call Message.key");
+    }
+    var headers = new LinkedHashMap<>(message.headers);
+    Tracing.inject(headers);
+    return new Object[] {
+      message.topic,
+      payload(message),
+      message.contentType,
+      message.key,
+      Json.object(headers),
+      Objects.toString(message.deliverAfter, null),
+      Objects.toString(message.delay, null),
+      Objects.toString(message.expiresAt, null),
+      Objects.toString(message.expiresIn, null),
+      Objects.toString(message.id, null)
+    };
+  }
+
+  private byte[] payload(Message message) {
+    if (message.payload instanceof byte[] bytes) {
+      return bytes;
+    }
+    try {
+      return Objects.requireNonNull(serializer.serialize(message.payload), "serialized payload");
+    } catch (RuntimeException e) {
+      throw new IllegalArgumentException(
+          "cannot serialize the payload for topic \"" + message.topic + "\": " + e.getMessage(), e);
+    }
+  }
+}

@@ -1,0 +1,51 @@
+package commitsend;
+
+import java.sql.Connection;
+import java.sql.ResultSet;
+import java.sql.SQLException;
+import java.util.ArrayList;
+import java.util.List;
+
+/**
+ * A test helper that returns what was enqueued since it was started. The connection's role must own
+ * the schema or be a member of {@code outbox_reader}.
+ */
+public final class OutboxRecorder {
+  private static final String ROLE = "outbox_reader";
+  private static final String MESSAGES =
+      """
+      select id, topic, key, payload, content_type, deliver_after, expires_at,
+        array(select array[h.key, h.value] from jsonb_each_text(headers) h) as headers
+      from {schema}.message where seq > ?::bigint order by seq\
+      """;
+
+  private final Outbox outbox;
+  private final Connection connection;
+  private final long mark;
+
+  private OutboxRecorder(Outbox outbox, Connection connection, long mark) {
+    this.outbox = outbox;
+    this.connection = connection;
+    this.mark = mark;
+  }
+
+  /** Starts recording. The recorder reads through {@code connection} and does not close it. */
+  public static OutboxRecorder start(Outbox outbox, Connection connection) throws SQLException {
+    String sql = "select seq from {schema}.message order by seq desc limit 1";
+    long mark = outbox.schema.query(connection, sql, ROLE, row -> row.next() ? row.getLong(1) : 0L);
+    return new OutboxRecorder(outbox, connection, mark);
+  }
+
+  /** Returns the new messages in order: committed ones, and those of the connection's own work. */
+  public List<EnqueuedMessage> messages() throws SQLException {
+    return outbox.schema.query(connection, MESSAGES, ROLE, this::read, mark);
+  }
+
+  private List<EnqueuedMessage> read(ResultSet rows) throws SQLException {
+    var messages = new ArrayList<EnqueuedMessage>();
+    while (rows.next()) {
+      messages.add(new EnqueuedMessage(rows, outbox.serializer));
+    }
+    return List.copyOf(messages);
+  }
+}

@@ -1,0 +1,68 @@
+package commitsend;
+
+import com.rabbitmq.client.ConnectionFactory;
+import java.nio.charset.StandardCharsets;
+import java.util.Objects;
+import java.util.Set;
+import java.util.function.Consumer;
+
+/** An existing RabbitMQ queue. Needs amqp-client. Immutable. */
+public final class RabbitMqSource extends Source {
+  private static final Set<String> OPTIONS =
+      Set.of(
+          "queue",
+          "heartbeat",
+          "connection_timeout",
+          "channel_max",
+          "frame_max",
+          "ca",
+          // These affect only publishing.
+          "exchange",
+          "routing_key",
+          "mandatory",
+          "format");
+
+  private final Url url;
+  private final String queue;
+  private final int prefetch;
+  private final Consumer<ConnectionFactory> customizer;
+
+  private RabbitMqSource(
+      Url url, String queue, int prefetch, Consumer<ConnectionFactory> customizer) {
+    this.url = url;
+    this.queue = queue;
+    this.prefetch = prefetch;
+    this.customizer = customizer;
+  }
+
+  /** Reads {@code queue} from the broker at an {@code amqp://} or {@code amqps://} URL. */
+  public static RabbitMqSource of(String url, String queue) {
+    Classpath.require("com.rabbitmq.client.ConnectionFactory", "com.rabbitmq:amqp-client");
+    int length = Objects.requireNonNull(queue, "queue").getBytes(StandardCharsets.UTF_8).length;
+    if (length < 1 || length > 255) {
+      throw new IllegalArgumentException("queue must have 1 to 255 bytes, but has " + length);
+    }
+    Url parsed = Url.parse("RabbitMQ URL", url, "amqp", "amqps");
+    parsed.allowOnly(
+        OPTIONS, "remove it, and configure the client with RabbitMqSource.withConnectionFactory");
+    return new RabbitMqSource(parsed, queue, 256, factory -> {});
+  }
+
+  /** Returns a copy that holds at most this many unacknowledged messages. The default is 256. */
+  public RabbitMqSource withPrefetch(int prefetch) {
+    if (prefetch < 1 || prefetch > 65_535) {
+      throw new IllegalArgumentException("prefetch must be 1 to 65535, but is " + prefetch);
+    }
+    return new RabbitMqSource(url, queue, prefetch, customizer);
+  }
+
+  /** Returns a copy that passes the connection factory to {@code customizer} after the URL. */
+  public RabbitMqSource withConnectionFactory(Consumer<ConnectionFactory> customizer) {
+    return new RabbitMqSource(url, queue, prefetch, this.customizer.andThen(customizer));
+  }
+
+  @Override
+  void read(Session session) throws Exception {
+    new RabbitMqReader(session, url, queue, prefetch, customizer).run();
+  }
+}

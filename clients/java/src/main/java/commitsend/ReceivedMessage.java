@@ -1,0 +1,94 @@
+package commitsend;
+
+import java.time.Instant;
+import java.util.Collections;
+import java.util.Map;
+import java.util.UUID;
+
+/** A message that an {@link InboxConsumer} passes to its handler. */
+public final class ReceivedMessage {
+  private final Envelope envelope;
+  private final int attempt;
+  private final JsonSerializer serializer;
+
+  ReceivedMessage(Envelope envelope, int attempt, JsonSerializer serializer) {
+    this.envelope = envelope;
+    this.attempt = attempt;
+    this.serializer = serializer;
+  }
+
+  /** Returns the id by which the inbox detects duplicates. */
+  public UUID id() {
+    return envelope.id;
+  }
+
+  /** Returns the topic. */
+  public String topic() {
+    return envelope.topic;
+  }
+
+  /** Returns a copy of the key, or null. */
+  public byte[] key() {
+    return envelope.key == null ? null : envelope.key.clone();
+  }
+
+  /** Returns the key as UTF-8 text, or null. */
+  public String keyText() {
+    return envelope.key == null ? null : Envelope.text(envelope.key);
+  }
+
+  /** Returns a copy of the payload. It is empty for a tombstone. */
+  public byte[] payload() {
+    return envelope.payload.clone();
+  }
+
+  /**
+   * Deserializes the payload.
+   *
+   * @throws PermanentException if the payload is not valid JSON for {@code type}
+   */
+  public <T> T json(Class<T> type) {
+    try {
+      return serializer.deserialize(envelope.payload, type);
+    } catch (RuntimeException e) {
+      throw new PermanentException(
+          "the payload is not valid JSON for " + type.getName() + ": " + e.getMessage(), e);
+    }
+  }
+
+  /** Returns the media type, or null. */
+  public String contentType() {
+    return envelope.contentType;
+  }
+
+  /** Returns the headers as text, without the envelope's. Invalid UTF-8 is replaced. */
+  public Map<String, String> headers() {
+    return Collections.unmodifiableMap(envelope.headers);
+  }
+
+  /** Returns a header's bytes as the broker delivered them, or null. */
+  public byte[] rawHeader(String name) {
+    byte[] value = envelope.rawHeaders.get(name);
+    return value == null ? null : value.clone();
+  }
+
+  /** Returns the enqueue time, or else the broker's timestamp, or else the time of receipt. */
+  public Instant time() {
+    return envelope.time;
+  }
+
+  /** Returns the number of this attempt, starting at 1. */
+  public int attempt() {
+    return attempt;
+  }
+
+  /** Returns whether the message marks its key as deleted. */
+  public boolean isTombstone() {
+    return envelope.tombstone;
+  }
+
+  @Override
+  public String toString() {
+    return "message " + envelope.id + " of topic " + envelope.topic;
+  }
+}

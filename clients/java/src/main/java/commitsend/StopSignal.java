@@ -1,0 +1,37 @@
+package commitsend;
+
+import java.time.Duration;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.atomic.AtomicReference;
+
+/** Stops the threads of a consumer, and keeps the error that caused it, if any. */
+final class StopSignal {
+  private final CountDownLatch set = new CountDownLatch(1);
+  private final AtomicReference<Throwable> error = new AtomicReference<>();
+
+  void set() {
+    set.countDown();
+  }
+
+  void fail(Throwable cause) {
+    if (!isSet()) {
+      error.compareAndSet(null, cause);
+    }
+    set();
+  }
+
+  boolean isSet() {
+    return set.getCount() == 0;
+  }
+
+  Throwable error() {
+    return error.get();
+  }
+
+  /** Waits before the next connection attempt, for at most 5 s or until the signal is set. */
+  void pauseAfterOutage(int failures) throws InterruptedException {
+    Duration pause = Backoff.delay(Duration.ofMillis(100), Duration.ofSeconds(5), failures);
+    set.await(pause.toMillis(), TimeUnit.MILLISECONDS);
+  }
+}

@@ -1,0 +1,9 @@
+package commitsend;
+
+import java.sql.SQLException;
+
+/** Begins and ends the transactions of an {@link Inbox}. Implementations must be thread-safe. */
+public interface TransactionRunner {
+  /** Runs {@code work} in a transaction that commits if it returns, and rolls back if it throws. */
+  <E extends Exception> void run(TransactionalWork<E> work) throws SQLException, E;
+}

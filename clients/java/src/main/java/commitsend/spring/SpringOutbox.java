@@ -1,0 +1,74 @@
+package commitsend.spring;
+
+import commitsend.Message;
+import commitsend.NoTransactionException;
+import commitsend.Outbox;
+import java.sql.Connection;
+import java.util.List;
+import java.util.Objects;
+import java.util.UUID;
+import javax.sql.DataSource;
+import org.springframework.jdbc.core.ConnectionCallback;
+import org.springframework.jdbc.core.JdbcTemplate;
+import org.springframework.transaction.support.TransactionSynchronizationManager;
+
+/**
+ * Enqueues messages in the current Spring transaction, and reports database errors as {@code
+ * DataAccessException}. Immutable and thread-safe. Not final, so that tests can mock it.
+ */
+public class SpringOutbox {
+  private final DataSource dataSource;
+  private final JdbcTemplate jdbc;
+  private final Outbox outbox;
+  private final boolean transactionRequired;
+
+  /** {@code dataSource} must be the one that the transaction manager uses. */
+  public SpringOutbox(DataSource dataSource, Outbox outbox) {
+    this(dataSource, outbox, true);
+  }
+
+  private SpringOutbox(DataSource dataSource, Outbox outbox, boolean transactionRequired) {
+    this.dataSource = SpringTransactions.target(dataSource);
+    this.jdbc = new JdbcTemplate(this.dataSource);
+    this.outbox = Objects.requireNonNull(outbox, "outbox");
+    this.transactionRequired = transactionRequired;
+  }
+
+  /** Returns a copy that also enqueues without a transaction on its data source. */
+  public SpringOutbox withoutTransactionCheck() {
+    return new SpringOutbox(dataSource, outbox.withoutTransactionCheck(), false);
+  }
+
+  /** Enqueues {@code Message.of(topic, payload)} and returns its id. */
+  public UUID enqueue(String topic, Object payload) {
+    return enqueue(Message.of(topic, payload));
+  }
+
+  /**
+   * Enqueues a message and returns its id.
+   *
+   * @throws NoTransactionException if the data source has no current transaction
+   */
+  public UUID enqueue(Message message) {
+    return execute((Connection tx) -> outbox.enqueue(tx, message));
+  }
+
+  /** Enqueues all messages or none in one statement, and returns their ids in the same order. */
+  public List<UUID> enqueueMany(List<Message> messages) {
+    return execute((Connection tx) -> outbox.enqueueMany(tx, messages));
+  }
+
+  private <T> T execute(ConnectionCallback<T> callback) {
+    // In an AFTER_COMMIT listener the connection is still bound, but synchronization has ended.
+    if (transactionRequired
+        && !(TransactionSynchronizationManager.isActualTransactionActive()
+            && TransactionSynchronizationManager.isSynchronizationActive()
+            && TransactionSynchronizationManager.hasResource(dataSource))) {
+      throw new NoTransactionException(
+          "cannot enqueue outside a transaction: Spring has no active transaction on this"
+              + " DataSource. Hint: call from a @Transactional method of another bean, or use"
+              + " SpringOutbox.withoutTransactionCheck()");
+    }
+    return jdbc.execute(callback);
+  }
+}
