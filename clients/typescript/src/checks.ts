@@ -1,0 +1,53 @@
+/** Argument checks. JavaScript callers have no compiler, and a misspelled option must not pass. */
+
+const UUID = /^([0-9a-f]{8})-?([0-9a-f]{4})-?([0-9a-f]{4})-?([0-9a-f]{4})-?([0-9a-f]{12})$/;
+
+/** Returns the canonical form of a UUID. Accepts the same forms as the Rust consumer. */
+export function parseUuid(text: unknown): string | undefined {
+  if (typeof text !== "string") return undefined;
+  const bare = text.toLowerCase().replace(/^urn:uuid:(.{36})$|^\{(.{36})\}$/, "$1$2");
+  if (bare.length !== 32 && bare.length !== 36) return undefined;
+  return UUID.exec(bare)?.slice(1).join("-");
+}
+
+export function checkUuid(name: string, value: unknown): string {
+  const uuid = parseUuid(value);
+  if (uuid === undefined) throw new TypeError(`${name} must be a UUID`);
+  return uuid;
+}
+
+/** Replaces what PostgreSQL's text and jsonb cannot store: NUL and lone surrogates. */
+export function storable(text: string): string {
+  return text.replace(/[\0\p{Surrogate}]/gu, "\uFFFD");
+}
+
+export function checkText(name: string, value: unknown): string {
+  if (typeof value !== "string") {
+    throw new TypeError(`${name} must be a string, not ${value === null ? "null" : typeof value}`);
+  }
+  if (storable(value) !== value) {
+    throw new TypeError(`${name} contains NUL or a lone surrogate, which PostgreSQL cannot store`);
+  }
+  return value;
+}
+
+/** Checks the name of a consumer or an instance. */
+export function checkName(name: string, value: unknown): string {
+  const text = checkText(name, value);
+  if (text === "" || Buffer.byteLength(text) > 63) {
+    throw new RangeError(`${name} must be 1 to 63 bytes long`);
+  }
+  return text;
+}
+
+export function checkInteger(name: string, value: number, min: number, max: number): number {
+  if (!Number.isInteger(value) || value < min || value > max) {
+    throw new RangeError(`${name} must be an integer from ${min} to ${max}, not ${value}`);
+  }
+  return value;
+}
+
+export function rejectUnknown(rest: object): void {
+  const [name] = Object.keys(rest);
+  if (name !== undefined) throw new TypeError(`unknown option "${name}"`);
+}

@@ -1,0 +1,66 @@
+import { types } from "node:util";
+import { describe, PermanentError } from "../errors";
+
+/** A message as a handler receives it. */
+export interface Message {
+  /** The UUID by which the inbox detects duplicates. */
+  readonly id: string;
+  readonly topic: string;
+  readonly key: Buffer | null;
+  /** The key as UTF-8 text. Invalid bytes are replaced. */
+  readonly keyText: string | null;
+  readonly payload: Buffer;
+  readonly contentType: string | null;
+  /** The headers as text, without those of the envelope. Invalid UTF-8 is replaced. */
+  readonly headers: Readonly<Record<string, string>>;
+  /** All headers, as the broker client decoded them. */
+  readonly rawHeaders: Readonly<Record<string, unknown>>;
+  /** When the message was enqueued or, if that is unknown, published or received. */
+  readonly time: Date;
+  /** The number of this attempt, from 1. */
+  readonly attempt: number;
+  /** Whether the message deletes its key. Its payload is then empty. */
+  readonly tombstone: boolean;
+  /** Parses the payload. Throws `PermanentError` if it is not JSON. The type is not checked. */
+  // eslint-disable-next-line @typescript-eslint/no-unnecessary-type-parameters -- spares a cast
+  json<T = unknown>(): T;
+}
+
+/** What a source knows about a message. */
+export type Received = Omit<Message, "keyText" | "attempt" | "json">;
+
+export const strictUtf8: { decode(bytes: Uint8Array): string } = new TextDecoder("utf-8", {
+  fatal: true,
+});
+
+export function forAttempt(received: Received, attempt: number): Message {
+  return {
+    ...received,
+    attempt,
+    keyText: received.key?.toString() ?? null,
+    json() {
+      try {
+        return JSON.parse(strictUtf8.decode(received.payload)) as never;
+      } catch (cause) {
+        throw new PermanentError(`the payload is not valid JSON: ${describe(cause)}`, { cause });
+      }
+    },
+  };
+}
+
+/** Returns a header's value as text, or `undefined` for an AMQP table or array. */
+export function headerText(value: unknown): string | undefined {
+  if (value === null) return "";
+  if (types.isUint8Array(value)) return Buffer.from(value).toString();
+  if (typeof value === "string") return value;
+  if (typeof value === "number" || typeof value === "boolean") return String(value);
+  // amqplib wraps timestamps.
+  const typed = value as { "!"?: unknown; value?: unknown } | undefined;
+  return typed?.["!"] === "timestamp" ? headerText(typed.value) : undefined;
+}
+
+/** Returns the time if both JavaScript and PostgreSQL can represent it. */
+export function validTime(milliseconds: number): Date | undefined {
+  const time = new Date(milliseconds);
+  return milliseconds >= 0 && time.getUTCFullYear() <= 9999 ? time : undefined;
+}

@@ -1,0 +1,38 @@
+import type { Received } from "./message";
+import type { Logger } from "./options";
+
+/** Where a consumer reads. `kafka()` and `rabbitmq()` create one. */
+export interface Source {
+  readonly broker: string;
+  /**
+   * Reads over one connection. Resolves after `drained`, once the finished messages are
+   * acknowledged. Rejects if the connection fails; the consumer then calls it again.
+   * @internal
+   */
+  read(reader: Reader): Promise<void>;
+}
+
+/** The consumer as a source sees it. @internal */
+export interface Reader {
+  readonly consumer: string;
+  readonly idHeader: string | undefined;
+  readonly logger: Logger;
+  /** Aborts when shutdown begins. No more messages are submitted after that. */
+  readonly stopping: AbortSignal;
+  /** Aborts when the running transactions have finished or the shutdown timeout has passed. */
+  readonly drained: AbortSignal;
+  /** Reports a working connection. `lag` counts the unfinished messages, if the source can. */
+  connected(lag?: () => number): void;
+  submit(delivery: Delivery): void;
+}
+
+/** @internal */
+export interface Delivery {
+  readonly message: Received;
+  readonly partition: number;
+  readonly offset: string;
+  /** Aborts when the partition or channel is lost. The broker then delivers the message again. */
+  readonly revoked: AbortSignal;
+  /** Called once the message is applied, a duplicate or dead-lettered. */
+  acknowledge(): void;
+}

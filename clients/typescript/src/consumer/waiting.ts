@@ -1,0 +1,46 @@
+/** Timers that end early on a signal and leave no listener or timer behind. */
+import { setMaxListeners } from "node:events";
+
+/** The longest delay that `setTimeout` accepts. */
+export const MAX_DELAY_MS = 2 ** 31 - 1;
+
+/** Returns a controller whose signal any number of sleeping messages may watch. */
+export function controller(): AbortController {
+  const created = new AbortController();
+  setMaxListeners(Infinity, created.signal);
+  return created;
+}
+
+/** Resolves after `ms`, which may be `Infinity`, or as soon as a signal aborts. */
+export function sleep(ms: number, ...signals: AbortSignal[]): Promise<void> {
+  if (signals.some((signal) => signal.aborted)) return Promise.resolve();
+  return new Promise((resolve) => {
+    const wake = (): void => {
+      clearTimeout(timer);
+      for (const signal of signals) signal.removeEventListener("abort", wake);
+      resolve();
+    };
+    const timer = ms === Infinity ? undefined : setTimeout(wake, ms);
+    for (const signal of signals) signal.addEventListener("abort", wake);
+  });
+}
+
+/** Waits for `work`, but at most for `ms`. */
+export async function within(ms: number, work: Promise<unknown>): Promise<void> {
+  const done = new AbortController();
+  try {
+    await Promise.race([work, sleep(ms, done.signal)]);
+  } finally {
+    done.abort();
+  }
+}
+
+/** Returns the delay after the nth failure: doubled each time, less up to 20% of jitter. */
+export function backoff(failures: number, initialMs: number, maxMs: number): number {
+  return Math.min(initialMs * 2 ** (failures - 1), maxMs) * (1 - Math.random() / 5);
+}
+
+/** Returns the delay after the nth failure to reach the database or the broker. */
+export function outageBackoff(failures: number): number {
+  return backoff(failures, 100, 5000);
+}

@@ -1,0 +1,95 @@
+import { rootMessage, SetupError, sqlState } from "./errors";
+
+/** SQL in the form of a tagged template: one bound value belongs between each two strings. */
+export interface Statement {
+  readonly strings: readonly string[];
+  readonly values: readonly (string | null)[];
+}
+
+/** What the consumer and the inbox need from a database library. `Tx` is what handlers receive. */
+export interface Database<Tx> {
+  /** Runs `work` in a READ COMMITTED transaction. Commits if it resolves, else rolls back. */
+  transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
+  /** Runs one statement and returns its rows as objects. All values and columns are text. */
+  query(tx: Tx, statement: Statement): Promise<unknown[]>;
+}
+
+export interface SchemaOption {
+  /** The outbox's schema. Default: `outbox`. */
+  schema?: string | undefined;
+}
+
+/** Runs statements on one connection or transaction. */
+export type Query = (statement: Statement) => Promise<unknown[]>;
+
+/** A quoted identifier, which `sql` writes into the statement instead of binding it. */
+export interface Identifier {
+  readonly quoted: string;
+}
+
+export function schemaOf({ schema = "outbox" }: SchemaOption): Identifier {
+  if (typeof schema !== "string" || schema === "" || schema.includes("\0")) {
+    throw new TypeError("schema must be a non-empty string without NUL characters");
+  }
+  return { quoted: `"${schema.replaceAll('"', '""')}"` };
+}
+
+/** Builds a statement. Values are bound as text, which every database library passes unchanged. */
+export function sql(
+  template: TemplateStringsArray,
+  ...parts: (Identifier | string | null)[]
+): Statement {
+  const strings: string[] = [];
+  const values: (string | null)[] = [];
+  let text = template[0] ?? "";
+  parts.forEach((part, index) => {
+    if (part === null || typeof part === "string") {
+      strings.push(text);
+      values.push(part);
+      text = "::text";
+    } else {
+      text += part.quoted;
+    }
+    text += template[index + 1] ?? "";
+  });
+  return { strings: [...strings, text], values };
+}
+
+/** Returns the statement's text with the placeholders `$1`, `$2` and so on. */
+export function numbered({ strings }: Statement): string {
+  return strings.reduce((text, next, index) => `${text}$${index}${next}`);
+}
+
+/** Runs a statement on the outbox's schema. Adds a hint if the schema or a privilege is missing. */
+export async function call<Row>(
+  query: Query,
+  statement: Statement,
+  role = "outbox_writer",
+): Promise<Row[]> {
+  try {
+    return (await query(statement)) as Row[];
+  } catch (cause) {
+    switch (sqlState(cause)) {
+      case "3F000":
+      case "42883":
+      case "42P01":
+        throw new SetupError(
+          `${rootMessage(cause)}. Hint: run \`outbox init\` to install or upgrade the schema`,
+          { cause },
+        );
+      case "42501":
+        throw new SetupError(`${rootMessage(cause)}. Hint: run \`grant ${role} to ROLE\``, {
+          cause,
+        });
+      default:
+        throw cause;
+    }
+  }
+}
+
+/** Like `call`, for a statement that returns one row with the column `value`. */
+export async function scalar(query: Query, statement: Statement, role?: string): Promise<string> {
+  const [row] = await call<{ value: string }>(query, statement, role);
+  if (row === undefined) throw new Error("the database library returned no row for a SELECT");
+  return row.value;
+}

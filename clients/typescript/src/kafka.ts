@@ -1,0 +1,68 @@
+/** A consumer's source over KafkaJS. */
+import { type ConsumerConfig, Kafka, type KafkaConfig, logLevel, type SASLOptions } from "kafkajs";
+import { rejectUnknown } from "./checks";
+import { KafkaSession } from "./consumer/kafka-session";
+import type { Source } from "./consumer/source";
+import { type BrokerUrl, parseBrokerUrl } from "./consumer/url";
+
+export interface KafkaOptions {
+  /** The topics to read. KafkaJS matches a pattern against the topics that exist on connecting. */
+  topics: readonly (string | RegExp)[];
+  /** Passed to `new Kafka()`. Overrides what the URL sets. */
+  client?: Partial<KafkaConfig> | undefined;
+  /** Passed to `kafka.consumer()`. The group is always the consumer's name. */
+  consumer?: Omit<ConsumerConfig, "groupId"> | undefined;
+}
+
+/** Returns a source for `kafka://[USER:PASSWORD@]HOST[:PORT][,HOST...]` or `kafkas://...`. */
+export function kafka(url: string, { topics, client, consumer, ...rest }: KafkaOptions): Source {
+  rejectUnknown(rest);
+  if (!isTopicList(topics)) {
+    throw new TypeError("topics must be a non-empty array of names or regular expressions");
+  }
+  const address = parseBrokerUrl(url, "kafka");
+  const sasl = client?.sasl ?? saslOf(address);
+  const config: KafkaConfig = {
+    clientId: "commitsend",
+    brokers: address.hosts.map(({ host, port = 9092 }) => `${host}:${port}`),
+    ssl: address.tls ?? false,
+    ...(sasl && { sasl }),
+    connectionTimeout: 10_000,
+    logLevel: logLevel.NOTHING,
+    ...client,
+  };
+  return {
+    broker: "Kafka",
+    read(reader) {
+      const member = new Kafka(config).consumer({
+        allowAutoTopicCreation: false,
+        readUncommitted: false,
+        // KafkaJS sends heartbeats and resumes partitions only between fetches.
+        maxWaitTimeInMs: 250,
+        ...consumer,
+        groupId: reader.consumer,
+        // The consumer reconnects by itself, also after errors that KafkaJS considers final.
+        retry: { retries: 2, ...consumer?.retry, restartOnFailure: () => Promise.resolve(false) },
+      });
+      return new KafkaSession(member, reader).run([...topics]);
+    },
+  };
+}
+
+function isTopicList(topics: unknown): boolean {
+  return (
+    Array.isArray(topics) &&
+    topics.length > 0 &&
+    topics.every((topic) => topic instanceof RegExp || (typeof topic === "string" && topic !== ""))
+  );
+}
+
+function saslOf({ credentials, options }: BrokerUrl): SASLOptions | undefined {
+  const mechanism = options.get("sasl_mechanism")?.toLowerCase() ?? "plain";
+  if (mechanism !== "plain" && mechanism !== "scram-sha-256" && mechanism !== "scram-sha-512") {
+    throw new TypeError(
+      `sasl_mechanism "${mechanism}" cannot be configured by URL. Hint: pass client.sasl`,
+    );
+  }
+  return credentials && { mechanism, ...credentials };
+}

@@ -1,0 +1,145 @@
+/** Validates and encodes messages before the database is touched. */
+import { types } from "node:util";
+import { checkText, checkUuid, rejectUnknown } from "./checks";
+import { traceHeaders } from "./tracing";
+
+export interface MessageOptions {
+  /** Messages of one topic with the same key keep their order. Default: no key, no order. */
+  key?: string | number | bigint | Uint8Array | null | undefined;
+  headers?: Readonly<Record<string, string>> | undefined;
+  /** Delays delivery by this many milliseconds, by the database's clock. */
+  delayMs?: number | undefined;
+  /** Delays delivery until this time. */
+  deliverAfter?: Date | undefined;
+  /** The message expires this many milliseconds after the call, by the database's clock. */
+  expiresInMs?: number | undefined;
+  /** The message expires at this time. */
+  expiresAt?: Date | undefined;
+  /** The message ID, a UUID. Default: a new UUIDv7. */
+  id?: string | undefined;
+  /** Default: follows from the payload's type. */
+  contentType?: string | undefined;
+  /** Sends a Kafka tombstone. Requires a key and a `null` payload. */
+  tombstone?: boolean | undefined;
+}
+
+export interface OutgoingMessage extends MessageOptions {
+  topic: string;
+  /** Bytes stay bytes, a string is sent as UTF-8 text, and any other value becomes JSON. */
+  payload: unknown;
+}
+
+/** A message as the enqueue statements read it from JSON. */
+export interface EncodedMessage {
+  topic: string;
+  /** Base64. */
+  payload: string;
+  content_type: string;
+  key: string | null;
+  headers: Record<string, string>;
+  delay_ms: number | null;
+  deliver_after: string | null;
+  expires_in_ms: number | null;
+  expires_at: string | null;
+  id: string | null;
+}
+
+export function encode(message: OutgoingMessage): EncodedMessage {
+  const { topic, payload, key, headers, id, contentType, tombstone, ...times } = message;
+  const { delayMs, deliverAfter, expiresInMs, expiresAt, ...rest } = times;
+  rejectUnknown(rest);
+  if (delayMs !== undefined && deliverAfter !== undefined) {
+    throw new TypeError("pass either delayMs or deliverAfter, not both");
+  }
+  if (expiresInMs !== undefined && expiresAt !== undefined) {
+    throw new TypeError("pass either expiresInMs or expiresAt, not both");
+  }
+  if (tombstone && (payload != null || key == null)) {
+    throw new TypeError("a tombstone requires a key and a null payload");
+  }
+  const [bytes, defaultType] = encodePayload(tombstone ? new Uint8Array() : payload);
+  return {
+    topic: checkText("topic", topic),
+    payload: bytes.toString("base64"),
+    content_type: checkText("contentType", contentType ?? defaultType),
+    key: encodeKey(key),
+    headers: {
+      ...withTrace(headers ?? {}),
+      ...(types.isUint8Array(key) && { "outbox-key-encoding": "base64" }),
+      ...(tombstone && { "outbox-tombstone": "true" }),
+    },
+    delay_ms: duration("delayMs", delayMs),
+    deliver_after: instant("deliverAfter", deliverAfter),
+    expires_in_ms: duration("expiresInMs", expiresInMs),
+    expires_at: instant("expiresAt", expiresAt),
+    id: id === undefined ? null : checkUuid("id", id),
+  };
+}
+
+function encodePayload(payload: unknown): [Buffer, string] {
+  if (ArrayBuffer.isView(payload)) {
+    const bytes = Buffer.from(payload.buffer, payload.byteOffset, payload.byteLength);
+    return [bytes, "application/octet-stream"];
+  }
+  if (types.isAnyArrayBuffer(payload)) return encodePayload(new Uint8Array(payload));
+  if (typeof payload === "string") {
+    if (/\p{Surrogate}/u.test(payload)) {
+      throw new TypeError("payload contains a lone surrogate, which UTF-8 cannot encode");
+    }
+    return [Buffer.from(payload), "text/plain; charset=utf-8"];
+  }
+  const json = JSON.stringify(payload, rejectLossy) as string | undefined;
+  if (json === undefined) throw new TypeError(`payload of type ${typeof payload} has no JSON form`);
+  return [Buffer.from(json), "application/json"];
+}
+
+/** A replacer that rejects what `JSON.stringify` would silently write as `null` or `{}`. */
+function rejectLossy(this: Record<string, unknown>, name: string, value: unknown): unknown {
+  let found: string | undefined;
+  if (typeof value === "number" && !Number.isFinite(value)) found = String(value);
+  else if (typeof value === "bigint") found = "a bigint";
+  else if (value === null && types.isDate(this[name])) found = "an invalid Date";
+  else if (types.isMap(value)) found = "a Map";
+  else if (types.isSet(value)) found = "a Set";
+  else if (types.isPromise(value)) found = "a Promise";
+  if (found === undefined) return value;
+  const where = name === "" ? "payload" : `payload field "${name}"`;
+  throw new TypeError(`${where} is ${found}, which JSON cannot represent. Hint: convert it first`);
+}
+
+function encodeKey(key: unknown): string | null {
+  if (key === undefined || key === null) return null;
+  if (typeof key === "string") return checkText("key", key);
+  if (types.isUint8Array(key)) return Buffer.from(key).toString("base64");
+  if (typeof key === "bigint") return key.toString();
+  if (typeof key === "number" && Number.isSafeInteger(key)) return key.toString();
+  throw new TypeError("key must be a string, a safe integer, a bigint or a Uint8Array");
+}
+
+function withTrace(headers: Readonly<Record<string, string>>): Record<string, string> {
+  if (Object.prototype.toString.call(headers) !== "[object Object]") {
+    throw new TypeError("headers must be a plain object with string values");
+  }
+  for (const [name, value] of Object.entries(headers)) {
+    checkText(`header "${checkText("a header name", name)}"`, value);
+  }
+  const traced = Object.keys(headers).some((name) => name.toLowerCase() === "traceparent");
+  return traced ? headers : { ...traceHeaders(), ...headers };
+}
+
+function duration(name: string, value: number | undefined): number | null {
+  if (value === undefined) return null;
+  if (!Number.isFinite(value) || value < 0) {
+    throw new RangeError(`${name} must be a finite number of milliseconds, 0 or more`);
+  }
+  return value;
+}
+
+function instant(name: string, value: Date | undefined): string | null {
+  if (value === undefined) return null;
+  const year = types.isDate(value) ? value.getUTCFullYear() : NaN;
+  if (!(year >= 1 && year <= 9999)) {
+    throw new RangeError(`${name} must be a valid Date in the years 1 to 9999`);
+  }
+  return value.toISOString();
+}

@@ -1,0 +1,145 @@
+/** A consumer's source over amqplib. */
+import { type ChannelModel, connect, type ConsumeMessage, type SocketOptions } from "amqplib";
+import { checkInteger, parseUuid, rejectUnknown } from "./checks";
+import { fromBase64, open } from "./consumer/envelope";
+import { amqpId } from "./consumer/identity";
+import { headerText, type Received, validTime } from "./consumer/message";
+import type { Reader, Source } from "./consumer/source";
+import { type BrokerUrl, parseBrokerUrl } from "./consumer/url";
+import { controller, sleep } from "./consumer/waiting";
+import { describe } from "./errors";
+
+export interface RabbitMqOptions {
+  /** An existing queue. Default: the URL's `queue` option. */
+  queue?: string | undefined;
+  /** The most unacknowledged messages that the consumer holds. Default: 256. */
+  prefetch?: number | undefined;
+  /** Passed to amqplib's `connect()`. Overrides what the URL sets. */
+  socket?: SocketOptions | undefined;
+}
+
+/** Returns a source for `amqp://[USER:PASSWORD@]HOST[:PORT][,HOST...][/VHOST]` or `amqps://...`. */
+export function rabbitmq(url: string, options: RabbitMqOptions = {}): Source {
+  const address = parseBrokerUrl(url, "amqp");
+  const { queue = address.options.get("queue"), prefetch = 256, socket, ...rest } = options;
+  rejectUnknown(rest);
+  if (typeof queue !== "string" || queue === "") {
+    throw new TypeError("no queue to read. Hint: pass { queue }, or add ?queue=NAME to the URL");
+  }
+  checkInteger("prefetch", prefetch, 1, 65_535);
+  const heartbeat = Number(address.options.get("heartbeat") ?? 10);
+  checkInteger("heartbeat", heartbeat, 0, 65_535);
+  return {
+    broker: "RabbitMQ",
+    async read(reader) {
+      const connection = await connectToAny(address, heartbeat, socket);
+      try {
+        await readQueue(connection, queue, prefetch, reader);
+      } catch (error) {
+        // The server holds the unacknowledged messages until it notices the loss too. A new
+        // connection would meanwhile receive the later messages of their keys.
+        if (describe(error) === "Heartbeat timeout") await sleep(heartbeat * 2000, reader.stopping);
+        throw error;
+      }
+    },
+  };
+}
+
+async function connectToAny(
+  { hosts, credentials, path, tls }: BrokerUrl,
+  heartbeat: number,
+  socket: SocketOptions | undefined,
+): Promise<ChannelModel> {
+  let failure: unknown;
+  for (const { host, port = tls ? 5671 : 5672 } of hosts) {
+    try {
+      return await connect(
+        {
+          protocol: tls ? "amqps" : "amqp",
+          hostname: host,
+          port,
+          // amqplib decodes it again.
+          vhost: encodeURIComponent(path),
+          ...(heartbeat > 0 && { heartbeat }),
+          ...credentials,
+        },
+        { timeout: 5000, noDelay: true, ...tls, ...socket },
+      );
+    } catch (error) {
+      failure = error;
+    }
+  }
+  throw failure;
+}
+
+async function readQueue(
+  connection: ChannelModel,
+  queue: string,
+  prefetch: number,
+  reader: Reader,
+): Promise<void> {
+  const lost = controller();
+  const onError = (error: unknown): void => lost.abort(error ?? new Error("connection closed"));
+  connection.on("error", onError).on("close", onError);
+  try {
+    const channel = await connection.createChannel();
+    channel.on("error", onError);
+    await channel.prefetch(prefetch);
+    // A shutdown does not cancel the subscription. That would activate the next single active
+    // consumer while this one still holds earlier messages.
+    await channel.consume(queue, (delivery) => {
+      if (delivery === null) {
+        lost.abort(new Error(`the server canceled the subscription to queue "${queue}"`));
+      } else if (!reader.stopping.aborted) {
+        reader.submit({
+          message: decode(queue, delivery, reader.idHeader),
+          partition: 0,
+          offset: "0",
+          revoked: lost.signal,
+          acknowledge() {
+            try {
+              channel.ack(delivery);
+            } catch (error) {
+              onError(error);
+            }
+          },
+        });
+      }
+    });
+    reader.connected();
+    await sleep(Infinity, reader.drained, lost.signal);
+    lost.signal.throwIfAborted();
+    // Closing only the connection could overtake the last acknowledgements.
+    await channel.close();
+  } finally {
+    lost.abort();
+    // This fails only if the connection is closed already.
+    await connection.close().catch(() => undefined);
+  }
+}
+
+function decode(queue: string, delivery: ConsumeMessage, idHeader?: string): Received {
+  const { properties } = delivery;
+  const rawHeaders: Record<string, unknown> = properties.headers ?? {};
+  const headers = new Map<string, string>();
+  for (const [name, value] of Object.entries(rawHeaders)) {
+    const text = headerText(value);
+    if (text !== undefined) headers.set(name, text);
+  }
+  const ownId = idHeader === undefined ? undefined : parseUuid(headers.get(idHeader));
+  const type = headerText(properties.contentType) ?? null;
+  const opened = open(headers, type, delivery.content, "cloudEvents:");
+  const { key, payload } = opened;
+  const binaryKey = headers.get("outbox-key-encoding") === "base64";
+  return {
+    id: ownId ?? opened.id ?? amqpId(queue, properties.messageId),
+    topic: opened.topic ?? delivery.fields.routingKey,
+    key: key === undefined ? null : ((binaryKey ? fromBase64(key) : null) ?? Buffer.from(key)),
+    payload,
+    contentType: opened.contentType,
+    headers: opened.headers,
+    rawHeaders,
+    time: opened.time ?? validTime(Number(properties.timestamp) * 1000) ?? new Date(),
+    tombstone: headers.get("outbox-tombstone") === "true" && payload.length === 0,
+  };
+}

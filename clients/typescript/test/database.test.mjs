@@ -1,0 +1,4 @@
+// One process runs all suites that need PostgreSQL, so Prisma and the schema load only once.
+import "./enqueue.mjs";
+import "./inbox.mjs";
+import "./consumer.mjs";

@@ -1,0 +1,81 @@
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { it } from "node:test";
+import { messageId, PermanentError } from "commitsend";
+import { open } from "../dist/consumer/envelope.js";
+import { amqpId } from "../dist/consumer/identity.js";
+import { parseBrokerUrl } from "../dist/consumer/url.js";
+
+const require = createRequire(import.meta.url);
+const ID = "0190a5f2-7c3e-7abc-8def-0123456789ab";
+const STRUCTURED = "application/cloudevents+json";
+
+it("ESM and CommonJS share one copy, which loads no driver or broker client", () => {
+  assert.equal(require("commitsend").PermanentError, PermanentError);
+  for (const name of ["pg", "prisma", "knex"]) assert.ok(require(`commitsend/${name}`).enqueue);
+  const loaded = Object.keys(require.cache).filter((path) => path.includes("node_modules"));
+  assert.deepEqual(
+    loaded.filter((path) => !path.includes("@opentelemetry")),
+    [],
+  );
+});
+
+it("the manifest at the repository's root describes the same package", () => {
+  const shared = (manifest) => {
+    const own = ["//", "type", "scripts", "devDependencies", "prettier"];
+    const entries = Object.entries(manifest).filter(([name]) => !own.includes(name));
+    return JSON.stringify(entries).replaceAll("clients/typescript/", "");
+  };
+  const [root, here] = [require("../../../package.json"), require("../package.json")];
+  assert.equal(shared(root), shared(here));
+  for (const [name, version] of Object.entries(root.devDependencies)) {
+    assert.equal(version, here.devDependencies[name]);
+  }
+});
+
+it("messageId finds the ID in the headers of each transport", () => {
+  assert.equal(messageId({ ce_id: [Buffer.from("x"), Buffer.from(ID)] }), ID);
+  assert.equal(messageId({ "cloudEvents:id": ID.toUpperCase() }), ID);
+  assert.equal(messageId({ "ce-id": ID }), ID);
+  assert.equal(messageId({ id: ID }, { idHeader: "id" }), ID);
+  assert.equal(messageId({ id: ID, ce_id: "42" }), undefined);
+  assert.equal(messageId(undefined), undefined);
+});
+
+it("a RabbitMQ message_id becomes the UUIDv5 of the queue and the ID", () => {
+  assert.equal(amqpId("orders", ID), ID);
+  assert.equal(amqpId("orders", "order-7"), "ce2f02e9-8e7b-54a0-8b89-5e45bf9ae8a5");
+  assert.notEqual(amqpId("orders", undefined), amqpId("orders", undefined));
+});
+
+it("a structured event keeps the exact bytes of its data", () => {
+  const data = String.raw`{"price": 10000000000000000000000.10, "a": ["}\",:\\"]}`;
+  const json = `{"id":"${ID}", "data": ${data} ,"subject":"s","datacontenttype":"a/b"}`;
+  const { id, payload, contentType, headers } = open([], STRUCTURED, Buffer.from(json), "ce_");
+  assert.deepEqual(
+    [id, `${payload}`, contentType, headers],
+    [ID, data, "a/b", { ce_subject: "s" }],
+  );
+  const binary = open([], STRUCTURED, Buffer.from('{"data_base64":"AP8="}'), "ce_");
+  assert.deepEqual([...binary.payload], [0, 255]);
+});
+
+it("an unreadable structured event stays the payload", () => {
+  for (const text of ["", "[]", '{"a":"', '{"data_base64":"*"}']) {
+    assert.equal(open([], STRUCTURED, Buffer.from(text), "ce_").payload.toString(), text);
+  }
+});
+
+it("broker URLs may have several hosts, and errors hide the password", () => {
+  const url = parseBrokerUrl("amqps://us%40er:p:w@localhost:1,[::1]/%2Fv?queue=a+b", "amqp");
+  assert.deepEqual(url.hosts, [
+    { host: "localhost", port: 1 },
+    { host: "::1", port: undefined },
+  ]);
+  assert.deepEqual(url.credentials, { username: "us@er", password: "p:w" });
+  assert.deepEqual([url.path, url.options.get("queue"), url.tls], ["/v", "a+b", {}]);
+  for (const bad of [undefined, "amqp://u:secret@localhost", "kafka://u:secret%@localhost"]) {
+    const hidesPassword = ({ message }) => /invalid/.test(message) && !message.includes("secret");
+    assert.throws(() => parseBrokerUrl(bad, "kafka"), hidesPassword);
+  }
+});
