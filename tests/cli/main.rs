@@ -7,6 +7,7 @@ mod broker;
 mod broker_kills;
 mod broker_load;
 mod brokers;
+mod capture;
 mod cloud;
 mod connecting;
 mod consumers;
