@@ -4,14 +4,12 @@ import base64
 import ssl
 import time
 from contextlib import suppress
-from typing import Any, cast
+from queue import Empty, SimpleQueue
+from typing import Any
 from uuid import UUID, uuid4, uuid5
 
 import pika
-from pika.adapters.blocking_connection import BlockingChannel, BlockingConnection
-from pika.adapters.utils.connection_workflow import AMQPConnectorException
-from pika.exceptions import AMQPError
-from pika.spec import Basic, BasicProperties
+from pika.spec import BasicProperties
 
 from .._envelope import (
     AMQP_PREFIX,
@@ -30,7 +28,6 @@ from ._url import BrokerUrl
 from ._worker import backoff
 
 _MESSAGE_ID_NAMESPACE = UUID("3c1e0d62-7a4f-5b8e-9d17-52c8e06b41fa")
-_CONNECTION_ERRORS = (AMQPError, AMQPConnectorException, OSError)
 _NUMBERS = ("heartbeat", "channel_max", "frame_max", "connection_timeout")
 _TLS_FILES = ("ca", "cacertfile", "certificate", "certfile", "private_key", "keyfile")
 _OTHER_OPTIONS = ("queue", "auth_mechanism", "verify", "server_name_indication")
@@ -124,6 +121,27 @@ def to_message(
     )
 
 
+class _Session:
+    """One connection with its consumer. pika's own threads receive and send heartbeats."""
+
+    def __init__(self, parameters: pika.ConnectionParameters, queue: str, prefetch: int) -> None:
+        # The prefetch count bounds this queue and pika's own.
+        self.deliveries: SimpleQueue[tuple[Any, ...]] = SimpleQueue()
+        self.cancelled = False
+        self.connection = pika.Connection(parameters, timeout=None, work_queue_maxsize=0)
+        try:
+            self.channel = self.connection.channel()
+            self.channel.add_on_cancel_callback(self._on_cancel)
+            self.channel.basic_qos(prefetch_count=prefetch)
+            self.channel.basic_consume(queue, lambda _, *delivery: self.deliveries.put(delivery))
+        except Exception:
+            self.connection.abort()
+            raise
+
+    def _on_cancel(self, _: object) -> None:
+        self.cancelled = True
+
+
 class RabbitMQSource:
     def __init__(self, subscription: Subscription, scheduler: Scheduler) -> None:
         names = subscription.names or [subscription.url.options.get("queue", "")]
@@ -133,25 +151,24 @@ class RabbitMQSource:
         self._queue = names[0]
         self._subscription = subscription
         self._scheduler = scheduler
-        self._parameters = connection_parameters(subscription)
-        self._connection: BlockingConnection | None = None
-        self._channel: BlockingChannel | None = None
+        self._hosts = connection_parameters(subscription)
+        self._session: _Session | None = None
         self._tags: dict[Job, int] = {}
         self._failures = 0
         self._connect_at = 0.0
 
     def poll(self) -> None:
         try:
-            if self._connection is not None and self._channel is not None:
-                self._acknowledge(self._channel)
-                self._connection.process_data_events(POLL_SECONDS)
-                if not self._channel.is_open or not self._channel.consumer_tags:
-                    raise ConnectionError("the server closed the channel or cancelled the consumer")
+            if self._session is not None:
+                self._acknowledge(self._session)
+                self._receive(self._session)
             elif time.monotonic() >= self._connect_at and not self._scheduler.closed.is_set():
-                self._connect()
+                host = self._hosts[self._failures % len(self._hosts)]
+                self._session = _Session(host, self._queue, self._subscription.max_pending)
+                self._failures = 0
             else:
                 time.sleep(POLL_SECONDS)
-        except _CONNECTION_ERRORS as error:
+        except Exception as error:  # pika's errors have no common base class.
             log.warning(
                 'consumer "%s": cannot read RabbitMQ queue "%s", reconnecting: %r',
                 self._subscription.consumer,
@@ -164,34 +181,30 @@ class RabbitMQSource:
             self._connect_at = time.monotonic() + backoff(self._failures, 1, 5)
 
     def close(self) -> None:
-        if self._channel is not None:
-            with suppress(*_CONNECTION_ERRORS):
-                self._acknowledge(self._channel)
+        if self._session is not None:
+            with suppress(Exception):  # The broker delivers them again, and the inbox skips them.
+                self._acknowledge(self._session)
         self._disconnect()
-
-    def _connect(self) -> None:
-        self._connection = BlockingConnection(self._parameters)
-        self._channel = self._connection.channel()
-        self._channel.basic_qos(prefetch_count=self._subscription.max_pending)
-        self._channel.basic_consume(self._queue, self._on_message)
-        self._failures = 0
 
     def _disconnect(self) -> None:
         self._scheduler.drop(self._tags)
         self._tags.clear()
-        if self._connection is not None:
-            with suppress(*_CONNECTION_ERRORS):
-                self._connection.close()
-        self._connection = self._channel = None
+        if self._session is not None:
+            self._session.connection.abort()
+            self._session = None
 
-    def _on_message(
-        self, _: BlockingChannel, method: Basic.Deliver, properties: BasicProperties, body: bytes
-    ) -> None:
+    def _receive(self, session: _Session) -> None:
+        if session.cancelled or not session.channel.is_open:
+            raise ConnectionError("the channel was closed or the server cancelled the consumer")
+        try:
+            method, properties, body = session.deliveries.get(timeout=POLL_SECONDS)
+        except Empty:
+            return
         id_header = self._subscription.id_header
         job = Job(to_message(self._queue, method.routing_key, properties, body, id_header))
-        self._tags[job] = cast(int, method.delivery_tag)
+        self._tags[job] = method.delivery_tag
         self._scheduler.add(job)
 
-    def _acknowledge(self, channel: BlockingChannel) -> None:
+    def _acknowledge(self, session: _Session) -> None:
         for job in self._scheduler.take_finished():
-            channel.basic_ack(self._tags.pop(job))
+            session.channel.basic_ack(self._tags.pop(job))
