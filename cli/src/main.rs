@@ -132,7 +132,10 @@ fn utf8_variables() -> impl Iterator<Item = (String, String)> {
 }
 
 /// Variables that are no settings.
-const KNOWN_VARIABLES: [&str; 3] = [
+const KNOWN_VARIABLES: [&str; 5] = [
+    // The install instructions use these two.
+    "OUTBOX_GIT",
+    "OUTBOX_SRC",
     config::FILE_VARIABLE,
     config::LOG_VARIABLE,
     config::BROKER_PASSWORD_VARIABLE,
