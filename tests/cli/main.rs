@@ -32,4 +32,5 @@ mod releases;
 mod repair;
 mod rolling_upgrade;
 mod send;
+mod setup;
 mod week;
