@@ -26,7 +26,7 @@ pub mod tokio_postgres;
 
 #[cfg(any(feature = "tokio-postgres", feature = "diesel"))]
 mod error;
-mod inbox;
+mod identity;
 #[cfg(any(
     feature = "sqlx-postgres",
     feature = "sqlx-sqlite",
@@ -45,7 +45,7 @@ mod statements;
 #[cfg(feature = "opentelemetry")]
 mod trace;
 
-pub use inbox::{message_id, once};
+pub use identity::message_id;
 pub use outbox_core::{
     Headers, Inbox, InboxError, InvalidMessage, Message, Record, RetryPolicy, Source, StoreError,
 };

@@ -1,12 +1,34 @@
 //! The outbox, the inbox and the store on PostgreSQL, through sqlx.
 
-use outbox_core::Message;
+use outbox_core::{Inbox, InboxError, Message};
 use sqlx::{AssertSqlSafe, PgConnection};
+use uuid::Uuid;
 
 use crate::recorded;
 use crate::schema::Schema;
 
 pub use outbox_postgres::{Outbox, PostgresInbox, PostgresOptions, PostgresStore};
+
+/// Records `id` in the inbox and runs `handler`, in one new transaction. Returns `None` without
+/// running the handler if `consumer` has already applied this message.
+///
+/// # Errors
+/// The handler's error or the inbox's. Both roll back. A handler that ignores a failed statement
+/// gets an error too.
+pub async fn once<T, E: From<InboxError>>(
+    inbox: &PostgresInbox,
+    consumer: &str,
+    id: Uuid,
+    handler: impl AsyncFnOnce(&mut PgConnection) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    let mut tx = inbox.begin().await?;
+    if !inbox.accept(&mut tx, consumer, id).await? {
+        return Ok(None);
+    }
+    let value = handler(&mut tx).await?;
+    inbox.commit(tx).await?;
+    Ok(Some(value))
+}
 
 /// For tests: returns the messages that were enqueued since it started. The role needs
 /// `outbox_reader`.

@@ -1,7 +1,8 @@
 //! The outbox, the inbox and the store on SQLite, through sqlx.
 
-use outbox_core::Message;
+use outbox_core::{Inbox, InboxError, Message};
 use sqlx::SqliteConnection;
+use uuid::Uuid;
 
 use crate::recorded;
 
@@ -14,6 +15,26 @@ const MESSAGES_AFTER: &str = "
     select json_array(hex(id), topic, key, content_type, json(headers), deliver_after, expires_at),
            payload
       from outbox_message where seq > ? order by seq";
+
+/// Records `id` in the inbox and runs `handler`, in one new transaction. Returns `None` without
+/// running the handler if `consumer` has already applied this message.
+///
+/// # Errors
+/// The handler's error or the inbox's. Both roll back.
+pub async fn once<T, E: From<InboxError>>(
+    inbox: &SqliteInbox,
+    consumer: &str,
+    id: Uuid,
+    handler: impl AsyncFnOnce(&mut SqliteConnection) -> Result<T, E>,
+) -> Result<Option<T>, E> {
+    let mut tx = inbox.begin().await?;
+    if !inbox.accept(&mut tx, consumer, id).await? {
+        return Ok(None);
+    }
+    let value = handler(&mut tx).await?;
+    inbox.commit(tx).await?;
+    Ok(Some(value))
+}
 
 /// For tests: returns the messages that were enqueued since it started.
 #[derive(Clone, Debug)]

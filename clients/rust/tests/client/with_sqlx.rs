@@ -1,5 +1,6 @@
 use commitsend::relay::Admin;
-use commitsend::{Uuid, once, sqlx_postgres, sqlx_sqlite};
+use commitsend::sqlx_postgres::{self, once};
+use commitsend::{Uuid, sqlx_sqlite};
 use sqlx::{Executor, PgPool};
 
 use crate::support::*;
@@ -56,7 +57,7 @@ async fn once_applies_a_message_one_time_and_only_if_the_handler_succeeds() -> O
         assert_fails(swallowed.await, "cannot commit");
         for (consumer, expected) in [("a", Some(1)), ("a", None), ("b", Some(1))] {
             let applied = once(&inbox, consumer, id, async |tx| -> Outcome<u64> {
-                let inserted = sqlx::query(EFFECT).execute(&mut **tx).await?;
+                let inserted = sqlx::query(EFFECT).execute(tx).await?;
                 Ok(inserted.rows_affected())
             });
             assert_eq!(applied.await?, expected);
@@ -65,5 +66,26 @@ async fn once_applies_a_message_one_time_and_only_if_the_handler_succeeds() -> O
     });
     task.await??;
     assert_eq!(database.count("effect")?, 2);
+    Ok(())
+}
+
+#[tokio::test]
+async fn sqlite_once_skips_a_duplicate_but_not_a_retry() -> Outcome {
+    let directory = tempfile::tempdir()?;
+    let pool = sqlx_sqlite::pool(directory.path().join("inbox.db")).await?;
+    let (inbox, id) = (sqlx_sqlite::SqliteInbox::new(pool), Uuid::now_v7());
+    inbox.migrate().await?;
+    let failed = sqlx_sqlite::once(&inbox, "a", id, async |tx| -> Outcome {
+        tx.execute("create table effect (n)").await?;
+        Err("declined".into())
+    });
+    assert_fails(failed.await, "declined");
+    for expected in [Some(()), None] {
+        let applied = sqlx_sqlite::once(&inbox, "a", id, async |tx| -> Outcome {
+            tx.execute("create table effect (n)").await?;
+            Ok(())
+        });
+        assert_eq!(applied.await?, expected);
+    }
     Ok(())
 }
