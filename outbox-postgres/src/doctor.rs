@@ -1,7 +1,7 @@
 //! Looks for everything that is known to hurt.
 //!
 //! Each check has a stable name, answers at least one finding (an `Ok` too, so that one sees what was
-//! looked at), and where all is not well a cure that can be pasted. `docs/operations/README.md` lists
+//! looked at), and where all is not well a cure that can be pasted. `docs/operations/doctor.md` lists
 //! them; a test holds that list and the checks together.
 //!
 //! Some views hide other users' sessions from a login without `pg_read_all_stats`: then a check

@@ -1,4 +1,4 @@
-//! The operator's week in the manual, with every command that it names.
+//! Runs the commands of `docs/operations/runbooks.md` in order.
 
 use std::path::Path;
 
@@ -9,7 +9,7 @@ use sqlx::AssertSqlSafe;
 use crate::broker::logged;
 use crate::harness::{Place, Running, wait_for};
 
-const MANUAL: &str = "../docs/operations/README.md";
+const MANUAL: &str = "../docs/operations/runbooks.md";
 
 /// The machines, and what happens to them.
 struct Week {
@@ -25,7 +25,6 @@ impl Week {
     fn new(url: &str) -> Self {
         let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join(MANUAL);
         let manual = std::fs::read_to_string(manual).expect("the manual");
-        let manual = manual.split_once("## An operator's week").expect("it").1;
         let place = Place::new();
         let any = ["broker", "--listen", "127.0.0.1:0"];
         let broker = place.start_logging(&any, "broker.log");
@@ -37,7 +36,7 @@ impl Week {
         place.write("orders.ndjson", orders);
         Self {
             place,
-            manual: manual.to_owned(),
+            manual,
             url: url.to_owned(),
             address,
             broker: Some(broker),
@@ -45,13 +44,13 @@ impl Week {
         }
     }
 
-    /// Runs what the manual says for a day.
-    fn day(&mut self, name: &str) {
-        let day = self
+    /// Runs the commands of the runbook with this heading.
+    fn runbook(&mut self, name: &str) {
+        let section = self
             .manual
-            .split("\n### ")
-            .find(|day| day.starts_with(name));
-        let commands = day
+            .split("\n## ")
+            .find(|section| section.starts_with(name));
+        let commands = section
             .expect(name)
             .split("```console\n")
             .nth(1)
@@ -159,8 +158,8 @@ async fn an_operators_week_goes_as_the_manual_says() {
     let mut week = Week::new(database.url());
     let all_sent = |d: &Value| d["pending"] == 0 && d["dead"] == 0 && d["retrying"] == 0;
 
-    week.day("Monday");
-    week.wait("Monday's orders", all_sent);
+    week.runbook("The first start");
+    week.wait("the first orders", all_sent);
 
     week.relays.remove(0).kill();
     week.run(
@@ -170,7 +169,7 @@ async fn an_operators_week_goes_as_the_manual_says() {
     week.wait("the other relay leads", |d| {
         all_sent(d) && d["lead"]["state"] == "running"
     });
-    week.day("Tuesday");
+    week.runbook("A relay has crashed");
 
     let broker = week.broker.take().expect("it runs");
     broker.terminate().ended_with(0);
@@ -181,11 +180,11 @@ async fn an_operators_week_goes_as_the_manual_says() {
     week.wait("an outage", |d| {
         d["name"] != "billing" || d["lead"]["state"] == "outage"
     });
-    week.day("Wednesday");
+    week.runbook("The broker is unavailable");
     week.wait("the broker is back", all_sent);
 
     week.send_too_large("thursday.ndjson");
-    week.day("Thursday");
+    week.runbook("A message is dead");
     week.wait("the large order", all_sent);
 
     week.run(
@@ -202,7 +201,7 @@ async fn an_operators_week_goes_as_the_manual_says() {
         let unrouted = week.json(&["unrouted", "list"]);
         (unrouted["unrouted"][0]["count"] == 50).then_some(())
     });
-    week.day("Friday");
+    week.runbook("Messages match no destination");
     wait_for("the misspelt orders", || {
         let tail = ["topic", "describe", "ordres.placed"];
         let variables = [("DATABASE_URL", &*week.url)];
@@ -227,13 +226,13 @@ async fn an_operators_week_goes_as_the_manual_says() {
         &mut week.url,
         database.url().replace(database.name(), &copy),
     );
-    week.day("Saturday");
+    week.runbook("A destination has stopped");
     week.url = original;
     run(format!("drop database {copy}")).await;
 
     week.start_relays();
     week.send_too_large("sunday.ndjson");
-    week.day("Sunday");
+    week.runbook("Personal data must be deleted");
     week.wait("nothing is left", all_sent);
     week.stop_relays();
 }

@@ -1,4 +1,4 @@
--- The privileges of each role (docs/operations/README.md).
+-- The privileges of each role (docs/operations/roles.md).
 
 do $$
 begin
