@@ -56,10 +56,15 @@ func applyOnce(ctx context.Context, db *pgx.Conn, id string, record *kgo.Record)
 	})
 }
 
+// A header can hold any bytes, but PostgreSQL stores only UTF-8 without NUL.
+func text(raw string) string {
+	return strings.ReplaceAll(strings.ToValidUTF8(raw, "\ufffd"), "\x00", "\ufffd")
+}
+
 func handle(ctx context.Context, db *pgx.Conn, record *kgo.Record) error {
 	headers := map[string]string{}
 	for _, header := range record.Headers {
-		headers[header.Key] = string(header.Value)
+		headers[text(header.Key)] = text(string(header.Value))
 	}
 	for attempt := 1; ; attempt++ {
 		err := applyOnce(ctx, db, headers["ce_id"], record)
@@ -94,7 +99,8 @@ func giveUp(ctx context.Context, db *pgx.Conn, record *kgo.Record, headers map[s
 	payload := append([]byte{}, record.Value...)
 	_, err := db.Exec(ctx, `insert into outbox.inbox_dead (consumer, message_id, topic, partition, "offset", key, payload,
 			content_type, headers, attempts, error)
-		values ($1, nullif($2, '')::uuid, $3, $4, $5, $6, $7, nullif($8, ''), $9, $10, $11)
+		values ($1, substring($2::text from '^[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$')::uuid,
+			$3, $4, $5, $6, $7, nullif($8, ''), $9, $10, $11)
 		on conflict on constraint inbox_dead_record do update
 		set attempts = excluded.attempts, error = excluded.error, dead_at = now()`,
 		name, headers["ce_id"], record.Topic, record.Partition, record.Offset, record.Key, payload,

@@ -59,7 +59,9 @@ public final class Consume {
 
   static void handle(Connection db, ConsumerRecord<byte[], byte[]> record) throws Exception {
     Map<String, String> headers = new TreeMap<>();
-    record.headers().forEach(h -> headers.put(h.key(), new String(h.value(), StandardCharsets.UTF_8)));
+    // A header can be null or hold any bytes, but PostgreSQL stores no NUL.
+    record.headers().forEach(h -> headers.put(h.key().replace('\0', '\ufffd'),
+        h.value() == null ? "" : new String(h.value(), StandardCharsets.UTF_8).replace('\0', '\ufffd')));
     for (int attempt = 1; ; attempt++) {
       try {
         applyOnce(db, headers.get("ce_id"), record.value());
@@ -104,7 +106,9 @@ public final class Consume {
     values.add(why.toString().replace("\0", "")); // It may cite the payload, and PostgreSQL's text holds no NUL.
     try (PreparedStatement keep = db.prepareStatement(
         "insert into outbox.inbox_dead (consumer, message_id, topic, partition, \"offset\", key, payload,"
-            + " content_type, headers, attempts, error) values (?, ?::uuid, ?, ?, ?, ?, ?, ?, ?::jsonb, ?, ?)"
+            + " content_type, headers, attempts, error) values (?,"
+            + " substring(?::text from '^[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$')::uuid,"
+            + " ?, ?, ?, ?, ?, ?, ?::jsonb, ?, ?)"
             + " on conflict on constraint inbox_dead_record do update"
             + " set attempts = excluded.attempts, error = excluded.error, dead_at = now()")) {
       for (int i = 0; i < values.size(); i++) {

@@ -37,8 +37,10 @@ async function applyOnce(db, id, message) {
 }
 
 async function handle(db, { topic, partition, message, heartbeat }) {
+  // A header can hold any bytes, but PostgreSQL stores no NUL.
+  const text = (bytes) => String(bytes).replaceAll('\0', '\ufffd')
   const headers = Object.fromEntries(
-    Object.entries(message.headers ?? {}).map(([name, value]) => [name, String(value)]),
+    Object.entries(message.headers ?? {}).map(([name, value]) => [text(name), text(value)]),
   )
   for (let attempt = 1; ; attempt++) {
     try {
@@ -69,7 +71,9 @@ async function giveUp(db, { topic, partition, message, headers, attempt, error }
   const own = Object.entries(headers).filter(([name]) => !/^(ce_|content-type$)/.test(name))
   await db.query(
     `insert into outbox.inbox_dead (consumer, message_id, topic, partition, "offset", key, payload,
-         content_type, headers, attempts, error) values ($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11)
+         content_type, headers, attempts, error) values ($1,
+         substring($2::text from '^[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$')::uuid,
+         $3, $4, $5, $6, $7, $8, $9, $10, $11)
          on conflict on constraint inbox_dead_record do update
          set attempts = excluded.attempts, error = excluded.error, dead_at = now()`,
     [NAME, headers.ce_id, topic, partition, message.offset, message.key, message.value ?? Buffer.alloc(0),

@@ -33,7 +33,9 @@ def apply(db, order):
 
 
 def handle(db, record):
-    headers = {name: value.decode() for name, value in record.headers() or []}
+    # A header can be null or hold any bytes, but PostgreSQL stores only UTF-8 without NUL.
+    headers = {name: (value or b"").decode(errors="replace").replace("\0", "\ufffd")
+               for name, value in record.headers() or []}
     for attempt in range(1, ATTEMPTS + 1):
         try:
             with db.transaction():
@@ -57,7 +59,9 @@ def give_up(db, record, headers, attempts, error):
     content_type = own.pop("content-type", None)
     db.execute(
         'insert into outbox.inbox_dead (consumer, message_id, topic, partition, "offset", key, payload,'
-        " content_type, headers, attempts, error) values (%s, %s, %s, %s, %s, %s, %s, %s, %s, %s, %s)"
+        " content_type, headers, attempts, error) values (%s,"
+        " substring(%s::text from '^[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}$')::uuid,"
+        " %s, %s, %s, %s, %s, %s, %s, %s, %s)"
         " on conflict on constraint inbox_dead_record do update"
         " set attempts = excluded.attempts, error = excluded.error, dead_at = now()",
         (NAME, headers.get("ce_id"), record.topic(), record.partition(), record.offset(), record.key(),
