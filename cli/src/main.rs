@@ -1,8 +1,9 @@
 //! The outbox command: relay daemon, demo and operator's tools.
 //!
-//! The composition root: the only crate that knows every other one, and the only one that reads
-//! files and the environment. A command reads its [`config::Settings`], opens its [`store`], does
-//! its one thing in [`commands`] or [`demo`], speaks through [`output`] and ends with an
+//! The composition root: it wires the other crates together, and it alone reads `outbox.toml` and
+//! the `OUTBOX_*` variables. Libraries read only standard variables, such as `PGHOST` or
+//! `AWS_PROFILE` (`ARCHITECTURE.md` lists them). A command reads its [`config::Settings`], opens
+//! its [`store`], runs in [`commands`] or [`demo`], prints through [`output`] and ends with an
 //! [`exit::Exit`].
 
 mod args;
