@@ -9,6 +9,7 @@ def test_docs_build_as_a_searchable_site(tmp_path):
     mkdocs = CLIENTS / "conformance/.venv/bin/mkdocs"
     run(mkdocs, "build", "--strict", "--site-dir", tmp_path, cwd=ROOT)
     pages = json.loads((tmp_path / "search/search_index.json").read_text())["docs"]
+    assert [page["location"] for page in pages if "```" in page["text"]] == []
     for term in ("throughput", "dead letter", "PgBouncer", "Debezium"):
         assert any(term in page["text"] for page in pages), term
 

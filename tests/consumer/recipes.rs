@@ -220,7 +220,7 @@ fn the_recipes_of_the_page_are_those_that_are_tried_here() {
     };
     let tried = lines(include_str!("recipes.rs"));
     let recipes: Vec<&str> = page
-        .split("```rust,ignore\n")
+        .split("```rust\n")
         .skip(1)
         .filter_map(|rest| rest.split("```").next())
         .collect();

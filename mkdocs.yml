@@ -1,0 +1,99 @@
+# `mkdocs serve` shows the docs as a site with search. CI builds it with --strict.
+site_name: outbox
+site_dir: target/site
+theme:
+  name: mkdocs
+  color_mode: auto
+  # The theme would load the highlighter from a CDN.
+  highlightjs: false
+markdown_extensions:
+  # Code blocks inside lists.
+  - pymdownx.superfences
+  - toc:
+      permalink: true
+validation:
+  omitted_files: warn
+  unrecognized_links: warn
+  anchors: warn
+nav:
+  - Home: README.md
+  - Quickstart:
+      - guides/install.md
+      - quickstart/python.md
+      - quickstart/typescript.md
+      - quickstart/java.md
+      - quickstart/go.md
+      - quickstart/rust.md
+  - Clients:
+      - clients/README.md
+      - clients/python.md
+      - clients/typescript.md
+      - clients/java.md
+      - clients/go.md
+      - clients/rust.md
+  - Guides:
+      - guides/comparison.md
+      - guides/postgres.md
+      - guides/message-formats.md
+      - guides/capture.md
+      - guides/from-debezium.md
+      - guides/consumer.md
+      - guides/consumer-scaling.md
+      - guides/idempotency.md
+      - guides/request-reply.md
+      - guides/prepared.md
+  - Operations:
+      - operations/README.md
+      - operations/runbooks.md
+      - operations/troubleshooting.md
+      - operations/doctor.md
+      - operations/roles.md
+      - operations/migrations.md
+      - operations/upgrading.md
+      - operations/connections.md
+      - operations/failover.md
+      - operations/blue-green.md
+      - operations/backups.md
+      - operations/retention.md
+      - operations/reconcile.md
+  - Brokers:
+      - brokers/README.md
+      - brokers/kafka.md
+      - brokers/kafka-exactly-once.md
+      - brokers/kafka-managed.md
+      - brokers/rabbitmq.md
+      - brokers/nats.md
+      - brokers/redis.md
+      - brokers/aws.md
+      - brokers/pubsub.md
+      - brokers/amqp1.md
+      - brokers/mqtt.md
+      - brokers/rocketmq.md
+      - brokers/http.md
+      - brokers/postgres.md
+      - brokers/log.md
+  - Reference:
+      - reference/guarantees.md
+      - reference/supported.md
+      - reference/cli.md
+      - reference/cli-repair.md
+      - reference/cli-broker.md
+      - reference/configuration.md
+      - reference/sql.md
+      - reference/telemetry.md
+      - reference/files.md
+      - reference/glossary.md
+  - Internals:
+      - internals/delivery.md
+      - internals/gaps.md
+      - internals/decisions.md
+      - internals/ledger.md
+  - Bundled broker:
+      - bundled-broker/README.md
+      - bundled-broker/kafka-compatibility.md
+      - bundled-broker/security.md
+      - bundled-broker/limits.md
+      - bundled-broker/recovery.md
+      - bundled-broker/log.md
+      - bundled-broker/transactions.md
+      - bundled-broker/file-formats.md
