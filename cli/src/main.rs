@@ -163,6 +163,8 @@ fn log_to_stderr(command: &Command) -> Result<(), Problem> {
         // A daemon tells what it does, lapin what we tell as well; the demo's kills would only alarm.
         Command::Relay(_) | Command::Broker(_) => "warn,outbox=info,lapin=off",
         Command::Demo(_) => "off,outbox::demo=warn",
+        // The report has the outcome of the test message's relay.
+        Command::Init(_) => "warn,lapin=off,outbox_relay=off",
         _ => "warn,lapin=off",
     };
     let text = std::env::var(config::LOG_VARIABLE).unwrap_or_else(|_| default.to_owned());

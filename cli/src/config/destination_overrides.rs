@@ -88,6 +88,9 @@ pub fn apply(
     let flags = from_flags(&overrides.destinations, &in_file)?;
     let mut variables = overrides.variables.clone();
     variables.retain(|name, text| !referenced.contains(name) && !text.is_empty());
+    // `outbox init` copies this variable into the file, which is no conflict.
+    let is_written = |url: &str| tables.iter().any(|t| t.get("broker") == Some(&url.into()));
+    variables.retain(|name, text| name != SHORT[0].0 || !is_written(text));
     let mut all = from_short_variables(&variables, &in_file, &mut applied.warnings);
     let named = in_file.iter().chain(flags.iter().map(|a| &a.destination));
     all.extend(from_variables(&variables, &named.collect::<Vec<_>>()));

@@ -204,7 +204,7 @@ fn note(destination: &Destination) -> Option<&'static str> {
     match destination.broker.split(':').next()? {
         "kafka" | "kafkas" => Some(
             "The relay does not create Kafka topics. Messages for a missing topic wait until you \
-             create it.",
+             create it:\n  kafka-topics.sh --bootstrap-server HOST:PORT --create --topic TOPIC",
         ),
         "amqp" | "amqps" => Some(
             "The relay does not create RabbitMQ queues. Messages for a missing queue wait until \
