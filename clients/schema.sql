@@ -4,6 +4,7 @@ do $outbox_script$
 declare
     recorded text := 'select version from "outbox"._migrations';
     installed bigint;
+    step record;
 begin
     -- The catalog needs no privileges, so a service's own login can run this on a current schema.
     if exists (select from pg_catalog.pg_proc p
@@ -237,8 +238,12 @@ end
 $$;
 $outbox_step$, '{from}', installed::text);
     end if;
-
-    if installed < 1 then execute $outbox_step$
+    if installed = 0 then
+        -- A new schema has no writers that a long wait could block.
+        perform set_config('lock_timeout', '60s', true);
+    end if;
+    for step in select * from (values
+(1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
 --
 -- "outbox" is the quoted name of the schema. Nothing below changes a message once it is inserted:
@@ -532,9 +537,8 @@ create table if not exists "outbox".inbox_dead (
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (1, 'tables', true, decode('b020e3805c3f96291e9bc7b85b65e2c8f3605529cd371223ad6b503730198b43f86ee8cec60fb13488dc3d2023ff0cd2', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 2 then execute $outbox_step$
+$outbox_step$),
+(2, $outbox_step$
 -- Three group roles. Roles belong to the cluster: two schemas, or two databases, share them. Grant them to your
 -- login roles: grant outbox_writer to shop;
 --
@@ -617,9 +621,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (2, 'roles', true, decode('68689e6e124c45bd7e405fed1e1c214b21167dced363b2053003f7cd76b755614cfd86d215db072d926dcc8d2e111c03', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 3 then execute $outbox_step$
+$outbox_step$),
+(3, $outbox_step$
 -- The SQL contract for every language: enqueue, enqueue_bytes, enqueue_many, enqueue_many_bytes,
 -- accept. Stable; documented in docs/sql.md.
 --
@@ -990,9 +993,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (3, 'enqueue', true, decode('b9b3073947f9a5066cd9ae408d565fea2c0552f7dcf2fd0bc8c905daaaa6b0cbc594ff6538ea036fb4eb29903f15af84', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 4 then execute $outbox_step$
+$outbox_step$),
+(4, $outbox_step$
 -- House-keeping (docs/retention.md). The relay's role may execute these functions and nothing
 -- behind them: attaching and dropping partitions takes the owner of the log.
 --
@@ -1340,9 +1342,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (4, 'maintenance', true, decode('ada868c0b1c595b004057b74486a8d9d1dcc138a6834a95f561ac18307b61d1fecb12f1dee817a82559ff8bb6132a735', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 5 then execute $outbox_step$
+$outbox_step$),
+(5, $outbox_step$
 -- A cheaper way in for the library: `insert into outgoing (...) values (...)` as the service's own
 -- prepared statement.
 --
@@ -1446,9 +1447,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (5, 'outgoing', true, decode('8e3ecea263d08e02031910c65ac5d7423ea61ec9bf28f69962106a4cccb862be762df4bc6f12f207bcdb8ebe384120e6', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 6 then execute $outbox_step$
+$outbox_step$),
+(6, $outbox_step$
 -- The operator: sees what a reader sees, and decides. It declares destinations, asks for resends,
 -- adopts a copy and enqueues files (docs/operations.md). It cannot change or remove a message, move a
 -- cursor that exists, or drop anything: what it asks of a destination the leading relay does.
@@ -1496,9 +1496,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (6, 'operator', true, decode('3f4b88616e03d6b7beb0b9fb5485f182479182502fad7737d0007bccad7359237596afe802d7d9f40c9c6b832f4e39a3', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 7 then execute $outbox_step$
+$outbox_step$),
+(7, $outbox_step$
 -- Which history of seqs this is, and where the store was last at home.
 --
 -- Whatever a database holds is copied with it, so no number in it can tell a copy from the original: only
@@ -1538,9 +1537,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (7, 'identity', true, decode('8d8b1b36ccc38cf5010443f8a2eef6b4a343927577129b195bd05800974d1f296bdb5db802d62af72298034bc0a4c3aa', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 8 then execute $outbox_step$
+$outbox_step$),
+(8, $outbox_step$
 -- How far a destination was read is one row: a cursor, a snapshot, and where rows may still appear.
 -- Everything at or below the cursor that the snapshot shows is settled; what became visible since is told
 -- by its xid, so gaps only say where to look, and need neither rows nor fences of their own
@@ -1621,9 +1619,8 @@ drop table "outbox".gap;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (8, 'reading', true, decode('67f078d78da3b39881f10f18be4ded3f2ef178789aecd0ad2f9a4ea517156b5ee3cb40acca8a38e1c2aac86d457c2b29', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 9 then execute $outbox_step$
+$outbox_step$),
+(9, $outbox_step$
 -- How far a look at late messages is settled that takes several pages (docs/gaps.md).
 do $$
 declare
@@ -2434,9 +2431,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (9, 'rights', true, decode('251fa33ce31492dd2c2e563c0ba9a0c3e056a02b209aaea79db93cae0af6344970a46b4e3d326e5fa7c97706e99f2ca3', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 10 then execute $outbox_step$
+$outbox_step$),
+(10, $outbox_step$
 -- Retention is kept whatever the traffic, and nothing outlives it without a reason (docs/retention.md).
 --
 -- A partition is emptied as a whole, so its first message stays until its last one may go. A quiet log would
@@ -2809,9 +2805,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (10, 'retention', true, decode('40a9e5c51058bc5041900afc9b8454630a150b86cb15ac2a8935065c867f5cca9e0f7eb8b97d68e3e3465f2ca51ac16a', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 11 then execute $outbox_step$
+$outbox_step$),
+(11, $outbox_step$
 -- What a message may be called, and what relays say of themselves.
 
 -- `.` and `..` are no topics: to Kafka's brokers and clients, and to the bundled log, a topic is a folder.
@@ -2946,9 +2941,8 @@ begin
     return null;
 end
 $$;
-$outbox_step$; end if;
-
-    if installed < 12 then execute $outbox_step$
+$outbox_step$),
+(12, $outbox_step$
 -- Brokers know the last epoch of each name that a destination had. One that gets a name by being renamed goes on behind
 -- it as well, and one that loses its name so leaves its epoch to whoever is declared with that name later.
 create or replace function "outbox".lease_goes_on() returns trigger
@@ -2970,9 +2964,8 @@ create trigger lease_goes_on before insert or update of destination on "outbox".
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (12, 'names', true, decode('87f22ae425b52b2c94b87a86d6cd62d3df67c31c338ec383e3aa1373df8e967f7e453c440b160491aa1d9c27e83ca40d', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 13 then execute $outbox_step$
+$outbox_step$),
+(13, $outbox_step$
 -- What somebody with few rights, or with rights that were given by mistake, could still do with the outbox's.
 
 -- A lease belongs to the login that took it as well: every relay can read who leads, and its epoch, and could settle
@@ -3067,9 +3060,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (13, 'trust', true, decode('46631235fdfda2fc3bff907e347b4f006f1d59d4a0a9d44f108fa477c01376d46662e7e3ff29d7d84ae04e3a230925fd', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 14 then execute $outbox_step$
+$outbox_step$),
+(14, $outbox_step$
 -- Who decided what, when, and about how many messages. Triggers and functions of the schema write it, with the rights of its
 -- owner: whoever decides can neither leave it out nor say that it was somebody else (docs/operations.md).
 create table "outbox".audit (
@@ -3306,9 +3298,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (14, 'repair', true, decode('9250382b221dded8420b126ff52585985cf8016b74d2aa1ef13afd1571923dfe178f637608bed21488cb2a471fbeeab8', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 15 then execute $outbox_step$
+$outbox_step$),
+(15, $outbox_step$
 
 -- How far the processes of each consumer are: they say so every few seconds, for `outbox status` and for relays that watch them. It
 -- lies beside the inbox, in the consumer's own database; so it can be created alone, before or after.
@@ -3428,9 +3419,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (15, 'consumers', true, decode('75db75cdddaee8fa60802918a0a0c9c94888994112614ba594379e779ac40918687a664e4ccfe98a6eae03ae0e68452a', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 16 then execute $outbox_step$
+$outbox_step$),
+(16, $outbox_step$
 -- Messages of services whose data is in another database: prepared here, which sends them to nobody, and enqueued once the
 -- service has committed its own transaction (docs/prepared.md). A relay serves them over HTTP, and asks a service that says
 -- nothing what became of it.
@@ -3568,9 +3558,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (16, 'prepared', true, decode('c84b2d8911574007b8b51ea4f0f21688fc0ecf9ab6aa22beaa1d55b92b5e3b33d4ee666ea471f02ea48bf1525d41ae2e', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 17 then execute $outbox_step$
+$outbox_step$),
+(17, $outbox_step$
 -- An operator decides by functions, and by nothing else: each leaves its line in the audit, and whoever may write to a table finds
 -- ways that leave none, or values that stop a relay.
 
@@ -3820,9 +3809,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (17, 'decisions', true, decode('afee925043474aca3d7037c6f88a19fab63039fb9605ccb04068d98387efa726f24ff299741da9bc3369d00f8f9b38a8', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 18 then execute $outbox_step$
+$outbox_step$),
+(18, $outbox_step$
 -- House-keeping that nobody waits for long, retries that are found at once, and effects that a crash does not take back.
 
 -- What is due is read in the order of this index: of many messages that are due at the same moment only the first ones.
@@ -3922,9 +3910,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (18, 'upkeep', true, decode('1160818d837341a272167c6485be4dec383695f0d2175cb59044812371aa135e8c9a205e7d4f7fd72f77cfbd8c831b9f', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 19 then execute $outbox_step$
+$outbox_step$),
+(19, $outbox_step$
 -- What an operator decides stops nobody who has nothing to do with it, and counts for what was asked before.
 
 -- One change of destinations at a time, to the end of its transaction. Relays go on meanwhile.
@@ -4191,9 +4178,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (19, 'operating', true, decode('aa4f71000e7376abeed3a0f1eb79ad63ba43e1de2676d15950491c7697d2866faeafb92d4863426a22a2be8281901695', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 20 then execute $outbox_step$
+$outbox_step$),
+(20, $outbox_step$
 -- Brokers hold a destination's relays apart from others, and remember what they have stored of it, by a name that it keeps for
 -- life. By another one it would be new to them, and what was sent and not settled would be stored twice.
 alter table "outbox".destination add column publisher text collate "C";
@@ -4215,9 +4201,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (20, 'publisher', true, decode('21de6c515fd685b9918abfbdf98876fd6fc4979c9929471d12f977be81923ce84411fe7f7f7366aaa295d5156d023c15', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 21 then execute $outbox_step$
+$outbox_step$),
+(21, $outbox_step$
 
 -- A dead letter is told from others by its message, too: what comes out of a queue is numbered anew by each process. A record
 -- without an id is known by its place alone.
@@ -4273,9 +4258,8 @@ $$;
 
 insert into "outbox"._migrations (version, description, success, checksum, execution_time)
 values (21, 'forgetting', true, decode('7c68559475b908a91ee83983f36a35442b734bc2d00dba611e48410fa1c8f58771e3abea533ae4579f7d85c8e9edfacc', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 22 then execute $outbox_step$
+$outbox_step$),
+(22, $outbox_step$
 -- Additive migrations are recorded here. A binary rejects a schema whose `_migrations` has a
 -- version that it does not know, and keeps working when this table has one (migrations/README.md).
 create table "outbox"._additive_migrations (
@@ -4407,9 +4391,8 @@ update "outbox"._migrations set checksum = decode('68689e6e124c45bd7e405fed1e1c2
 update "outbox"._migrations set checksum = decode('b9b3073947f9a5066cd9ae408d565fea2c0552f7dcf2fd0bc8c905daaaa6b0cbc594ff6538ea036fb4eb29903f15af84', 'hex') where version = 3;
 update "outbox"._migrations set checksum = decode('ada868c0b1c595b004057b74486a8d9d1dcc138a6834a95f561ac18307b61d1fecb12f1dee817a82559ff8bb6132a735', 'hex') where version = 4;
 update "outbox"._migrations set checksum = decode('8e3ecea263d08e02031910c65ac5d7423ea61ec9bf28f69962106a4cccb862be762df4bc6f12f207bcdb8ebe384120e6', 'hex') where version = 5;
-$outbox_step$; end if;
-
-    if installed < 23 then execute $outbox_step$
+$outbox_step$),
+(23, $outbox_step$
 -- Recovery from a sequence that went back (docs/gaps.md). Writers then commit messages below a
 -- cursor, where no relay reads. Such messages are called skipped.
 
@@ -4746,9 +4729,8 @@ alter table "outbox".sent_late replica identity full;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
 values (23, 'recovery', true, decode('2b4eb95e2856c049fe3e524ee0e8b559c11a111f2cc580724a065a713075326c53388a7510a06a0d5e77c1cf2291d6f9', 'hex'), 0);
-$outbox_step$; end if;
-
-    if installed < 24 then execute $outbox_step$
+$outbox_step$),
+(24, $outbox_step$
 -- What the consumers in the client packages need besides accept and report_consumer. With these,
 -- the role outbox_writer is enough to consume.
 
@@ -4840,8 +4822,21 @@ $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
 values (24, 'clients', true, decode('0e8ffe1e282ec8981a3a1ef8a3722e18ba5da518808ca4fe1f534ef726dd5fbf0c57d125b8c243648dd376007f5b8f5b', 'hex'), 0);
-$outbox_step$; end if;
-
+$outbox_step$)
+    ) s(version, statements) where s.version > installed order by s.version
+    loop
+        for attempt in 1..20 loop
+            begin
+                execute step.statements;
+                exit;
+            exception when internal_error or unique_violation or deadlock_detected then
+                -- Roles belong to the cluster, and another database may be changing them too.
+                if attempt = 20 then
+                    raise;
+                end if;
+            end;
+        end loop;
+    end loop;
     execute $outbox_step$
 do $$
 begin

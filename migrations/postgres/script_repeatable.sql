@@ -4,6 +4,7 @@ do $outbox_script$
 declare
     recorded text := 'select version from {schema_in_text}._migrations';
     installed bigint;
+    step record;
 begin
     -- The catalog needs no privileges, so a service's own login can run this on a current schema.
     if exists (select from pg_catalog.pg_proc p
@@ -24,7 +25,25 @@ begin
         execute replace($outbox_step$
 {opening}$outbox_step$, '{from}', installed::text);
     end if;
-{steps}
+    if installed = 0 then
+        -- A new schema has no writers that a long wait could block.
+        perform set_config('lock_timeout', '60s', true);
+    end if;
+    for step in select * from (values{steps}
+    ) s(version, statements) where s.version > installed order by s.version
+    loop
+        for attempt in 1..20 loop
+            begin
+                execute step.statements;
+                exit;
+            exception when internal_error or unique_violation or deadlock_detected then
+                -- Roles belong to the cluster, and another database may be changing them too.
+                if attempt = 20 then
+                    raise;
+                end if;
+            end;
+        end loop;
+    end loop;
     execute $outbox_step$
 {end}$outbox_step$;
 end

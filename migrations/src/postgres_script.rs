@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::postgres::{hex, postgres, postgres_checksums, postgres_prepare, with_early_fixes};
-use crate::{POSTGRES_VERSION, in_schema};
+use crate::{POSTGRES_VERSION, PostgresMigration, in_schema};
 
 /// Pins the search path, so that nothing on it can replace a built-in function or operator. The
 /// migrations also need backslashes in string literals to be ordinary characters.
@@ -60,21 +60,20 @@ pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) 
 /// nothing if it is current. It suits tools that do not know the installed version, such as Flyway's
 /// repeatable migrations.
 pub fn postgres_repeatable_script(schema: &str, trusted: Option<&str>) -> String {
-    let mut steps = String::new();
-    for migration in postgres(schema) {
-        let _ = write!(
-            steps,
-            "\n    if installed < {} then execute $outbox_step$\n{}$outbox_step$; end if;\n",
-            migration.version,
-            with_early_fixes(&migration, schema)
-        );
-    }
+    let step = |migration: &PostgresMigration| {
+        let sql = with_early_fixes(migration, schema);
+        format!(
+            "\n({}, $outbox_step$\n{sql}$outbox_step$)",
+            migration.version
+        )
+    };
+    let steps: Vec<String> = postgres(schema).iter().map(step).collect();
     let begin = BEGIN.to_owned() + &postgres_prepare(schema, trusted);
     let opening = in_schema(&opening(schema, POSTGRES_VERSION), schema);
     in_schema(REPEATABLE, schema)
         .replace("{to}", &POSTGRES_VERSION.to_string())
         .replace("{end}", END)
-        .replace("{steps}", &steps)
+        .replace("{steps}", &steps.join(","))
         .replace("{opening}", &opening)
         .replace("{begin}", &begin)
 }

@@ -174,16 +174,19 @@ async fn repeatable_script_upgrades_any_version_and_then_does_nothing() {
         own_server().await,
         postgres_repeatable_script("outbox", None),
     );
-    for version in [0, 6, 21, 23] {
+    let mut databases = Vec::new();
+    for version in [0, 0, 6, 23] {
         let database = TestDb::on(&server).await.expect("database");
         if version > 0 {
-            run(
-                database.pool(),
-                &postgres_script("outbox", 0, version, None),
-            )
-            .await;
+            let older = postgres_script("outbox", 0, version, None);
+            run(database.pool(), &older).await;
         }
-        run(database.pool(), &script).await;
+        databases.push((version, database));
+    }
+    // At the same time, because new schemas all alter the cluster's roles.
+    let upgrades = databases.iter().map(|(_, one)| run(one.pool(), &script));
+    futures_util::future::join_all(upgrades).await;
+    for (version, database) in databases {
         let writer = database.login("outbox_writer").await.expect("login");
         run(&PgPool::connect(&writer).await.expect("connect"), &script).await;
         let case = format!("from version {version}");
