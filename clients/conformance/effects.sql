@@ -27,6 +27,9 @@ begin
     if substring(payload for 1) = '{' then
         body := convert_from(payload, 'UTF8');
     end if;
+    if tombstone and key = 'poison' then
+        return 'permanent';
+    end if;
     insert into effect (id, topic, key, payload, n, attempt, tombstone, header_x)
     values (id, topic, key, payload, (body ->> 'n')::integer, attempt, tombstone, header_x);
     perform pg_advisory_xact_lock_shared((body ->> 'gate')::bigint);

@@ -117,6 +117,11 @@ def test_tombstone_with_a_binary_key_is_identified_by_its_position(db, broker, c
     positions = [f"{broker.source}\n{n}\n0" for n in range(Kafka.PARTITIONS)]
     assert id in [uuid.uuid5(POSITIONS, position) for position in positions]
 
+    # `outbox dead redrive` recognizes a tombstone by this header.
+    broker.publish([Record("poison", None)])
+    consumer.until(lambda: dead_count(db), "a tombstone is dead-lettered")
+    assert db.value("select headers ->> 'outbox-tombstone' from outbox.inbox_dead") == "true"
+
 
 def test_database_outage_uses_no_attempt(db, broker, consume, consumer_url, proxy):
     link = proxy(consumer_url)

@@ -25,6 +25,10 @@ func toMessage(record *kgo.Record, idHeader string) source.Message {
 	m.Topic, m.Partition, m.Offset = record.Topic, record.Partition, record.Offset
 	m.Key = record.Key
 	m.Tombstone = record.Value == nil
+	if m.Tombstone {
+		// A dead letter keeps only this header, and a redrive needs it to send a null value.
+		m.Headers[source.TombstoneHeader] = "true"
+	}
 	if !envelope.HasID {
 		position := fmt.Appendf(nil, "%s\n%d\n%d", record.Topic, record.Partition, record.Offset)
 		m.ID = uuid.NewSHA1(positionNamespace, position)

@@ -175,6 +175,8 @@ function decode({ topic, partition }: Position, record: KafkaMessage, idHeader?:
   const ownId = idHeader === undefined ? undefined : parseUuid(headers.get(idHeader));
   const type = headers.get("content-type") ?? null;
   headers.delete("content-type");
+  // A dead letter keeps only this header, and a redrive needs it to send a null value.
+  if (record.value === null) headers.set("outbox-tombstone", "true");
   const opened = open(headers, type, record.value ?? Buffer.alloc(0), "ce_");
   return {
     id: ownId ?? opened.id ?? positionId(topic, partition, record.offset),

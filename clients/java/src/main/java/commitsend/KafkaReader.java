@@ -151,6 +151,10 @@ final class KafkaReader implements ConsumerRebalanceListener {
     envelope.offset = record.offset();
     envelope.key = record.key();
     envelope.tombstone |= record.value() == null;
+    if (envelope.tombstone) {
+      // A dead letter keeps only this header, and a redrive needs it to send a null value.
+      envelope.headers.put(Message.TOMBSTONE, "true");
+    }
     if (envelope.id == null) {
       envelope.id = Ids.ofPosition(record.topic(), record.partition(), record.offset());
     }
