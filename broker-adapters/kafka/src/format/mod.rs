@@ -22,6 +22,8 @@ const PREFIX: &str = "ce_";
 const CONTENT_TYPE: &str = "content-type";
 /// The header in which Debezium's event router puts the event's id.
 const DEBEZIUM_ID: &str = "id";
+/// The header with the message's id in the other formats.
+const MESSAGE_ID: &str = "ce_id";
 
 /// The `format` option.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,13 +99,26 @@ impl Format {
                 let id = message.id.to_string();
                 let own = message.headers.iter().flat_map(|headers| headers.iter());
                 let own = own.map(|(name, value)| (name.as_str(), value.as_str()));
-                let left_out = [DEBEZIUM_ID, TOMBSTONE_HEADER, KEY_ENCODING_HEADER];
+                // A captured table's id that is no UUID is what its consumers deduplicate by.
+                let is_row_id = |&(name, value): &(&str, &str)| {
+                    name == DEBEZIUM_ID && Uuid::parse_str(value).is_err()
+                };
+                let ids = match own.clone().find(is_row_id) {
+                    Some(row_id) => vec![row_id, (MESSAGE_ID, id.as_str())],
+                    None => vec![(DEBEZIUM_ID, id.as_str())],
+                };
+                let left_out = [
+                    DEBEZIUM_ID,
+                    MESSAGE_ID,
+                    TOMBSTONE_HEADER,
+                    KEY_ENCODING_HEADER,
+                ];
                 let own = own.filter(|(name, _)| !left_out.contains(name));
                 let value = (!is_tombstone).then(|| converters.value(&message.payload));
                 Ok(Encoded {
                     key: key.map(|key| converters.key(key)).transpose()?,
                     value: value.transpose()?,
-                    headers: headers([(DEBEZIUM_ID, id.as_str())].into_iter().chain(own)),
+                    headers: headers(ids.into_iter().chain(own)),
                 })
             }
         }

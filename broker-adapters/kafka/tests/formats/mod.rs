@@ -178,10 +178,14 @@ pub async fn id_header_counts_only_in_the_debezium_format<const ONCE: bool>(stan
     let as_raw = address(stand, &[("format", "raw")]);
     let as_debezium = address(stand, &[("format", "debezium"), ("topic", "{topic}")]);
     assert_eq!(send(&as_raw, vec![raw.clone()]).await, []);
-    assert_eq!(send(&as_debezium, vec![routed.clone()]).await, []);
+    let numbered = with(pending(3, &topic, Some("k")), "3", &[("id", "42"), own[1]]);
+    let both = vec![routed.clone(), numbered.clone()];
+    assert_eq!(send(&as_debezium, both).await, []);
 
     let header = |name: &str, id: uuid::Uuid| (name.to_owned(), id.to_string());
-    let stored = read(stand, &topic, 2);
+    let stored = read(stand, &topic, 3);
+    let row_id = ("id".to_owned(), "42".to_owned());
+    assert_eq!(stored[2].headers, [row_id, header("ce_id", numbered.id)]);
     assert_eq!(
         stored[0].headers,
         [header("id", entity), header("ce_id", raw.id)]
