@@ -32,7 +32,11 @@ pub async fn run(
                 after: args.after.clone(),
                 limit: args.limit as usize,
             };
-            output.emit(&dead::list(admin, &filter).await?, human_list)?;
+            let listed = dead::list(admin, &filter).await?;
+            output.emit(&listed, human_list)?;
+            if listed.exceptions.is_empty() && !output.json {
+                eprintln!("Hint: `outbox dead letters` lists what consumers have dead-lettered");
+            }
         }
         DeadMessages::Show { id } => output.emit(&dead::show(admin, *id).await?, human_message)?,
         DeadMessages::Groups(args) => {

@@ -5,7 +5,7 @@
 
 use outbox_core::{Admin, Destination, Finding, Severity};
 
-use crate::config::{DEFAULT_BROKER, DEFAULT_FILE, DestinationSettings, Settings};
+use crate::config::{DEFAULT_BROKER, DEFAULT_FILE, DEFAULT_STORE, DestinationSettings, Settings};
 use crate::exit::{Exit, Problem};
 use crate::store::backend;
 
@@ -57,6 +57,16 @@ pub(super) fn warn(settings: &Settings) {
             "{}, so the relay uses the default destination \"log\" ({DEFAULT_BROKER}). It {EFFECT}. \
              Hint: configure a [[destination]], then run `outbox destination remove log`",
             why_default(settings)
+        );
+    }
+}
+
+/// Logs a warning if a relay uses the default store although the environment names a database.
+pub(super) fn warn_of_default_store(settings: &Settings) {
+    if settings.store.url.expose() == DEFAULT_STORE && std::env::var_os("DATABASE_URL").is_some() {
+        tracing::warn!(
+            "the relay uses the default store {DEFAULT_STORE}, and does not read DATABASE_URL. \
+             Hint: pass --store, set OUTBOX_STORE_URL, or run `outbox init`"
         );
     }
 }

@@ -44,6 +44,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     );
     default_destination::check(settings, &*store.admin).await?;
     default_destination::warn(settings);
+    default_destination::warn_of_default_store(settings);
     let brokers = brokers::open(&settings.destinations).await?;
     declare(settings, &*store.admin, &options.instance).await?;
     let (effective, current) = watch::channel(settings.clone());

@@ -211,3 +211,13 @@ fn config_check_lists_changed_settings_before_defaults() {
     let positions = order.map(|part| text.find(part).expect(part));
     assert!(positions.is_sorted(), "{text}");
 }
+
+#[test]
+fn relay_on_the_default_store_warns_that_it_ignores_database_url() {
+    let place = Place::new();
+    let variables = [("DATABASE_URL", "postgres://127.0.0.1:1/shop")];
+    let relay = start_relay(&place, &variables, "--broker log:./log");
+    crate::broker::logged_in(&place, RELAY_LOG, "leading");
+    relay.terminate().ended_with(0);
+    assert!(read(&place, RELAY_LOG).contains("does not read DATABASE_URL"));
+}
