@@ -20,7 +20,12 @@ struct Need {
     packages: &'static [&'static str],
 }
 
-const NEEDS: [Need; 12] = [
+const NEEDS: [Need; 13] = [
+    Need {
+        used_by: "the Diesel tests of the Rust client",
+        probe: &["pkg-config", "--exists", "libpq"],
+        packages: &["pkg-config", "libpq-dev"],
+    },
     Need {
         used_by: "the build of SQLite, of the TLS library and of the allocator",
         probe: &["sh", "-c", "cc --version && make --version"],
