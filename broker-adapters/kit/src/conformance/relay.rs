@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use outbox_core::{Batch, Broker, Class, Failure, Outcome, Pending, Seq, Stopped};
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::{PASSWORD, Stand};
@@ -31,6 +31,8 @@ pub struct Relay {
     destination: String,
     epoch: i64,
     progress: watch::Sender<Progress>,
+    /// Held while a batch is published.
+    publishing: Mutex<()>,
 }
 
 /// What has happened so far.
@@ -64,6 +66,7 @@ impl Relay {
             destination: format!("relay-{}", uuid::Uuid::now_v7().simple()),
             epoch,
             progress: watch::Sender::new(Progress::default()),
+            publishing: Mutex::new(()),
         }
     }
 
@@ -120,11 +123,18 @@ impl Relay {
         failed
     }
 
+    /// Runs `change` while no batch is in flight.
+    pub(crate) async fn between_batches(&self, change: impl Future<Output = ()>) {
+        let _idle = self.publishing.lock().await;
+        change.await;
+    }
+
     async fn publish(
         &self,
         messages: Vec<Pending>,
         last_seq: Option<Seq>,
     ) -> (Vec<Pending>, Vec<(Pending, Failure)>) {
+        let _publishing = self.publishing.lock().await;
         let batch = Batch {
             last_seq,
             patience: PATIENCE,

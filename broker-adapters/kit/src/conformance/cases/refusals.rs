@@ -80,7 +80,8 @@ async fn holds_up_its_own_messages_only<S: Stand>(stand: &S, refusal: Refusal) {
         relay
             .until(|now| now.sent == free.len() && now.held > 0)
             .await;
-        stand.mend(&spoilt, refusal).await;
+        // A batch that is half rejected and half accepted would rightly blame its messages.
+        relay.between_batches(stand.mend(&spoilt, refusal)).await;
     };
     let (failed, ()) = tokio::join!(relay.send(mixed), mending);
     assert!(failed.is_empty(), "an attempt was burnt: {:?}", failed[0].1);
