@@ -38,12 +38,17 @@ pub const LONG: &[Tests] = &[
     tests("outbox-test-servers", "servers", "_loses_a_node"),
     tests("outbox-test-servers", "servers", "_keeps_its_word"),
     // The bundled broker at its limits, and under hostile clients.
-    tests("outbox-log-broker", "log", "wherever_the_wal_ends"),
     tests("outbox-log-broker", "log", "more_records_than_are_remem"),
     tests("outbox-log-broker", "log", "a_small_append_overtakes"),
     tests("outbox-log-broker", "log", "transaction_model::"),
     tests("outbox-log-broker", "log", "power_loss::"),
     tests("outbox-log-broker", "log", "salvage::"),
+    tests("outbox-log-broker", "log", "wherever_"),
+    tests("outbox-log-broker", "log", "a_flipped_bit_anywhere"),
+    tests("outbox-log-broker", "log", "lost_frames::"),
+    tests("outbox-log-broker", "log", "open_files::"),
+    tests("outbox-log-broker", "log", "a_power_loss_takes_only"),
+    tests("outbox-cli", "cli", "broker_load::"),
     tests("outbox-broker", "wire", "crowding::"),
     tests("outbox-broker", "wire", "flood::"),
     tests("outbox-broker", "wire", "security::powerless::"),
@@ -63,6 +68,8 @@ pub const LONG: &[Tests] = &[
     tests("outbox-cli", "cli", "trying_a_name_finds"),
     tests("outbox-tests", "postgres", "whatever_the_traffic"),
     tests("outbox-tests", "postgres", "an_idle_minute"),
+    tests("outbox-tests", "postgres", "upgraded_schema_of_a_member"),
+    tests("outbox-tests", "consumer", "members_that_come_and_go"),
     // Upgrades from every intermediate schema version. `upgrading::` covers the released ones.
     tests("outbox-tests", "postgres", "the_printed_script_makes"),
 ];
@@ -110,6 +117,10 @@ pub const NOT_QUICK: &[Tests] = &[
     tests("outbox-tests", "postgres", "upgraded_schema_of_"),
     // These take ten seconds or more each.
     tests("outbox-tests", "postgres", "no_insert_fails_or_waits"),
+    tests("outbox-tests", "postgres", "environment::"),
+    tests("outbox-tests", "postgres", "store_in_schema_public_is"),
+    tests("outbox-tests", "postgres", "superuser_rejects_tables"),
+    tests("outbox-tests", "postgres", "what_a_login_without_rights"),
 ];
 
 /// What the quick loop builds. Without the default features of `outbox-tests`, no broker client
