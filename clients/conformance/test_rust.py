@@ -1,20 +1,32 @@
-"""The Rust crates' packages, features and docs. `cargo test` runs their other tests."""
+"""The Rust crates and the binary work outside the checkout. `cargo test` runs their other tests."""
 
+import json
 import os
 import re
+import shutil
+import subprocess
 import tarfile
 
 import pytest
 
-from support import CLIENTS, ROOT, run
+from support import CLIENTS, DOWNLOADS, ROOT, run, unique
+from test_packages import orders, owner_url, repository  # noqa: F401
 
-# One worker packages the crates once.
+# The long tests share one target directory.
 pytestmark = pytest.mark.xdist_group("rust")
 
 TESTS = CLIENTS / "rust/tests/client"
 QUICKSTART = "quickstart/rust.md"
 INSTALL = "guides/install.md"
 INCLUDE = re.compile(r'(?:include(?:_str|_bytes)?!\(\s*(concat!\(\s*)?|#\[path = )"([^"]*)"')
+# Replaces the function in the tests' main.rs, which would compile sqlx.
+MIGRATE = """
+fn migrate(url: &str) -> support::Outcome {
+    let mut outbox = std::process::Command::new(std::env::var("OUTBOX_TEST_BINARY")?);
+    assert!(outbox.args(["migrate", "--store", url]).status()?.success());
+    Ok(())
+}
+"""
 
 
 def blocks(page):
@@ -74,3 +86,107 @@ def test_code_in_the_docs_is_what_cargo_test_compiles():
     assert blocks("clients/rust.md")
     for block in blocks("clients/rust.md"):
         assert " ".join(block.split()) in " ".join(compiled.split()), block
+
+
+@pytest.fixture
+def shell(repository):  # noqa: F811
+    """Runs a command that builds with Cargo, unoptimized, in one shared target directory."""
+    metadata = json.loads(run("cargo", "metadata", "--no-deps", "--format-version=1", cwd=ROOT))
+    variables = DOWNLOADS | {
+        "OUTBOX_GIT": repository,
+        "CARGO_TARGET_DIR": f"{metadata['target_directory']}/outside",
+        "CARGO_INCREMENTAL": "0",
+        "CARGO_PROFILE_DEV_DEBUG": "false",
+        "CARGO_PROFILE_DEV_DEBUG_ASSERTIONS": "false",
+        "GNUMAKEFLAGS": "--eval=%.o:CFLAGS+=-O0 --eval=%.o:CFLAGS+=-g0",
+    }
+    if subprocess.run(["sh", "-c", "pkg-config --exists openssl"]).returncode == 0:
+        variables["OPENSSL_NO_VENDOR"] = "1"
+    return lambda line, cwd: run("bash", "-ec", line, cwd=cwd, **variables)
+
+
+def new_service(shell, directory):
+    """A crate with the quickstart's code and prerequisites, at the workspace's locked versions."""
+    shell("cargo new --lib --vcs none service", directory)
+    service = directory / "service"
+    (service / "src/bin").mkdir()
+    for name, code in zip(("produce", "billing"), blocks(QUICKSTART), strict=True):
+        (service / f"src/bin/{name}.rs").write_text(code)
+    shutil.copy(ROOT / "Cargo.lock", service)
+    with (service / "Cargo.toml").open("a") as manifest:
+        manifest.write('serde_json = "1"\ntokio = "1"\n')
+        manifest.write('sqlx = { version = "0.9", default-features = false }\n')
+    return service
+
+
+def check_binary(binary):
+    """The binary has the allocator's settings and both brokers."""
+    printed = run("sh", "-c", '"$0" --version 2>&1', binary, _RJEM_MALLOC_CONF="confirm_conf:true")
+    assert 'global variable malloc_conf): "background_thread:true' in printed
+    for scheme in ("kafka", "amqp"):
+        (binary.parent / "outbox.toml").write_text(
+            f'[[destination]]\nname = "d"\ntopics = ["*"]\nbroker = "{scheme}://127.0.0.1"\n'
+        )
+        run(binary, "config", "check", cwd=binary.parent)
+
+
+@pytest.fixture
+def quickstart(request, spawn, tmp_path):
+    """Runs the quickstart with the programs in a directory. Takes the topic after the build."""
+
+    def start(programs):
+        url, topic = request.getfixturevalue("owner_url"), request.getfixturevalue("orders")
+        variables = {"DATABASE_URL": url, "BROKER_URL": topic.url}
+        path = f"{programs}:{os.environ['PATH']}"
+        run("bash", "-c", command(QUICKSTART, "outbox init"), cwd=tmp_path, PATH=path, **variables)
+        relay = spawn(programs / "outbox", "relay", OUTBOX_RELAY_LISTEN="127.0.0.1:0", **variables)
+        run(programs / "produce", **variables)
+        relay.until(lambda: topic.unacknowledged(unique("nobody")), "the message is in Kafka")
+        consumer = spawn(programs / "billing", **variables)
+        consumer.until(lambda: "order 42" in consumer.output(), "the consumer applies it")
+
+    return start
+
+
+@pytest.mark.long
+def test_newest_diesel_and_tokio_postgres_pass_the_tests(shell, tmp_path):
+    """Cargo.lock may hold older versions, but a new user gets the newest."""
+    shell("cargo new --lib --vcs none drivers", tmp_path)
+    crate, modules = tmp_path / "drivers", ["diesel", "diesel_async", "tokio_postgres"]
+    modules = ["support", *(f"with_{name}" for name in modules)]
+    for name in modules:
+        shutil.copy(TESTS / f"{name}.rs", crate / "src")
+    (crate / "src/lib.rs").write_text("".join(f"mod {name};\n" for name in modules) + MIGRATE)
+    shell(
+        'cargo add commitsend --git "$OUTBOX_GIT" --features diesel-async,tokio-postgres\n'
+        "cargo add diesel --no-default-features --features postgres\n"
+        "cargo add chrono diesel-async serde_json tokio tokio-postgres --features tokio/macros",
+        crate,
+    )
+    assert "test result: ok. 6 passed" in shell("cargo test --lib", crate)
+
+
+@pytest.mark.long
+def test_quickstart_runs_from_a_git_url(shell, quickstart, tmp_path):
+    service = new_service(shell, tmp_path)
+    shell(command(QUICKSTART, "cargo add"), service)
+    shell(f"{command(INSTALL, 'cargo install')} --debug --root .", tmp_path)
+    shell('cargo build; cp "$CARGO_TARGET_DIR"/debug/{produce,billing} ../bin', service)
+    check_binary(tmp_path / "bin/outbox")
+    quickstart(tmp_path / "bin")
+
+
+@pytest.mark.long
+def test_quickstart_runs_from_packages(packages, shell, quickstart, tmp_path):
+    service = new_service(shell, tmp_path)
+    shutil.copytree(packages["outbox-cli"], service / "cli")
+    with (service / "Cargo.toml").open("a") as manifest:
+        manifest.write('commitsend = { version = "0.1", features = ["sqlx-postgres", "kafka"] }\n')
+        manifest.write('[workspace]\nmembers = ["cli"]\n[patch.crates-io]\n')
+        for name, path in packages.items():
+            if name != "outbox-cli":
+                manifest.write(f"{name} = {{ path = {json.dumps(str(path))} }}\n")
+    shell("cargo build --workspace --features outbox-cli/kafka,outbox-cli/rabbitmq", service)
+    shell('mkdir bin; cp "$CARGO_TARGET_DIR"/debug/{outbox,produce,billing} bin', tmp_path)
+    check_binary(tmp_path / "bin/outbox")
+    quickstart(tmp_path / "bin")

@@ -11,7 +11,7 @@ mod with_diesel_async;
 mod with_sqlx;
 mod with_tokio_postgres;
 
-/// The code of `docs/quickstart/rust.md`. `clients/conformance/test_rust.py` compares the two.
+/// The code of `docs/quickstart/rust.md`. `clients/conformance/test_rust.py` compares and runs it.
 #[expect(dead_code, reason = "only compiled here")]
 mod quickstart {
     mod consumer;
