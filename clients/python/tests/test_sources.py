@@ -1,10 +1,12 @@
 """Decoding and configuration, and the Kafka source against librdkafka's mock cluster."""
 
 import json
+import signal
 import socket
 import struct
 import time
 from datetime import UTC, datetime
+from unittest.mock import patch
 from uuid import UUID, uuid4, uuid5
 
 import pytest
@@ -12,9 +14,9 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from pika import BasicProperties
 
 from commitsend.consumer._kafka import KafkaSource, client_config, to_job
-from commitsend.consumer._rabbitmq import connection_parameters, to_message
+from commitsend.consumer._rabbitmq import RabbitMQSource, connection_parameters, to_message
 from commitsend.consumer._scheduler import Scheduler
-from commitsend.consumer._source import Subscription
+from commitsend.consumer._source import POLL_SECONDS, Subscription
 from commitsend.consumer._url import parse_url
 
 ID = uuid4()
@@ -89,6 +91,25 @@ def test_rabbitmq_id_falls_back_in_order():
     assert delivered(headers={"cloudEvents:id": "7"}, message_id=str(ID)).id == ID
     assert delivered(message_id="7").id == uuid5(namespace, "queue\n7")
     assert delivered().id != delivered().id
+
+
+def test_rabbitmq_poll_returns_if_a_signal_delays_it_past_its_timeout():
+    def delay(*_):
+        signal.signal(signal.SIGALRM, lambda *_: pytest.fail("poll did not return"))
+        signal.setitimer(signal.ITIMER_REAL, 30)
+        time.sleep(POLL_SECONDS)
+
+    source = RabbitMQSource(subscription("amqp://127.0.0.1"), Scheduler())
+    with patch("pika.Connection"):
+        source.poll()
+    previous = signal.signal(signal.SIGALRM, delay)
+    try:
+        signal.setitimer(signal.ITIMER_REAL, POLL_SECONDS / 2)
+        source.poll()
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, previous)
+    assert source._session is not None
 
 
 @pytest.fixture

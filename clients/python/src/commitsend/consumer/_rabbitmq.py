@@ -4,7 +4,7 @@ import base64
 import ssl
 import time
 from contextlib import suppress
-from queue import Empty, SimpleQueue
+from queue import Empty, Queue
 from typing import Any
 from uuid import UUID, uuid4, uuid5
 
@@ -125,8 +125,9 @@ class _Session:
     """One connection with its consumer. pika's own threads receive and send heartbeats."""
 
     def __init__(self, parameters: pika.ConnectionParameters, queue: str, prefetch: int) -> None:
-        # The prefetch count bounds this queue and pika's own.
-        self.deliveries: SimpleQueue[tuple[Any, ...]] = SimpleQueue()
+        # The prefetch count bounds this queue and pika's own. Not a SimpleQueue: in CPython 3.11,
+        # its `get` waits forever if a signal wakes it and the timeout passes before it resumes.
+        self.deliveries: Queue[tuple[Any, ...]] = Queue()
         self.cancelled = False
         self.connection = pika.Connection(parameters, timeout=None, work_queue_maxsize=0)
         try:
