@@ -81,6 +81,31 @@ func deadLetters(name string) []string {
 		"select topic || ' ' || attempts from outbox.inbox_dead where consumer = $1 order by topic", name)
 }
 
+// expiring reports its cancellation as an exceeded deadline.
+type expiring struct{ context.Context }
+
+func (e expiring) Err() error {
+	if e.Context.Err() == nil {
+		return nil
+	}
+	return context.DeadlineExceeded
+}
+
+// expireDuring returns a context that expires once statement is in pg_sleep. A fixed timeout could
+// pass earlier, and PostgreSQL ignores a cancel request that arrives before its statement.
+func expireDuring(statement string) (context.Context, context.CancelFunc) {
+	const sleeping = `select exists (
+		select from pg_stat_activity where query = $1 and wait_event = 'PgSleep')`
+	limited, cancel := context.WithCancel(ctx)
+	go func() {
+		defer cancel()
+		for limited.Err() == nil && !column[bool](sleeping, statement)[0] {
+			time.Sleep(10 * time.Millisecond)
+		}
+	}()
+	return expiring{limited}, cancel
+}
+
 func TestOnlyTheHandlersOwnFailuresUseAttempts(t *testing.T) { eachDriver(t, failures, failures) }
 
 func failures[Tx any](t *testing.T, d driver[Tx]) {
@@ -101,9 +126,10 @@ func failures[Tx any](t *testing.T, d driver[Tx]) {
 		"privilege":      func(tx Tx) error { return d.exec(ctx, tx, "select from outbox.message") },
 		"swallowed":      func(tx Tx) error { d.exec(ctx, tx, "select 1/0"); return nil },
 		"timeout": func(tx Tx) error {
-			limited, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
+			statement := "select pg_sleep(600) as " + unique()
+			limited, cancel := expireDuring(statement)
 			defer cancel()
-			return d.exec(limited, tx, "select pg_sleep(60)")
+			return d.exec(limited, tx, statement)
 		},
 	}
 	name := unique()
