@@ -1,4 +1,5 @@
 use commitsend::{CancellationToken, Consumer, sqlx_postgres::PostgresInbox};
+use tokio::signal::unix::{SignalKind, signal};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -11,5 +12,13 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
             eprintln!("order {}", order["id"]);
             Ok(())
         });
-    Ok(consumer.run(CancellationToken::new()).await?)
+    let shutdown = CancellationToken::new();
+    for kind in [SignalKind::interrupt(), SignalKind::terminate()] {
+        let (mut signals, shutdown) = (signal(kind)?, shutdown.clone());
+        tokio::spawn(async move {
+            signals.recv().await;
+            shutdown.cancel();
+        });
+    }
+    Ok(consumer.run(shutdown).await?)
 }
