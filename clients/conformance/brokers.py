@@ -1,16 +1,18 @@
 """A new topic or queue, written by the broker's own client as the relay would write it."""
 
+import contextlib
 import json
+import queue
 import uuid
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
 import pika
-from confluent_kafka import Consumer, Producer, TopicPartition
+from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 
-from support import TIMEOUT_SECONDS, unique, variable
+from support import TIMEOUT_SECONDS, unique, until, variable
 
 
 @dataclass
@@ -35,6 +37,13 @@ def record(key, n, **behavior):
 
 class Kafka:
     PARTITIONS = 3
+    # The group still has members, or a new cluster's group coordinator is starting.
+    GROUP_BUSY = (
+        KafkaError.NON_EMPTY_GROUP,
+        KafkaError.COORDINATOR_LOAD_IN_PROGRESS,
+        KafkaError.COORDINATOR_NOT_AVAILABLE,
+        KafkaError.NOT_COORDINATOR,
+    )
 
     def __init__(self, name=None):
         self.url = variable("OUTBOX_TEST_KAFKA_URL")
@@ -70,6 +79,35 @@ class Kafka:
         finally:
             client.close()
 
+    @contextlib.contextmanager
+    def member(self, group, strategy):
+        """Keeps a member in a group. It commits nothing."""
+        settings = {"partition.assignment.strategy": strategy, "enable.auto.commit": False}
+        with contextlib.closing(Consumer(self.config | settings | {"group.id": group})) as client:
+            client.subscribe([self.source])
+
+            def has_joined():
+                client.poll(0)
+                return client.assignment()
+
+            until(has_joined, f"a member has joined {group}")
+            yield
+
+    def delete_group(self, group):
+        """Waits until a group has no members, and deletes it with its offsets."""
+
+        def is_deleted():
+            try:
+                self.admin.delete_consumer_groups([group])[group].result()
+            except KafkaException as error:
+                if error.args[0].code() in self.GROUP_BUSY:
+                    return False
+                if error.args[0].code() != KafkaError.GROUP_ID_NOT_FOUND:
+                    raise
+            return True
+
+        until(is_deleted, f"the group {group} has no members")
+
     def close(self):
         self.admin.delete_topics([self.source])[self.source].result()
 
@@ -80,12 +118,15 @@ class RabbitMq:
         self.source = unique("queue")
         parameters = pika.URLParameters(self.url)
         parameters.heartbeat = 0
-        self.connection = pika.BlockingConnection(parameters)
-        self.channel = self.connection.channel()
-        self.channel.queue_declare(
-            self.source, durable=True, arguments={"x-single-active-consumer": True}
-        )
-        self.channel.confirm_delivery()
+        parameters.socket_timeout = parameters.stack_timeout = TIMEOUT_SECONDS
+        self.connection = pika.Connection(parameters, timeout=TIMEOUT_SECONDS)
+        self.channel = self.connection.channel(TIMEOUT_SECONDS)
+        self.declare(durable=True, arguments={"x-single-active-consumer": True})
+        self.confirms = queue.Queue()
+        self.channel.confirm_delivery(self.confirms.put, TIMEOUT_SECONDS)
+
+    def declare(self, **options):
+        return self.channel.queue_declare(self.source, timeout=TIMEOUT_SECONDS, **options).method
 
     def publish(self, records):
         for one in records:
@@ -96,11 +137,14 @@ class RabbitMq:
                 headers={f"cloudEvents:{name}": value for name, value in attributes} | one.headers,
             )
             self.channel.basic_publish("", self.source, one.payload or b"", properties)
+            assert isinstance(
+                self.confirms.get(timeout=TIMEOUT_SECONDS).method, pika.spec.Basic.Ack
+            )
 
     def unacknowledged(self, _consumer):
         """Counts messages that a running consumer holds only after it has disconnected."""
-        return self.channel.queue_declare(self.source, passive=True).method.message_count
+        return self.declare(passive=True).message_count
 
     def close(self):
-        self.channel.queue_delete(self.source)
+        self.channel.queue_delete(self.source, timeout=TIMEOUT_SECONDS)
         self.connection.close()
