@@ -3,6 +3,7 @@
 import contextlib
 import fcntl
 import shutil
+import signal
 
 import pytest
 
@@ -35,7 +36,8 @@ def repository(tmp_path_factory):
     directory = tmp_path_factory.mktemp("repository") / "outbox.git"
     listed = run("git", "ls-files", "-z", "--cached", "--others", "--exclude-standard", cwd=ROOT)
     for name in filter(None, listed.split("\0")):
-        if (ROOT / name).exists():
+        # The file may be deleted but still tracked, or a temporary file of another worker's build.
+        with contextlib.suppress(FileNotFoundError):
             (directory / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, directory / name, follow_symlinks=False)
     git = ["git", "-c", "user.name=test", "-c", "user.email=test@example.invalid"]
@@ -59,15 +61,16 @@ def owner_url():
 
 @pytest.fixture
 def orders(tmp_path_factory):
-    """Starts Kafka's topic `orders.placed`. The quickstarts share its name, so they take turns."""
+    """A new topic `orders.placed` and no group `billing`. The quickstarts take turns with both."""
     with (tmp_path_factory.getbasetemp().parent / "orders.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         with contextlib.closing(Kafka("orders.placed")) as broker:
+            broker.delete_group("billing")
             yield broker
 
 
 @pytest.mark.parametrize("source", ["package", pytest.param("git", marks=pytest.mark.long)])
-def test_quickstart_runs(built, source, repository, owner_url, orders, spawn, tmp_path):
+def test_quickstart_runs(built, source, owner_url, orders, spawn, tmp_path, request):
     variables = {"DATABASE_URL": owner_url, "BROKER_URL": orders.url}
     binary = variable("OUTBOX_TEST_BINARY")
     run(binary, "init", "--store", owner_url, "--broker", orders.url, cwd=tmp_path, **variables)
@@ -75,10 +78,12 @@ def test_quickstart_runs(built, source, repository, owner_url, orders, spawn, tm
     service = tmp_path / "service"
     service.mkdir()
     install = [built / "conformance/quickstart", source, service]
-    run(*install, cwd=service, OUTBOX_GIT=repository, **variables, **DOWNLOADS)
+    git = {"OUTBOX_GIT": request.getfixturevalue("repository")} if source == "git" else {}
+    run(*install, cwd=service, **git, **variables, **DOWNLOADS)
     relay.until(lambda: orders.unacknowledged(unique("nobody")), "the message is in Kafka")
     consumer = spawn(service / "consume", **variables)
     consumer.until(lambda: "order 42" in consumer.output(), "the consumer applies it")
-    # A consumer that is killed would keep its group's partitions from the next quickstart.
+    # A consumer that the signal kills stays in its group until its session expires. The JVM exits
+    # with 128 + SIGTERM after its shutdown hooks.
     consumer.terminate()
-    consumer.exit_code()
+    assert consumer.exit_code() in (0, 128 + signal.SIGTERM)

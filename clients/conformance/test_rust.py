@@ -144,6 +144,9 @@ def quickstart(request, spawn, tmp_path):
         relay.until(lambda: topic.unacknowledged(unique("nobody")), "the message is in Kafka")
         consumer = spawn(programs / "billing", **variables)
         consumer.until(lambda: "order 42" in consumer.output(), "the consumer applies it")
+        # The fixture `orders` ends before `spawn`, and the next quickstart then takes the topic.
+        consumer.stop()
+        relay.kill()
 
     return start
 
