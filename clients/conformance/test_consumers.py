@@ -1,6 +1,7 @@
 """The scenarios that every language's consumer must pass, on Kafka and on RabbitMQ."""
 
 import json
+import re
 import uuid
 
 import pytest
@@ -183,16 +184,27 @@ def test_missing_privilege_ends_the_consumer_without_dead_letters(db, broker, co
     assert (dead_count(db), broker.unacknowledged(db.name)) == (0, 1)
 
 
+@only_kafka
+def test_consumer_waits_for_members_with_another_assignment_strategy(db, broker, consume, package):
+    unsupported = "cooperative-sticky" if package.name == "python" else "roundrobin"
+    with broker.member(db.name, unsupported):
+        consumer = consume()
+        warning = re.compile("inconsistent.group.protocol|protocols are incompatible", re.I)
+        consumer.until(lambda: warning.search(consumer.output()), "it logs the reason")
+    broker.publish(series(1))
+    expect_series(db, consumer, 1)
+
+
 @pytest.mark.long
-def test_handover_to_a_second_process_keeps_order(db, broker, consume):
+def test_handover_to_a_second_process_keeps_order(db, broker, consume, consumer_url, proxy):
     db.close_gate()
     broker.publish(series(40, gate_at=20))
     first = consume()
     first.until(db.is_handler_at_gate, "a handler is running")
-    second = consume()
-    second.until(
-        lambda: db.value("select count(*) from outbox.inbox_consumer"), "a process reports"
-    )
+    # Both processes report under the host's name, so only a connection shows that this one is up.
+    link = proxy(consumer_url)
+    second = consume(DATABASE_URL=link.url)
+    second.until(lambda: link.sockets, "the second process connects")
     db.open_gate()
     first.stop()
     expect_series(db, second, 40)

@@ -20,7 +20,6 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.errors.AuthenticationException;
 import org.apache.kafka.common.errors.AuthorizationException;
 import org.apache.kafka.common.errors.FencedInstanceIdException;
-import org.apache.kafka.common.errors.InconsistentGroupProtocolException;
 import org.apache.kafka.common.errors.InvalidSessionTimeoutException;
 import org.apache.kafka.common.errors.InvalidTopicException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
@@ -73,7 +72,6 @@ final class KafkaReader implements ConsumerRebalanceListener {
     return error instanceof AuthenticationException
         || error instanceof AuthorizationException
         || error instanceof FencedInstanceIdException
-        || error instanceof InconsistentGroupProtocolException
         || error instanceof InvalidSessionTimeoutException
         || error instanceof InvalidTopicException;
   }
