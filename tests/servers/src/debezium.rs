@@ -14,6 +14,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
@@ -46,6 +47,15 @@ const GREETING: Greeting = Greeting {
 const COORDINATOR: &str = "io.debezium.pipeline.ChangeEventSourceCoordinator";
 const STREAMING: &str = "Starting streaming";
 
+const WORKER: &str = "org.apache.kafka.connect.cli.ConnectStandalone";
+
+/// The optimizing compiler, and the collector with the highest throughput.
+const BENCHMARK_JVM: [&str; 3] = [
+    "-Xmx1g",
+    "-XX:+UseParallelGC",
+    "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
+];
+
 /// The longest wait for a response or for a connector, on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -60,8 +70,26 @@ pub struct Connect {
 /// # Errors
 /// When the jars cannot be fetched, or the worker does not start.
 pub fn start(kafka: &str) -> Result<Connect> {
+    spawn(jars()?.java(WORKER), kafka, &[])
+}
+
+/// As [`start`], with a JVM that is set up for throughput. `settings` are worker properties.
+///
+/// # Errors
+/// As [`start`].
+pub fn start_for_benchmark(kafka: &str, settings: &[(&str, &str)]) -> Result<Connect> {
+    let mut java = Command::new("java");
+    java.args(BENCHMARK_JVM).args(jars()?.arguments(WORKER));
+    spawn(java, kafka, settings)
+}
+
+fn jars() -> Result<Jars> {
+    Jars::fetch("debezium", versions::DEBEZIUM)
+}
+
+fn spawn(mut java: Command, kafka: &str, settings: &[(&str, &str)]) -> Result<Connect> {
     let mut server = Server::empty("connect", GREETING)?;
-    let settings = format!(
+    let mut lines = format!(
         "bootstrap.servers={kafka}\n\
          listeners=http://{}\n\
          rest.advertised.host.name=127.0.0.1\n\
@@ -72,9 +100,11 @@ pub fn start(kafka: &str) -> Result<Connect> {
          plugin.discovery=service_load\n",
         server.address()
     );
-    std::fs::write(server.folder().join("worker.properties"), settings)?;
-    let jars = Jars::fetch("debezium", versions::DEBEZIUM)?;
-    let mut java = jars.java("org.apache.kafka.connect.cli.ConnectStandalone");
+    // Java uses the last of two lines with the same name.
+    for (name, value) in settings {
+        lines += &format!("{name}={value}\n");
+    }
+    std::fs::write(server.folder().join("worker.properties"), lines)?;
     let logging = format!("-Dorg.slf4j.simpleLogger.log.{COORDINATOR}=info");
     java.arg("worker.properties")
         .env("JDK_JAVA_OPTIONS", logging);

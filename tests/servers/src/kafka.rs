@@ -148,19 +148,30 @@ pub fn start_with_segment_floor() -> Result<Server> {
     Ok(server)
 }
 
+/// As [`start_with`], with the heap, collector and optimizing compiler of a production node.
+///
+/// # Errors
+/// As [`start`].
+pub fn start_for_benchmark(settings: &[(&str, &str)]) -> Result<Server> {
+    start_production(Command::new("java"), settings)
+}
+
 /// As [`start_with`], on one core alone, with the heap and the collector that Kafka comes with: for measurements. The
 /// virtual machine sees no more than that core.
 ///
 /// # Errors
 /// As [`start`], and when there is no `taskset`.
 pub fn start_on(core: usize, settings: &[(&str, &str)]) -> Result<Server> {
-    let mut server = prepare(1, &[free_port()?], &[], settings)?;
     let mut pinned = Command::new("taskset");
-    pinned
-        .args(["-c", &core.to_string(), "java"])
-        .args(PRODUCTION_JVM)
+    pinned.args(["-c", &core.to_string(), "java"]);
+    start_production(pinned, settings)
+}
+
+fn start_production(mut java: Command, settings: &[(&str, &str)]) -> Result<Server> {
+    let mut server = prepare(1, &[free_port()?], &[], settings)?;
+    java.args(PRODUCTION_JVM)
         .args(jars()?.arguments("kafka.Kafka"));
-    server.spawn(command(pinned))?;
+    server.spawn(command(java))?;
     Ok(server)
 }
 
