@@ -10,6 +10,7 @@
 mod adapters;
 mod broker;
 mod consume;
+mod debezium;
 mod drain;
 mod flights;
 mod gaps;
@@ -27,8 +28,7 @@ mod write_cost;
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-const NAMES: &str =
-    "drain latency write-cost held-xmin gaps idle flights reconcile consume adapters broker";
+const NAMES: &str = "debezium drain latency write-cost held-xmin gaps idle flights reconcile consume adapters broker";
 
 /// How a benchmark is run.
 #[derive(Clone, Copy, Debug)]
@@ -79,6 +79,8 @@ async fn main() -> anyhow::Result<()> {
                 let count = args.next().context("--messages needs a number")?;
                 run.messages = Some(count.parse().context("--messages")?);
             }
+            // That benchmark parses its own flags.
+            _ if words.first().is_some_and(|name| name == "debezium") => words.push(arg),
             other if !other.starts_with('-') => words.push(other.to_owned()),
             other => bail!("unknown argument {other:?}"),
         }
@@ -87,11 +89,12 @@ async fn main() -> anyhow::Result<()> {
         .split_first()
         .with_context(|| format!("which benchmark? {NAMES}"))?;
     ensure!(
-        rows.is_empty() || ["adapters", "broker", "null-broker"].contains(&name.as_str()),
+        rows.is_empty()
+            || ["adapters", "broker", "debezium", "null-broker"].contains(&name.as_str()),
         "{name} has no rows to choose from"
     );
     ensure!(
-        run.messages.is_none() || ["reconcile", "consume"].contains(&name.as_str()),
+        run.messages.is_none() || ["reconcile", "consume", "debezium"].contains(&name.as_str()),
         "{name} takes no --messages: try --quick"
     );
     let _held_to_the_end = warm.then(warm::fill).transpose()?;
@@ -100,6 +103,7 @@ async fn main() -> anyhow::Result<()> {
         "broker" => broker::run(run, rows)?,
         // What the row above compares with, as a process of its own.
         "null-broker" => return broker::null_broker(rows.concat().parse()?),
+        "debezium" => debezium::run(run, rows).await?,
         "drain" => drain::run(run).await?,
         "latency" => latency::run(run).await?,
         "write-cost" => write_cost::run(run).await?,

@@ -1,0 +1,71 @@
+//! The `outbox relay` binary beside Debezium on Kafka Connect, with one PostgreSQL and one Kafka.
+//!
+//! `cargo xtask bench debezium [ROW]…` runs some rows only: `write`, `drain`, `exactly-once`,
+//! `latency`, `idle`. `options.rs` lists the flags.
+//!
+//! The relay has its default settings and format. Debezium is tuned (`pipeline.rs`), and its JVM is
+//! warm. The sides take turns. Each run has its own database and topic, and the other side uses no
+//! CPU meanwhile.
+
+mod database;
+mod drain;
+mod figures;
+mod idle;
+mod latency;
+mod options;
+mod pipeline;
+mod topic;
+mod write;
+
+use anyhow::{Context, Result};
+use serde_json::{Value, json};
+
+use crate::Run;
+use database::Postgres;
+use options::Options;
+use pipeline::Servers;
+
+/// What takes messages from PostgreSQL to Kafka.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Side {
+    Outbox,
+    /// The relay with `exactly_once = true`.
+    ExactlyOnce,
+    Debezium,
+}
+
+impl Side {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Outbox => "outbox",
+            Self::ExactlyOnce => "exactly_once",
+            Self::Debezium => "debezium",
+        }
+    }
+}
+
+/// Runs the rows that `arguments` name, or all.
+pub async fn run(run: Run, arguments: &[String]) -> Result<Value> {
+    let options = Options::parse(run, arguments)?;
+    let postgres = Postgres::start().await?;
+    let mut result = json!({ "bench": "debezium" });
+    // It needs no JVM, so it runs before any is started.
+    if options.has("write") {
+        result["write"] = write::run(&options, &postgres).await.context("write")?;
+        if options.rows.len() == 1 {
+            return Ok(result);
+        }
+    }
+    let mut servers = Servers::start(postgres)?;
+    if options.has("drain") || options.has("exactly-once") {
+        result["drain"] = drain::run(&options, &mut servers).await.context("drain")?;
+    }
+    if options.has("latency") {
+        let measured = latency::run(&options, &mut servers).await;
+        result["latency"] = measured.context("latency")?;
+    }
+    if options.has("idle") {
+        result["idle"] = idle::run(&options, &mut servers).await.context("idle")?;
+    }
+    Ok(result)
+}

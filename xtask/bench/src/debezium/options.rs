@@ -1,0 +1,89 @@
+//! The rows and flags of this benchmark.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+
+use super::Side;
+use crate::Run;
+use crate::rig::outbox;
+
+const ROWS: [&str; 5] = ["write", "drain", "exactly-once", "latency", "idle"];
+
+const USAGE: &str =
+    "[ROW]… [--ours] [--binary FILE] [--runs N] [--messages N] [--rate N] [--set NAME=VALUE]…";
+
+/// What to measure.
+pub struct Options {
+    /// The flags that all benchmarks have.
+    pub run: Run,
+    /// The rows to run.
+    pub rows: Vec<String>,
+    /// The relay and Debezium, or with `--ours` only the relay.
+    pub sides: Vec<Side>,
+    /// `--binary FILE`: another build of `outbox`.
+    pub binary: PathBuf,
+    /// `--runs N`: measured runs of each side.
+    pub runs: u64,
+    /// `--rate N`: the only rate of the `latency` row.
+    pub rate: Option<u32>,
+    /// `--set NAME=VALUE`: connector properties that override Debezium's tuning.
+    pub overrides: Vec<(String, String)>,
+}
+
+impl Options {
+    /// Parses the arguments after the benchmark's name.
+    pub fn parse(run: Run, arguments: &[String]) -> Result<Self> {
+        let mut options = Self {
+            run,
+            rows: Vec::new(),
+            sides: vec![Side::Outbox, Side::Debezium],
+            binary: outbox()?,
+            runs: 3,
+            rate: None,
+            overrides: Vec::new(),
+        };
+        let mut arguments = arguments.iter();
+        while let Some(argument) = arguments.next() {
+            let mut value = || arguments.next().context("missing value");
+            let applied = options.apply(argument, &mut value);
+            applied.with_context(|| format!("invalid argument {argument:?}"))?;
+        }
+        ensure!(options.runs > 0, "--runs must be at least 1");
+        if options.rows.is_empty() {
+            options.rows = ROWS.map(str::to_owned).into();
+        }
+        Ok(options)
+    }
+
+    fn apply<'a>(
+        &mut self,
+        argument: &str,
+        mut value: impl FnMut() -> Result<&'a String>,
+    ) -> Result<()> {
+        match argument {
+            "--ours" => self.sides = vec![Side::Outbox],
+            "--binary" => self.binary = std::fs::canonicalize(value()?)?,
+            "--runs" => self.runs = value()?.parse()?,
+            "--rate" => self.rate = Some(value()?.parse()?),
+            "--set" => {
+                let (name, value) = value()?.split_once('=').context("expected NAME=VALUE")?;
+                self.overrides.push((name.to_owned(), value.to_owned()));
+            }
+            row if ROWS.contains(&row) => self.rows.push(row.to_owned()),
+            _ => bail!("expected {USAGE}. The rows are {}", ROWS.join(", ")),
+        }
+        Ok(())
+    }
+
+    /// Returns whether `row` is to run.
+    pub fn has(&self, row: &str) -> bool {
+        self.rows.iter().any(|name| name == row)
+    }
+
+    /// Returns `full` seconds, or a tenth of them with `--quick`.
+    pub fn seconds(&self, full: u64) -> Duration {
+        Duration::from_millis(self.run.size(full * 1_000))
+    }
+}

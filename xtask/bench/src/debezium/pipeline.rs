@@ -1,0 +1,242 @@
+//! The servers, and one run's path through them: a database, a relay or connector, and a topic.
+
+use std::process::Command;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use outbox_tests::servers::debezium::{self, Connect};
+use outbox_tests::servers::{Server, kafka};
+
+use super::Side;
+use super::database::{Database, Postgres};
+use super::options::Options;
+use super::topic::{TIMEOUT, Topic};
+use crate::probe::{cpu_seconds, memory_mib};
+
+const KAFKA: [(&str, &str); 2] = [
+    ("auto.create.topics.enable", "false"),
+    ("log.segment.delete.delay.ms", "0"),
+];
+
+/// Large batches and five requests in flight, with the relay's guarantees: `acks=all` and order per
+/// key. Keys and payloads pass through as strings.
+const WORKER: [(&str, &str); 7] = [
+    ("producer.acks", "all"),
+    ("producer.enable.idempotence", "true"),
+    ("producer.max.in.flight.requests.per.connection", "5"),
+    ("producer.batch.size", "262144"),
+    ("producer.linger.ms", "1"),
+    ("offset.flush.interval.ms", "1000"),
+    ("topic.tracking.enable", "false"),
+];
+
+/// Large batches, a hundredth of the default poll interval, and no optional work per record.
+const CONNECTOR: [(&str, &str); 6] = [
+    ("max.batch.size", "8192"),
+    ("max.queue.size", "32768"),
+    ("poll.interval.ms", "5"),
+    ("extended.headers.enabled", "false"),
+    ("statistics.metrics.enabled", "false"),
+    (
+        "transforms.outbox.route.topic.replacement",
+        "${routedByValue}",
+    ),
+];
+
+/// A shorter interval would take noticeable CPU time from Kafka.
+const SAMPLE_EVERY: Duration = Duration::from_millis(50);
+
+/// What outlives a run, so that its JVMs stay warm.
+pub struct Servers {
+    postgres: Postgres,
+    kafka: Server,
+    /// Started by Debezium's first run. It is suspended, without a connector, between runs.
+    connect: Option<Connect>,
+    pipelines: u32,
+}
+
+impl Servers {
+    /// Starts Kafka.
+    pub fn start(postgres: Postgres) -> Result<Self> {
+        Ok(Self {
+            postgres,
+            kafka: kafka::start_for_benchmark(&KAFKA)?,
+            connect: None,
+            pipelines: 0,
+        })
+    }
+
+    fn connect(&mut self) -> Result<&mut Connect> {
+        let connect = match self.connect.take() {
+            Some(connect) => connect,
+            None => debezium::start_for_benchmark(&self.kafka.address(), &WORKER)?,
+        };
+        Ok(self.connect.insert(connect))
+    }
+}
+
+/// Counters at one instant. CPU times are in seconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Sample {
+    pub at: Instant,
+    /// Records in the topic.
+    pub records: u64,
+    /// The relay, or Kafka Connect.
+    pub relay: f64,
+    pub postgres: f64,
+    pub kafka: f64,
+    /// Clock ticks of all cores, and those in which they had nothing to run.
+    pub ticks: u64,
+    pub idle_ticks: u64,
+}
+
+/// One side at work.
+pub struct Pipeline<'a> {
+    pub database: Database,
+    pub topic: Topic,
+    servers: &'a mut Servers,
+    name: String,
+    /// `None` for Debezium.
+    relay: Option<Server>,
+}
+
+impl<'a> Pipeline<'a> {
+    /// Writes `backlog` messages to a new database, then lets `side` deliver them.
+    pub async fn start(
+        options: &Options,
+        servers: &'a mut Servers,
+        side: Side,
+        backlog: u64,
+    ) -> Result<Self> {
+        servers.pipelines += 1;
+        let (name, address) = (
+            format!("orders_{}", servers.pipelines),
+            servers.kafka.address(),
+        );
+        let topic = Topic::create(&address, &name).await?;
+        let mut database =
+            Database::create(&servers.postgres, side, &options.binary, &name).await?;
+        let relay = if side == Side::Debezium {
+            let connect = servers.connect()?;
+            // A new slot starts at the end of the WAL, so it decodes none of the other side's.
+            connect.server().resume()?;
+            connect.add(&name, &database.url, &connector(options))?;
+            connect.server().pause()?;
+            database.fill(backlog).await?;
+            connect.server().resume()?;
+            None
+        } else {
+            database.fill(backlog).await?;
+            Some(start_relay(options, side, &name, &database.url, &address)?)
+        };
+        Ok(Self {
+            database,
+            topic,
+            servers,
+            name,
+            relay,
+        })
+    }
+
+    /// Reads the counters.
+    pub fn sample(&mut self) -> Result<Sample> {
+        let records = self.topic.records()?;
+        let (ticks, idle_ticks) = machine_ticks()?;
+        Ok(Sample {
+            at: Instant::now(),
+            records,
+            relay: cpu_seconds(&[pid(self.process()?)?]),
+            postgres: self.servers.postgres.cpu_seconds(),
+            kafka: cpu_seconds(&[pid(&self.servers.kafka)?]),
+            ticks,
+            idle_ticks,
+        })
+    }
+
+    /// Takes samples until the topic has `records`.
+    pub fn wait_for(&mut self, records: u64) -> Result<Vec<Sample>> {
+        let mut latest_progress = self.sample()?;
+        let mut samples = vec![latest_progress];
+        while latest_progress.records < records {
+            std::thread::sleep(SAMPLE_EVERY);
+            let sample = self.sample()?;
+            samples.push(sample);
+            if sample.records > latest_progress.records {
+                latest_progress = sample;
+            }
+            ensure!(
+                latest_progress.at.elapsed() < TIMEOUT,
+                "delivery stalled at {} of {records} messages:\n{}",
+                sample.records,
+                self.process()?.log_tail()
+            );
+        }
+        Ok(samples)
+    }
+
+    /// Returns the peak resident memory of the relay, or of Kafka Connect.
+    pub fn peak_mib(&mut self) -> Result<f64> {
+        memory_mib(pid(self.process()?)?, "VmHWM").context("the relay has exited")
+    }
+
+    /// Stops the relay or connector, and deletes the database and the topic.
+    pub async fn remove(self) -> Result<()> {
+        match self.relay {
+            Some(mut relay) => relay.kill()?,
+            None => {
+                let connect = self.servers.connect()?;
+                connect.remove(&self.name)?;
+                connect.server().pause()?;
+            }
+        }
+        self.topic.remove().await?;
+        self.database.remove(&self.servers.postgres).await
+    }
+
+    fn process(&mut self) -> Result<&Server> {
+        match &self.relay {
+            Some(relay) => Ok(relay),
+            None => Ok(self.servers.connect()?.server()),
+        }
+    }
+}
+
+fn connector(options: &Options) -> Vec<(&str, &str)> {
+    let overrides = options.overrides.iter();
+    let overrides = overrides.map(|(name, value)| (name.as_str(), value.as_str()));
+    CONNECTOR.into_iter().chain(overrides).collect()
+}
+
+fn start_relay(
+    options: &Options,
+    side: Side,
+    name: &str,
+    url: &str,
+    kafka: &str,
+) -> Result<Server> {
+    // The relay does not listen, so the greeting is unused.
+    let mut relay = Server::empty("relay", kafka::GREETING)?;
+    let exactly_once = side == Side::ExactlyOnce;
+    let config = format!(
+        "[store]\nurl = \"{url}\"\n\
+         [[destination]]\nname = \"{name}\"\ntopics = [\"{name}\"]\n\
+         broker = \"kafka://{kafka}\"\nexactly_once = {exactly_once}\n"
+    );
+    std::fs::write(relay.folder().join("outbox.toml"), config)?;
+    let mut command = Command::new(&options.binary);
+    command.arg("relay");
+    relay.launch(command)?;
+    Ok(relay)
+}
+
+fn pid(server: &Server) -> Result<u32> {
+    server.pid().context("a server is not running")
+}
+
+/// Returns the clock ticks of all cores, and how many of them were idle or waiting for I/O.
+fn machine_ticks() -> Result<(u64, u64)> {
+    let stat = std::fs::read_to_string("/proc/stat")?;
+    let fields = stat.split_whitespace().skip(1).take(8).map(str::parse);
+    let ticks: Vec<u64> = fields.collect::<Result<_, _>>()?;
+    Ok((ticks.iter().sum(), ticks.iter().skip(3).take(2).sum()))
+}

@@ -1,0 +1,115 @@
+//! The Kafka topic of one run.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, bail, ensure};
+use outbox_tests::servers::until;
+use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
+use rdkafka::client::DefaultClientContext;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::KafkaError;
+use rdkafka::{ClientConfig, Offset, TopicPartitionList};
+
+const PARTITIONS: i32 = 6;
+
+/// The longest wait for Kafka, or for the next message.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A topic with one replica.
+pub struct Topic {
+    name: String,
+    config: ClientConfig,
+    admin: AdminClient<DefaultClientContext>,
+    offsets: BaseConsumer,
+}
+
+impl Topic {
+    /// Creates it on the broker at `address`, and waits until its partitions have leaders.
+    pub async fn create(address: &str, name: &str) -> Result<Self> {
+        let mut config = ClientConfig::new();
+        config.set("bootstrap.servers", address);
+        let admin: AdminClient<_> = config.create()?;
+        let new = NewTopic::new(name, PARTITIONS, TopicReplication::Fixed(1));
+        let created = admin.create_topics(&[new], &AdminOptions::new()).await?;
+        ensure!(created.iter().all(Result::is_ok), "no topic: {created:?}");
+        let mut uncommitted = config.clone();
+        uncommitted.set("isolation.level", "read_uncommitted");
+        let topic = Self {
+            name: name.to_owned(),
+            config,
+            admin,
+            offsets: uncommitted.create()?,
+        };
+        until("the topic has leaders", || topic.records().is_ok())?;
+        Ok(topic)
+    }
+
+    /// Returns the sum of its end offsets, which includes transaction markers. It takes one request.
+    pub fn records(&self) -> Result<u64> {
+        let mut sum = 0;
+        for partition in self.ends()?.elements() {
+            partition.error()?;
+            let offset = partition.offset().to_raw().context("no end offset")?;
+            sum += u64::try_from(offset)?;
+        }
+        Ok(sum)
+    }
+
+    /// Reads the whole topic, and returns the number of committed messages.
+    pub fn count_committed(&self) -> Result<u64> {
+        let mut config = self.consumer_config();
+        let consumer: BaseConsumer = config.set("enable.partition.eof", "true").create()?;
+        consumer.assign(&self.partitions(Offset::Beginning)?)?;
+        let (mut count, mut ended) = (0, 0);
+        while ended < PARTITIONS {
+            match consumer.poll(TIMEOUT).context("reading timed out")? {
+                Ok(_) => count += 1,
+                Err(KafkaError::PartitionEOF(_)) => ended += 1,
+                Err(error) => bail!(error),
+            }
+        }
+        Ok(count)
+    }
+
+    /// Returns a consumer of the messages that arrive from now on.
+    pub fn follow(&self) -> Result<BaseConsumer> {
+        let consumer: BaseConsumer = self.consumer_config().create()?;
+        consumer.assign(&self.ends()?)?;
+        // The first fetch needs a connection and the partitions' leaders.
+        let started = Instant::now();
+        while started.elapsed() < Duration::from_millis(500) {
+            consumer.poll(Duration::from_millis(100)).transpose()?;
+        }
+        Ok(consumer)
+    }
+
+    /// Deletes it, so that no later run pays for writing its pages to disk.
+    pub async fn remove(self) -> Result<()> {
+        let (names, options) = ([self.name.as_str()], AdminOptions::new());
+        self.admin.delete_topics(&names, &options).await?;
+        Ok(())
+    }
+
+    fn consumer_config(&self) -> ClientConfig {
+        let mut config = self.config.clone();
+        config
+            .set("group.id", "bench")
+            .set("enable.auto.commit", "false")
+            .set("fetch.wait.max.ms", "100")
+            .set("fetch.queue.backoff.ms", "10");
+        config
+    }
+
+    fn ends(&self) -> Result<TopicPartitionList> {
+        let latest = self.partitions(Offset::End)?;
+        Ok(self.offsets.offsets_for_times(latest, TIMEOUT)?)
+    }
+
+    fn partitions(&self, offset: Offset) -> Result<TopicPartitionList> {
+        let mut list = TopicPartitionList::new();
+        for partition in 0..PARTITIONS {
+            list.add_partition_offset(&self.name, partition, offset)?;
+        }
+        Ok(list)
+    }
+}
