@@ -16,6 +16,7 @@ mod api;
 mod bench;
 mod cargo;
 mod chaos;
+mod chart;
 mod clients;
 mod dist;
 mod fuzz;
@@ -55,6 +56,9 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask bench NAME [--json]   drain, latency, write-cost, held-xmin, gaps, idle,
                                          flights, reconcile or consume [--messages N], adapters
                                          or broker (and which of their rows)
+       cargo xtask bench debezium [ROW]... [--ours] [--binary FILE] [--runs N]
+                                         beside Debezium: drain, exactly-once, latency, write, idle
+       cargo xtask bench chart           draw docs/benchmarks.svg from docs/benchmarks.md
        cargo xtask api                   check the docs, and compare the Rust API with every release
        cargo xtask release add [COMMIT] [--binary FILE] [--into DIRECTORY]
                                          record a release's data and interfaces in tests/releases
@@ -86,6 +90,7 @@ fn main() -> ExitCode {
         ["api"] => api::check(|command| command),
         ["release", "add", ref rest @ ..] => release::add(rest),
         ["dist"] => dist::run(),
+        ["bench", "chart"] => chart::run(),
         ["bench", name, ref rest @ ..] if !name.starts_with('-') => bench::run(name, rest),
         _ => return usage(),
     };
