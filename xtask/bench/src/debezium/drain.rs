@@ -9,11 +9,12 @@ use serde_json::Value;
 use super::Side;
 use super::figures::{Figures, Runs};
 use super::options::Options;
-use super::pipeline::{Pipeline, Sample, Servers};
+use super::pipeline::{Pipeline, Servers};
+use super::sample::Sample;
 
 /// The backlogs last several seconds on each side.
 const MESSAGES: u64 = 1_500_000;
-const MESSAGES_DEBEZIUM: u64 = 600_000;
+const MESSAGES_DEBEZIUM: u64 = 500_000;
 
 /// The measured part of a backlog. Start-up comes before it. After it, the last messages were
 /// already read from PostgreSQL.
@@ -29,8 +30,8 @@ pub async fn run(options: &Options, servers: &mut Servers) -> Result<Value> {
         sides.push(Side::ExactlyOnce);
     }
     for &side in &sides {
-        // Kafka compiles its few hot paths quickly. Kafka Connect takes a whole backlog.
-        let part = if side == Side::Debezium { 1 } else { 4 };
+        // Transactions add little code for Kafka to compile.
+        let part = if side == Side::ExactlyOnce { 4 } else { 1 };
         let count = backlog(options, side) / part;
         let mut warm_up = Pipeline::start(options, servers, side, count).await?;
         warm_up.wait_for(count)?;
@@ -85,6 +86,10 @@ fn steady_state(samples: &[Sample], count: u64) -> Result<Figures> {
         ("postgres_cpu_us", micros(|sample| sample.postgres)),
         ("kafka_cpu_us", micros(|sample| sample.kafka)),
         ("machine_idle_percent", idle * 100.0),
+        (
+            "jit_percent",
+            last.percent_since(first, |sample| sample.jit),
+        ),
     ];
     Ok(figures.map(|(name, value)| (name.to_owned(), value)).into())
 }

@@ -24,9 +24,8 @@ pub async fn run(options: &Options, servers: &mut Servers) -> Result<Value> {
         tokio::time::sleep(length).await;
         let last = pipeline.sample()?;
         pipeline.remove().await?;
-        let percent = |cpu: f64| cpu * 100.0 / (last.at - first.at).as_secs_f64();
-        let relay = percent(last.relay - first.relay);
-        let postgres = percent(last.postgres - first.postgres);
+        let relay = last.percent_since(&first, |sample| sample.relay);
+        let postgres = last.percent_since(&first, |sample| sample.postgres);
         let figures = vec![
             ("cpu_percent".to_owned(), relay + postgres),
             ("relay_cpu_percent".to_owned(), relay),

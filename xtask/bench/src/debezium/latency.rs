@@ -90,7 +90,7 @@ async fn measure(
         consumer: pipeline.topic.follow()?,
         received: Vec::new(),
     };
-    let mut figures = Figures::new();
+    let (mut figures, first) = (Figures::new(), pipeline.sample()?);
     for load in loads {
         let (rate, seconds) = (load.per_second, options.seconds(load.seconds).as_secs_f64());
         let clients = pipeline.database.start_clients(load.clients, Some(rate))?;
@@ -110,6 +110,10 @@ async fn measure(
             (format!("per_s_at_{rate}"), times.len() as f64 / seconds),
         ]);
     }
+    let jit = pipeline
+        .sample()?
+        .percent_since(&first, |sample| sample.jit);
+    figures.push(("jit_percent".to_owned(), jit));
     drop(reader);
     pipeline.remove().await?;
     Ok(figures)

@@ -5,7 +5,7 @@
 //!
 //! The relay has its default settings and format. Debezium is tuned (`pipeline.rs`), and its JVM is
 //! warm. The sides take turns. Each run has its own database and topic, and the other side uses no
-//! CPU meanwhile.
+//! CPU meanwhile. `jit_percent` is the share of a core that the JVMs spent compiling during a run.
 
 mod database;
 mod drain;
@@ -14,6 +14,7 @@ mod idle;
 mod latency;
 mod options;
 mod pipeline;
+mod sample;
 mod topic;
 mod write;
 

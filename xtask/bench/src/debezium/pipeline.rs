@@ -10,6 +10,7 @@ use outbox_tests::servers::{Server, kafka};
 use super::Side;
 use super::database::{Database, Postgres};
 use super::options::Options;
+use super::sample::{Compilers, Sample, machine_ticks};
 use super::topic::{TIMEOUT, Topic};
 use crate::probe::{cpu_seconds, memory_mib};
 
@@ -75,21 +76,6 @@ impl Servers {
     }
 }
 
-/// Counters at one instant. CPU times are in seconds.
-#[derive(Clone, Copy, Debug)]
-pub struct Sample {
-    pub at: Instant,
-    /// Records in the topic.
-    pub records: u64,
-    /// The relay, or Kafka Connect.
-    pub relay: f64,
-    pub postgres: f64,
-    pub kafka: f64,
-    /// Clock ticks of all cores, and those in which they had nothing to run.
-    pub ticks: u64,
-    pub idle_ticks: u64,
-}
-
 /// One side at work.
 pub struct Pipeline<'a> {
     pub database: Database,
@@ -98,6 +84,7 @@ pub struct Pipeline<'a> {
     name: String,
     /// `None` for Debezium.
     relay: Option<Server>,
+    compilers: Compilers,
 }
 
 impl<'a> Pipeline<'a> {
@@ -129,7 +116,15 @@ impl<'a> Pipeline<'a> {
             database.fill(backlog).await?;
             Some(start_relay(options, side, &name, &database.url, &address)?)
         };
+        let mut jvms = vec![pid(&servers.kafka)?];
+        jvms.extend(
+            servers
+                .connect
+                .as_mut()
+                .and_then(|connect| connect.server().pid()),
+        );
         Ok(Self {
+            compilers: Compilers::find(&jvms)?,
             database,
             topic,
             servers,
@@ -142,12 +137,14 @@ impl<'a> Pipeline<'a> {
     pub fn sample(&mut self) -> Result<Sample> {
         let records = self.topic.records()?;
         let (ticks, idle_ticks) = machine_ticks()?;
+        let (relay, kafka) = (pid(self.process()?)?, pid(&self.servers.kafka)?);
         Ok(Sample {
             at: Instant::now(),
             records,
-            relay: cpu_seconds(&[pid(self.process()?)?]),
+            relay: cpu_seconds(&[relay]),
             postgres: self.servers.postgres.cpu_seconds(),
-            kafka: cpu_seconds(&[pid(&self.servers.kafka)?]),
+            kafka: cpu_seconds(&[kafka]),
+            jit: self.compilers.cpu_seconds(),
             ticks,
             idle_ticks,
         })
@@ -231,12 +228,4 @@ fn start_relay(
 
 fn pid(server: &Server) -> Result<u32> {
     server.pid().context("a server is not running")
-}
-
-/// Returns the clock ticks of all cores, and how many of them were idle or waiting for I/O.
-fn machine_ticks() -> Result<(u64, u64)> {
-    let stat = std::fs::read_to_string("/proc/stat")?;
-    let fields = stat.split_whitespace().skip(1).take(8).map(str::parse);
-    let ticks: Vec<u64> = fields.collect::<Result<_, _>>()?;
-    Ok((ticks.iter().sum(), ticks.iter().skip(3).take(2).sum()))
 }
