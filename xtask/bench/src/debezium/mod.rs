@@ -57,7 +57,7 @@ pub async fn run(run: Run, arguments: &[String]) -> Result<Value> {
             return Ok(result);
         }
     }
-    let mut servers = Servers::start(postgres)?;
+    let mut servers = Servers::start(&options, postgres).await?;
     if options.has("drain") || options.has("exactly-once") {
         result["drain"] = drain::run(&options, &mut servers).await.context("drain")?;
     }

@@ -44,6 +44,11 @@ const CONNECTOR: [(&str, &str); 6] = [
     ),
 ];
 
+/// The JVM compiles a method after thousands of calls. A drain sends so few requests that Kafka
+/// would keep compiling for minutes, on half a core.
+const WARM_UP_TOPICS: u64 = 6;
+const WARM_UP_PER_TOPIC: Duration = Duration::from_secs(4);
+
 /// A shorter interval would take noticeable CPU time from Kafka.
 const SAMPLE_EVERY: Duration = Duration::from_millis(50);
 
@@ -57,11 +62,18 @@ pub struct Servers {
 }
 
 impl Servers {
-    /// Starts Kafka.
-    pub fn start(postgres: Postgres) -> Result<Self> {
+    /// Starts Kafka and warms it up.
+    pub async fn start(options: &Options, postgres: Postgres) -> Result<Self> {
+        let kafka = kafka::start_for_benchmark(&KAFKA)?;
+        // Several topics, because creating and deleting one invalidates compiled code at first.
+        for round in 0..options.run.size(WARM_UP_TOPICS) {
+            let topic = Topic::create(&kafka.address(), &format!("warm-up-{round}")).await?;
+            topic.exercise(WARM_UP_PER_TOPIC).await?;
+            topic.remove().await?;
+        }
         Ok(Self {
             postgres,
-            kafka: kafka::start_for_benchmark(&KAFKA)?,
+            kafka,
             connect: None,
             pipelines: 0,
         })

@@ -3,11 +3,14 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use futures_util::future::try_join_all;
 use outbox_tests::servers::until;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{FutureProducer, FutureRecord};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
 
 const PARTITIONS: i32 = 6;
@@ -81,6 +84,32 @@ impl Topic {
             consumer.poll(Duration::from_millis(100)).transpose()?;
         }
         Ok(consumer)
+    }
+
+    /// Writes, reads and samples it in small requests for `length`.
+    pub async fn exercise(&self, length: Duration) -> Result<()> {
+        let mut config = self.config.clone();
+        config
+            .set("enable.idempotence", "true")
+            .set("linger.ms", "0");
+        let (producer, consumer): (FutureProducer, _) = (config.create()?, self.follow()?);
+        let (key, value) = ("name", Some("value"));
+        let headers = OwnedHeaders::new().insert(Header { key, value });
+        let (payload, started) = ([b'x'; 300], Instant::now());
+        while started.elapsed() < length {
+            let sends = (0..rand::random_range(1..32_u8)).map(|_| async {
+                let key = [rand::random::<u8>()];
+                let record = FutureRecord::to(&self.name).key(&key).payload(&payload);
+                let sent = producer
+                    .send(record.headers(headers.clone()), TIMEOUT)
+                    .await;
+                sent.map_err(|(error, _)| error)
+            });
+            try_join_all(sends).await?;
+            while consumer.poll(Duration::ZERO).transpose()?.is_some() {}
+            self.records()?;
+        }
+        Ok(())
     }
 
     /// Deletes it, so that no later run pays for writing its pages to disk.
