@@ -1,13 +1,17 @@
 //! TLS towards a broker, the same for every adapter.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
 
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::{Address, AddressError, ConnectError, OptionHelp};
+
+/// A new client sees a change of the system's trust store after at most this long.
+const SYSTEM_ROOTS_AGE_MAX: Duration = Duration::from_secs(5);
 
 /// Whom to trust, and what to show: PEM files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -107,22 +111,32 @@ impl Tls {
         config.map_err(|error| unusable(certificate, &error))
     }
 
-    fn roots(&self) -> Result<RootCertStore, ConnectError> {
+    fn roots(&self) -> Result<Arc<RootCertStore>, ConnectError> {
+        let Some(path) = &self.ca else {
+            return Ok(system_roots());
+        };
         let mut roots = RootCertStore::empty();
-        match &self.ca {
-            None => {
-                roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-            }
-            Some(path) => {
-                for authority in certificates(path)? {
-                    roots
-                        .add(authority)
-                        .map_err(|error| unusable(path, &error))?;
-                }
-            }
+        for authority in certificates(path)? {
+            roots
+                .add(authority)
+                .map_err(|error| unusable(path, &error))?;
         }
-        Ok(roots)
+        Ok(Arc::new(roots))
     }
+}
+
+/// Returns the system's trust store. Clients share it, because reading it takes about 10 ms and
+/// 100 KiB, and a relay may have a thousand clients.
+fn system_roots() -> Arc<RootCertStore> {
+    static READ: Mutex<Option<(Instant, Arc<RootCertStore>)>> = Mutex::new(None);
+    let mut read = READ.lock().unwrap_or_else(PoisonError::into_inner);
+    read.take_if(|(at, _)| at.elapsed() > SYSTEM_ROOTS_AGE_MAX);
+    let (_, roots) = read.get_or_insert_with(|| {
+        let mut roots = RootCertStore::empty();
+        roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        (Instant::now(), Arc::new(roots))
+    });
+    roots.clone()
 }
 
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ConnectError> {
