@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use outbox_broker_adapters::log::{folder, open_log};
 use outbox_broker_adapters::{Address, AddressError, ConnectError, endpoint};
 use outbox_broker_kit::Reopening;
@@ -18,16 +19,24 @@ use crate::exit::{Exit, Problem};
 /// How long each broker has to say that it is one of ours.
 const PATIENCE: Duration = Duration::from_secs(2);
 
+/// Brokers that are checked at a time. One by one, each that is unavailable would delay the start.
+const CHECKS_AT_ONCE: usize = 32;
+
 /// Opens the broker of each destination. One that is away is waited for; one that is not what its address
 /// says is not.
 pub async fn open(
     destinations: &[DestinationSettings],
 ) -> Result<BTreeMap<String, Arc<dyn Broker>>, Problem> {
-    let mut brokers = BTreeMap::new();
+    let mut checks = Vec::new();
     for destination in destinations {
-        let name = &destination.destination.name;
         let broker = connect(destination).await?;
-        match ask(&*broker, PATIENCE).await {
+        checks.push(async move { (destination, ask(&*broker, PATIENCE).await, broker) });
+    }
+    let mut checks = stream::iter(checks).buffered(CHECKS_AT_ONCE);
+    let mut brokers = BTreeMap::new();
+    while let Some((destination, checked, broker)) = checks.next().await {
+        let name = &destination.destination.name;
+        match checked {
             Ok(()) => {}
             Err(CheckError::Unavailable(error)) => {
                 let text = "broker unavailable; starting anyway";
