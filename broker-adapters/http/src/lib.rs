@@ -9,6 +9,7 @@
 
 mod classify;
 mod client;
+mod crowd;
 mod options;
 mod places;
 mod private;

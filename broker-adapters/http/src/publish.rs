@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use crate::classify::{Blame, Refusal, confirm_unprocessable};
 use crate::client::Client;
+use crate::crowd::Call;
 use crate::options::Options;
 use crate::places::{Places, server};
 use crate::request::request_of;
@@ -69,8 +70,9 @@ impl Broker for Webhooks {
         };
         let servers: HashSet<_> = batch.messages.iter().map(server_of).collect();
         let servers = servers.len();
+        let call = Call::begin();
         let mut answer = side_by_side(batch, server_of, async |part| {
-            let width = self.options.concurrency;
+            let width = call.concurrency(self.options.concurrency);
             lanes(&part, width, |message| self.send(message, servers)).await
         })
         .await;
