@@ -86,6 +86,7 @@ nav:
   - Internals:
       - internals/delivery.md
       - internals/gaps.md
+      - internals/sharing.md
       - internals/decisions.md
       - internals/ledger.md
   - Bundled broker:

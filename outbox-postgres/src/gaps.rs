@@ -47,7 +47,7 @@ const LOOK_PERIOD_MAX: Duration = Duration::from_millis(100);
 struct Gap {
     hi: Seq,
     /// Every transaction that could have taken one of the seqs has an xid below this one. `None` until a
-    /// settle has taken an xid after the page that found the gap. Never lower than that of a gap before.
+    /// settle has taken an xid after the page that found the gap.
     fence: Option<u64>,
     opened: Duration,
     /// Nothing in it was handed out; otherwise only its xid tells a new row.
@@ -252,6 +252,11 @@ impl Gaps {
     /// has no fence yet.
     pub(crate) fn stored(&mut self, xid: u64) {
         self.changed = false;
+        self.fence(xid);
+    }
+
+    /// Fences the gaps that have no fence yet. `xid` must have been taken after every page so far.
+    pub(crate) fn fence(&mut self, xid: u64) {
         for gap in self.open.values_mut() {
             gap.fence.get_or_insert(xid);
         }

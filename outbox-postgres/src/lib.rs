@@ -8,9 +8,10 @@
 //! - `pool`: the bounded connections, which follow the primary; `pooler`: detects PgBouncer.
 //! - `identity`: which store this is, so that a copy does not publish.
 //! - `session`: one leader's conversation. `reading` decides what is new and in which order it goes out, by
-//!   `snapshot`s and `gaps`, and `unsettled` what the store may hold of that; `page` reads it (its
-//!   statements in `page_statement`, its rows in `page_rows`); then `settle`, `session_waiting`,
-//!   `routes`.
+//!   `snapshot`s and `gaps`, and `unsettled` what the store may hold of that; `page` reads it through
+//!   `page_log` (its statements in `page_statement`, its rows in `page_header` and `page_rows`); then
+//!   `settle`, `session_waiting`, `routes`, `unrouted`.
+//! - `sharing`, `page_shared`: sessions use each other's rows instead of reading them again.
 //! - `recovery`: messages that were committed below a cursor. `charset`: foreign text.
 //! - `standbys`, `standby_wait`: a page waits for standbys; `wal`: which WAL functions work.
 //! - `prepared`: messages that are enqueued once a service elsewhere has committed.
@@ -39,7 +40,10 @@ mod lease;
 mod lock_wait;
 mod maintain;
 mod page;
+mod page_header;
+mod page_log;
 mod page_rows;
+mod page_shared;
 mod page_statement;
 mod pool;
 mod pooler;
@@ -53,6 +57,7 @@ mod routes;
 mod session;
 mod session_waiting;
 mod settle;
+mod sharing;
 mod snapshot;
 mod sql;
 mod standby_wait;
@@ -60,6 +65,7 @@ mod standbys;
 mod standing;
 mod store;
 mod to_come;
+mod unrouted;
 mod unsettled;
 mod wal;
 

@@ -351,6 +351,7 @@ pub(crate) async fn prepared_rows(
     let doing = "read a page of messages";
     let text = AssertSqlSafe(prepared.text).into_sql_str();
     let mut query = sqlx::query(text).bind(prepared.after).bind(prepared.bound);
+    query = query.bind(prepared.destination).bind(prepared.token);
     if !prepared.seqs.is_empty() {
         query = query.bind(prepared.seqs);
     }

@@ -32,7 +32,10 @@ pub(crate) struct Prepared {
     pub(crate) after: Seq,
     /// … `$2`: up to and with this one.
     pub(crate) bound: Seq,
-    /// `$3`, when there are any.
+    /// `$3` and `$4`: the session. All destinations share the text, and so its plan.
+    pub(crate) destination: String,
+    pub(crate) token: Uuid,
+    /// `$5`, when there are any.
     pub(crate) seqs: Vec<Seq>,
 }
 
@@ -73,8 +76,13 @@ impl PageRequest<'_> {
         let fits = self.bound - self.after <= PREPARED_ROWS_MAX
             && window.holds(self.bound)
             && self.look_up.iter().all(|&seq| window.holds(seq));
+        let session = "s.destination = $3::text and s.token = $4::uuid";
         fits.then(|| Prepared {
-            text: self.scope.select(&self.arms_within(&window), self.limit),
+            text: self
+                .scope
+                .select(&self.arms_within(&window), self.limit, session),
+            destination: self.scope.destination.to_owned(),
+            token: self.scope.token,
             after: self.after,
             bound: self.bound,
             seqs: self.look_up.to_vec(),
@@ -96,7 +104,7 @@ impl PageRequest<'_> {
     /// The same with parameters.
     fn arms_within(&self, window: &Window) -> Vec<Arm> {
         let within = format!("m.seq >= {} and m.seq <= {}", window.lo, window.hi);
-        let predicate = format!("m.seq = any ($3::int8[]) and {within}");
+        let predicate = format!("m.seq = any ($5::int8[]) and {within}");
         let singles = || Arm::looked_up(predicate, self.look_up.len());
         let stretch = format!("m.seq > $1::int8 and m.seq <= $2::int8 and {within}");
         let singles = (!self.look_up.is_empty()).then(singles);
@@ -147,13 +155,16 @@ impl LateRequest<'_> {
 
 impl Scope<'_> {
     fn copy(&self, arms: &[Arm], limit: PageLimit) -> String {
+        let (destination, token) = (quote_literal(self.destination), self.token);
+        let session = format!("s.destination = {destination} and s.token = '{token}'");
         format!(
             "copy ({}) to stdout (format binary)",
-            self.select(arms, limit)
+            self.select(arms, limit, &session)
         )
     }
 
-    fn select(&self, arms: &[Arm], limit: PageLimit) -> String {
+    /// `session` is the condition for the session's row.
+    fn select(&self, arms: &[Arm], limit: PageLimit, session: &str) -> String {
         let mut ctes = Vec::new();
         let mut cuts = Vec::new();
         let mut selects = Vec::new();
@@ -175,7 +186,7 @@ impl Scope<'_> {
         } else {
             format!("with {} ", ctes.join(", "))
         };
-        let all = [vec![self.header(&cuts)], selects]
+        let all = [vec![self.header(&cuts, session)], selects]
             .concat()
             .join(" union all ");
         in_schema(&format!("{with}{all}"), self.schema)
@@ -185,7 +196,7 @@ impl Scope<'_> {
     /// is still there, and for each arm the seq it was cut at (`-`: it was not).
     /// The LSN is taken after the snapshot, so it lies behind every commit the snapshot shows.
     /// `set_config` adds no word: a function that is unsafe in parallel plans keeps the rows in order.
-    fn header(&self, cuts: &[String]) -> String {
+    fn header(&self, cuts: &[String], session: &str) -> String {
         let positions = match self.wal_positions {
             true => {
                 "(pg_current_wal_insert_lsn() - '0/0')::int8, \
@@ -199,13 +210,10 @@ impl Scope<'_> {
                 pg_current_snapshot(), \
                 {positions}, \
                 row_security_active('{{schema_in_text}}.message'::regclass)::int, \
-                (exists (select from {{schema}}.session s where s.destination = {} \
-                    and s.token = '{}'))::int, \
+                (exists (select from {{schema}}.session s where {session}))::int, \
                 nullif(set_config('row_security', 'off', true), 'off'), {}), \
                 null::text, null::bytea, null::text, null::jsonb, \
                 null::timestamptz, null::timestamptz, null::timestamptz)",
-            quote_literal(self.destination),
-            self.token,
             cuts.join(", "),
         )
     }

@@ -158,7 +158,7 @@ pub(crate) struct Stored {
 }
 
 /// How far the log was read.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Reading {
     position: Seq,
     /// `None`: no row of a gap was handed out yet, whatever snapshots show.
@@ -458,6 +458,11 @@ impl Reading {
     /// That is committed, by the transaction `xid`.
     pub(crate) fn settled(&mut self, xid: u64) {
         self.gaps.stored(xid);
+    }
+
+    /// Another session has allocated `xid` after the snapshot of the last page.
+    pub(crate) fn fence(&mut self, xid: u64) {
+        self.gaps.fence(xid);
     }
 }
 

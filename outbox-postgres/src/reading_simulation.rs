@@ -4,6 +4,7 @@
 //! - `server` is PostgreSQL as its source has it: xids, snapshots, locks, the sequence.
 //! - `writers` are everybody else in the cluster, a step at a time.
 //! - `log` answers the reader's statements; others run between any two of them.
+//! - `shared` puts the cache of `sharing` before it, in every second run.
 //! - `session` drives the reader: pages, late settlements, crashes, copies.
 //! - `promises` checks what comes out, and looks at the server alone.
 //! - `faults` are rules that reading relies on. Each is loosened once, and must be noticed: a simulation
@@ -23,6 +24,8 @@ mod random;
 mod server;
 #[path = "reading_simulation/session.rs"]
 mod session;
+#[path = "reading_simulation/shared.rs"]
+mod shared;
 #[path = "reading_simulation/writers.rs"]
 mod writers;
 
@@ -36,6 +39,7 @@ use log::{Cost, World};
 use promises::Broken;
 use random::Random;
 use session::{Habits, Session};
+use shared::Shared;
 
 /// Steps of one seed.
 const STEPS_EACH: u64 = 20_000;
@@ -56,12 +60,15 @@ struct Sum {
     handed_out: u64,
     /// Settled messages that came again after a crash.
     repeated: u64,
+    /// Pages that came from other sessions' statements.
+    shared: u64,
 }
 
 /// Others do as they like, and the reader reads, settles and crashes; at last everybody comes to an end.
 fn run(seed: u64, fault: Option<Fault>) -> Result<Sum, Broken> {
     let mut world = World::new(Random::new(seed), fault);
     let mut session = Session::new(habits(&mut world.random));
+    session.shared = (fault.is_none() && seed % 2 == 1).then(Shared::new);
     while world.steps < STEPS_EACH {
         if world.random.one_in(500) {
             world.writers.change(&mut world.random);
@@ -78,6 +85,7 @@ fn run(seed: u64, fault: Option<Fault>) -> Result<Sum, Broken> {
         steps: world.steps,
         handed_out: world.promises.handed_out,
         repeated: world.promises.repeated,
+        shared: session.shared.map_or(0, |shared| shared.hits),
     })
 }
 
@@ -112,12 +120,14 @@ fn every_committed_message_comes_out_once_and_in_order() {
         sum.steps += one.steps;
         sum.handed_out += one.handed_out;
         sum.repeated += one.repeated;
+        sum.shared += one.shared;
         if given.is_some() || sum.steps >= steps {
             break;
         }
     }
     let rare = given.is_some() || sum.repeated < sum.handed_out / REPEATED_ONE_IN;
     assert!(rare, "from seed {fresh}, too many came again: {sum:?}");
+    assert!(given.is_some() || sum.shared > 100, "{sum:?}");
 }
 
 #[test]

@@ -12,7 +12,9 @@ use sqlx::{PgConnection, Row};
 
 use crate::error::store_error;
 use crate::lock_wait::is_lock_timeout;
+use crate::sharing::{Recovery, Tick};
 use crate::sql::{RECOVER, Statements};
+use crate::store::PostgresStore;
 
 /// How many of the newest settled messages a relay checks.
 const DEPTH: i64 = 5_000;
@@ -42,7 +44,8 @@ pub(crate) async fn recover(
     let query = sqlx::query(statements.get(RECOVER)).persistent(false);
     let query = query.bind(depth).bind(same_cluster).bind(messages_max);
     let row = query.fetch_one(connection).await?;
-    if let Some(messages) = row.try_get::<Option<i64>, _>(0)? {
+    let moved: Option<i64> = row.try_get(0)?;
+    if let Some(messages) = moved {
         tracing::warn!(
             messages,
             "the message sequence moved backwards. It was advanced, and the messages committed \
@@ -51,9 +54,38 @@ pub(crate) async fn recover(
     }
     Ok(SequenceWatch {
         file: row.try_get(1)?,
+        repaired: moved.is_some(),
         oldest: None,
         newest: None,
     })
+}
+
+/// Runs [`recover`] for a session whose opening was requested at `asked`, unless another session has
+/// begun and finished it since. Sessions that queue for a connection thus need one search together.
+pub(crate) async fn recover_for_session(
+    store: &PostgresStore,
+    connection: &mut PgConnection,
+    incarnation: &str,
+    asked: Tick,
+) -> Result<SequenceWatch, StoreError> {
+    let (began, generation) = (Tick::now(), store.pool().generation());
+    let is_here =
+        |done: &Recovery| done.incarnation == incarnation && done.generation == generation;
+    if let Some(done) = store.sharing().recovery_since(asked).filter(is_here) {
+        return Ok(done.watch);
+    }
+    let watch = recover(connection, store.statements(), Search::Sample).await;
+    let watch = watch.map_err(failed)?;
+    // Behind a pooler a repair is not committed yet, and may still be rolled back.
+    if !watch.repaired {
+        store.sharing().recovered(Recovery {
+            began,
+            incarnation: incarnation.to_owned(),
+            generation,
+            watch: watch.clone(),
+        });
+    }
+    Ok(watch)
 }
 
 /// Converts an error of [`recover`].
@@ -89,24 +121,25 @@ pub(crate) fn went_back() -> StoreError {
 pub(crate) type Anchor = (Seq, DateTime<Utc>);
 
 /// Lets an open session notice a reset, even if the sequence has caught up since the last poll.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct SequenceWatch {
     /// The sequence's file when the session opened.
     file: Option<i64>,
+    /// The sequence was repaired then.
+    repaired: bool,
     /// The last message that was read before the previous settle, or else the first page's last.
     oldest: Option<Anchor>,
     newest: Option<Anchor>,
 }
 
 impl SequenceWatch {
-    /// Checks the sequence's last value and file against the last seq that was read.
-    pub(crate) fn check(
-        &self,
-        last: Seq,
-        file: Option<i64>,
-        position: Seq,
-    ) -> Result<(), StoreError> {
-        match last >= position && file == self.file {
+    pub(crate) fn file(&self) -> Option<i64> {
+        self.file
+    }
+
+    /// Checks the sequence's last value and file against the highest seq known to be `taken`.
+    pub(crate) fn check(&self, last: Seq, file: Option<i64>, taken: Seq) -> Result<(), StoreError> {
+        match last >= taken && file == self.file {
             true => Ok(()),
             false => Err(went_back()),
         }

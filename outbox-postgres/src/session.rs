@@ -3,6 +3,7 @@
 //! Everything it knows is loaded here and dies with it: after a crash or a promotion seqs are used
 //! again, and what was remembered would skip them.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -21,8 +22,9 @@ use crate::identity::Identity;
 use crate::page_rows::Interner;
 use crate::pool::{Lane, Loan, Watch};
 use crate::reading::{Reading, Stored};
-use crate::recovery::{self, Search, SequenceWatch};
-use crate::routes::Routes;
+use crate::recovery::{self, SequenceWatch};
+use crate::routes::{AllRoutes, Routes};
+use crate::sharing::{Member, Origin, Tick};
 use crate::snapshot::Snapshot;
 use crate::sql::{OPEN_KEYS, OPEN_LEASE, OPEN_SESSION, POLL, SESSION_HOLDS};
 use crate::standby_wait::{self, StandbyWait};
@@ -45,7 +47,8 @@ pub(crate) struct PostgresSession {
     pub(crate) opened: Opened,
     /// The row in `session` that a crash or a promotion would take away.
     pub(crate) token: Uuid,
-    pub(crate) routes: Routes,
+    pub(crate) routes: Arc<Routes>,
+    pub(crate) member: Member,
     /// Up to here messages that no route covers were counted when the session opened, perhaps by another
     /// destination that was ahead.
     pub(crate) counted: Seq,
@@ -67,19 +70,21 @@ pub(crate) struct PostgresSession {
     gaps_age: Duration,
 }
 
-/// The last seq taken, as far as we know.
-#[derive(Clone, Copy, Debug, Default)]
+/// The last seq taken, as far as we know. It is never below the read position.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Sequence {
     pub(crate) last: Seq,
-    /// It was read since the last page.
+    /// A poll has just read it, and asked for a page.
     pub(crate) fresh: bool,
 }
 
 impl PostgresSession {
     /// Opens a session.
     pub(crate) async fn open(store: &PostgresStore, lease: &Lease) -> Result<Self, StoreError> {
+        let asked = Tick::now();
         let mut loan = store.pool().borrow(Lane::Session).await?;
-        let session = loan.watch().call(Self::load(store, lease, &mut loan)).await;
+        let watch = loan.watch();
+        let session = watch.call(Self::load(store, lease, &mut loan, asked)).await;
         loan.finish(session).await
     }
 
@@ -87,6 +92,7 @@ impl PostgresSession {
         store: &PostgresStore,
         lease: &Lease,
         connection: &mut Loan,
+        asked: Tick,
     ) -> Result<Self, StoreError> {
         let (statements, place) = (store.statements(), store.place());
         let name = &lease.destination;
@@ -95,21 +101,30 @@ impl PostgresSession {
         if store.standbys().is_some() {
             Standbys::check(connection, statements).await?;
         }
-        let resets = recovery::recover(connection, statements, Search::Sample).await;
-        let resets = resets.map_err(recovery::failed)?;
+        let resets = recovery::recover_for_session(store, connection, &incarnation, asked).await?;
         let state = LeaseState::read(store, connection, lease).await?;
         state.check(lease)?;
         let token = Uuid::now_v7();
-        store
+        let row = store
             .query(OPEN_SESSION)
             .bind(&lease.destination)
             .bind(token)
             .bind(lease.epoch)
-            .execute(&mut **connection)
+            .fetch_one(&mut **connection)
             .await
             .or_store("open the session")?;
-        let routes = Routes::read(connection, store.statements(), &lease.destination).await?;
+        let routes = Arc::new(Routes::read(connection, statements, name).await?);
         let keys = read_keys(store, connection, lease).await?;
+        let origin = Origin {
+            incarnation: incarnation.clone(),
+            server_started: row.try_get(0).or_store("open the session")?,
+            sequence_file: resets.file(),
+        };
+        let member = store.sharing().join(origin, routes.clone(), state.cursor);
+        if !member.routes_were_read_since(asked) {
+            let began = Tick::now();
+            member.routes_read(began, AllRoutes::read(connection, statements).await?);
+        }
         Ok(Self {
             store: store.clone(),
             connection: Loan::default(),
@@ -118,12 +133,16 @@ impl PostgresSession {
             route_version: state.route_version,
             token,
             routes,
+            member,
             counted: state.counted,
             others_count: None,
             reading: Reading::load(state.reading),
             cursor: state.cursor,
             high_water: state.high_water,
-            sequence: Sequence::default(),
+            sequence: Sequence {
+                last: state.cursor,
+                fresh: false,
+            },
             resets,
             unrouted: Vec::new(),
             interner: Interner::default(),
@@ -164,6 +183,34 @@ impl PostgresSession {
         Ok(watch)
     }
 
+    /// Returns a watch for the connection of this call, and borrows one if the call has none yet.
+    pub(crate) async fn connected(&mut self) -> Result<Watch, StoreError> {
+        match self.connection.is_lent() {
+            true => Ok(self.connection.watch()),
+            false => self.enter().await,
+        }
+    }
+
+    /// Gives the connection back before the call ends.
+    pub(crate) async fn disconnect(&mut self) -> Result<(), StoreError> {
+        self.connection.finish(Ok(())).await
+    }
+
+    /// Fails if the server has restarted since this session opened, and the cache may hold rows from
+    /// after that. This is the rule of [`Self::enter`], for the connections that filled the cache.
+    pub(crate) async fn verify_for_cache(&mut self) -> Result<(), StoreError> {
+        let serial = self.member.serial();
+        if serial.is_some() && serial <= self.verified {
+            return Ok(());
+        }
+        self.disconnect().await?;
+        // Without a verified connection, `enter` checks the session's row.
+        self.verified = None;
+        self.enter().await?;
+        self.verified = self.verified.max(serial);
+        Ok(())
+    }
+
     /// Fails if the server was restarted, restored or replaced: this session's state is void then.
     async fn verify(&mut self) -> Result<(), StoreError> {
         let row = self
@@ -188,8 +235,8 @@ impl PostgresSession {
 
     /// Reads the next page, which is durable on the primary when this returns.
     pub(crate) async fn read_page(&mut self, limit: PageLimit) -> Result<Page, StoreError> {
-        let watch = self.enter().await?;
-        let page = watch.call(page::read(self, limit)).await;
+        self.connection = Loan::default();
+        let page = page::read(self, limit).await;
         let page = self.connection.finish(page).await?;
         self.resets.read(&page.messages);
         Ok(page)
@@ -200,16 +247,15 @@ impl PostgresSession {
     /// # Errors
     /// [`StoreError::Outage`] when the sequence went back.
     pub(crate) async fn read_sequence(&mut self) -> Result<(), StoreError> {
-        let row = self
-            .store
-            .query(POLL)
-            .fetch_one(&mut *self.connection)
-            .await
-            .or_store("read the sequence")?;
+        let watch = self.connected().await?;
+        let began = Tick::now();
+        let read = self.store.query(POLL).fetch_one(&mut *self.connection);
+        let row = watch.call(async { read.await.or_store("read the sequence") });
+        let row = row.await?;
         let last: Seq = row.get(0);
-        let position = self.reading.position();
-        self.resets.check(last, row.get(1), position)?;
-        self.sequence = Sequence { last, fresh: true };
+        self.resets.check(last, row.get(1), self.sequence.last)?;
+        self.sequence.last = last;
+        self.member.sequence_read(began, last);
         Ok(())
     }
 }
@@ -224,10 +270,11 @@ impl Session for PostgresSession {
         if self.standby_wait.holds_page() {
             return Ok(true);
         }
-        let watch = self.enter().await?;
-        let read = watch.call(self.read_sequence()).await;
+        self.connection = Loan::default();
+        let read = self.read_sequence().await;
         self.connection.finish(read).await?;
-        Ok(self.reading.wants_a_page(self.sequence.last, self.now()))
+        self.sequence.fresh = self.reading.wants_a_page(self.sequence.last, self.now());
+        Ok(self.sequence.fresh)
     }
 
     async fn page(&mut self, limit: PageLimit) -> Result<Page, StoreError> {

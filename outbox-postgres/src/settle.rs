@@ -10,6 +10,7 @@ use crate::error::{OrStoreError, damaged};
 use crate::reading::Stored;
 use crate::recovery::went_back;
 use crate::session::{PostgresSession, write_ranges};
+use crate::sharing::Tick;
 use crate::sql::{OPEN_LEASE, SETTLE};
 
 /// Writes `settlement`, and the gaps and unrouted counts that go with it.
@@ -32,12 +33,15 @@ pub(crate) async fn settle(
         return Ok(());
     }
     let reading = session.reading.settle(cursor, &settlement.late);
+    let began = Tick::now();
     let Some(xid) = write(session, settlement, &reading, &unrouted).await? else {
         let changed = "the destination's topics changed while the session was open, so the session \
              must be reopened";
         return Err(refused(session, changed).await?);
     };
     session.reading.settled(xid);
+    // Behind a pooler the xid is allocated here too: `BEGIN` and the checks before write nothing.
+    session.member.xid_allocated(began, xid);
     session.resets.settled();
     session.unrouted.retain(|(through, _)| *through > cursor);
     session.high_water = session.high_water.max(position);

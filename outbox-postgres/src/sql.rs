@@ -20,13 +20,13 @@ macro_rules! statements {
         /// Name and text of every file, with `{schema}` where the schema goes.
         pub const STATEMENTS: &[(&str, &str)] =
             &[$(($file, include_str!(concat!("sql/", $file, ".sql")))),*];
-        statements!(@number 0usize; $($name)*);
+
+        /// Numbers the files.
+        #[allow(non_camel_case_types, clippy::upper_case_acronyms)]
+        enum Index { $($name),* }
+
+        $(pub(crate) const $name: Statement = Statement(Index::$name as usize);)*
     };
-    (@number $at:expr; $name:ident $($rest:ident)*) => {
-        pub(crate) const $name: Statement = Statement($at);
-        statements!(@number $at + 1; $($rest)*);
-    };
-    (@number $at:expr;) => {};
 }
 
 statements! {
@@ -51,6 +51,7 @@ statements! {
     OPEN_SESSION = "open_session";
     SESSION_HOLDS = "session_holds";
     OPEN_KEYS = "open_keys";
+    OPEN_ROUTES = "open_routes";
     ROUTES = "routes";
     POLL = "poll";
     RECOVER = "recover";

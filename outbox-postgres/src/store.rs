@@ -19,6 +19,7 @@ use crate::inbox::PostgresInbox;
 use crate::pool::{Lane, Pool, Watch};
 use crate::role::{RELAY, Takes};
 use crate::session::PostgresSession;
+use crate::sharing::Sharing;
 use crate::sql::{CHECK, Statement, Statements};
 use crate::standbys::Standbys;
 use crate::{bell, identity, lease, maintain};
@@ -104,6 +105,7 @@ struct Inner {
     /// Stays empty unless a consumer runs on [`PostgresStore::inbox`], which needs sqlx's pool.
     consumer_pool: PgPool,
     bell: Mutex<Bell>,
+    sharing: Sharing,
 }
 
 impl PostgresStore {
@@ -145,6 +147,7 @@ impl PostgresStore {
                 standbys: settings.wait_for_standbys,
                 consumer_pool,
                 bell: Mutex::default(),
+                sharing: Sharing::default(),
             }),
         })
     }
@@ -182,6 +185,11 @@ impl PostgresStore {
     /// The standbys that must have a message before it is sent.
     pub(crate) fn standbys(&self) -> Option<&Standbys> {
         self.inner.standbys.as_ref()
+    }
+
+    /// What the store's sessions share.
+    pub(crate) fn sharing(&self) -> &Sharing {
+        &self.inner.sharing
     }
 
     /// The store's connections.

@@ -48,15 +48,9 @@ pub(crate) struct Leader {
 impl Leader {
     /// Claims the lease as it was `seen`, leads, and gives it back.
     pub(crate) async fn lead(mut self, seen: LeaseRow) -> LeadEnd {
-        let limit = self.context.options.lease_ttl;
-        let claim = self.store.claim(&seen, &self.instance);
-        let lease = match bounded_by(limit, "claim", claim).await {
-            Ok(Some(lease)) => lease,
-            Ok(None) => return LeadEnd::Lost,
-            Err(error) => {
-                tracing::warn!(destination = %seen.destination, %error, "failed to claim a lease");
-                return LeadEnd::Lost;
-            }
+        let lease = match self.claim(&seen).await {
+            Ok(lease) => lease,
+            Err(end) => return end,
         };
         self.epoch.store(lease.epoch, Ordering::Release);
         let (name, epoch) = (&lease.destination, lease.epoch);
@@ -81,6 +75,25 @@ impl Leader {
         }
         tracing::info!(destination = %name, epoch, ?end, "no longer leading");
         end
+    }
+
+    async fn claim(&self, seen: &LeaseRow) -> Result<Lease, LeadEnd> {
+        let context = &self.context;
+        // All arms are cancel-safe. The semaphore is never closed.
+        let _permit = tokio::select! {
+            biased;
+            permit = context.commons.leases.acquire() => permit,
+            () = context.stop.cancelled() => return Err(LeadEnd::HandedOver),
+            () = context.deadline.over() => return Err(LeadEnd::Lost),
+        };
+        let claim = self.store.claim(seen, &self.instance);
+        match bounded_by(context.options.lease_ttl, "claim", claim).await {
+            Ok(lease) => lease.ok_or(LeadEnd::Lost),
+            Err(error) => {
+                tracing::warn!(destination = %seen.destination, %error, "failed to claim a lease");
+                Err(LeadEnd::Lost)
+            }
+        }
     }
 
     /// Opens one session after the other for as long as the lease holds.
@@ -225,7 +238,10 @@ impl Leader {
             LeadEnd::Lost => options.lease_ttl / 3,
             _ => options.lease_ttl,
         };
-        let release = self.store.release(lease);
+        let release = async {
+            let _permit = self.context.commons.leases.acquire().await;
+            self.store.release(lease).await
+        };
         if let Err(error) = bounded_by(limit, "release", release).await {
             let destination = &lease.destination;
             tracing::warn!(%destination, %error, "failed to release a lease; it will expire");

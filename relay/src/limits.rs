@@ -136,6 +136,37 @@ pub const LOST_RETRY: Duration = Duration::from_secs(2);
 /// Part of the shutdown grace that is kept for settling and for handing the lease over.
 pub const SETTLE_RESERVE_DIVISOR: u32 = 4;
 
+/// After a message the relay polls every `poll_busy` for this long, and only then backs off. Each
+/// second of it costs about 800 statements.
+pub const POLL_HOT: Duration = Duration::from_secs(2);
+
+/// A poll that takes longer no longer keeps the next destination from polling.
+pub const POLL_TURN_MAX: Duration = Duration::from_millis(100);
+
+/// After a poll has woken N other destinations, the next poll waits N times this long. That bounds
+/// the CPU time for wake-ups, and adds up to 50 ms of latency with 1,000 destinations.
+pub const WAKE_TIME: Duration = Duration::from_micros(50);
+
+/// Settles that only move a cursor, of all destinations together, in each `settle_interval`. Each
+/// is a commit. With fewer, a relay with many destinations repeats more after a crash.
+pub const SETTLES_PER_INTERVAL: u32 = 10;
+
+/// Up to this many destinations hold full pages at a time. More share the memory of as many.
+pub const FULL_PAGES: usize = 8;
+
+/// Calls of sessions that are in progress or wait for a connection. Their wait counts towards
+/// their timeout, so a longer queue would end healthy sessions.
+pub const STORE_CALLS_AT_ONCE: usize = 128;
+
+/// Claims and releases in progress. A heartbeat waits for all of them.
+pub const LEASE_CALLS_AT_ONCE: usize = 4;
+
+/// The pause between two surveys is at least this many times what the last one took.
+pub const SURVEY_PAUSE_FACTOR: u32 = 20;
+
+/// The longest such pause, which is how old the backlog gauges can be.
+pub const SURVEY_INTERVAL_MAX: Duration = Duration::from_secs(60);
+
 /// Relays that look at their store at least this often need no bell.
 pub const POLL_WITHOUT_BELL: Duration = Duration::from_secs(1);
 

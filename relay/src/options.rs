@@ -29,9 +29,11 @@ pub struct RelayOptions {
     /// [`limits::PAGE_ROWS_MAX`] count as that many. A destination holds at most three pages.
     pub page: PageLimit,
     /// Shortest time between two settles that only move the cursor. Default 50 ms. After a crash
-    /// up to so much is sent again. Zero: settle after each page.
+    /// up to so much is sent again. Zero: settle after each page. A relay writes at most ten such
+    /// settles in this time, so more than ten busy destinations each wait longer.
     pub settle_interval: Duration,
-    /// First wait of the poll after a message. Default 500 µs, which a timer makes about 1 ms.
+    /// Wait of the poll for 2 s after a message, and the first wait of its backoff. Default 500 µs,
+    /// which a timer makes about 1 ms.
     pub poll_busy: Duration,
     /// Longest wait of the idle poll. Default 50 ms.
     pub poll_idle: Duration,

@@ -21,7 +21,7 @@ use crate::board::Observer;
 use crate::broker_set::{BrokerSet, Brokers};
 use crate::clock::StoreClock;
 use crate::consumers::Watcher;
-use crate::engine::{Context, Lead, Progress, bounded_by};
+use crate::engine::{Commons, Context, Lead, Progress, bounded_by};
 use crate::error::RelayError;
 use crate::health::{Health, Watched};
 use crate::http::HttpServer;
@@ -221,6 +221,7 @@ struct Supervisor<'a> {
     relay: &'a Relay,
     health: Health,
     alerts: Alerts,
+    commons: Arc<Commons>,
     observer: Observer,
     brokers: Brokers,
     /// Every destination that has had a broker here, including removed ones.
@@ -243,6 +244,7 @@ impl<'a> Supervisor<'a> {
             relay,
             health,
             alerts,
+            commons: Arc::new(Commons::new(&relay.options)),
             observer: Observer::default(),
             brokers: Brokers::new(),
             served: BTreeSet::new(),
@@ -393,9 +395,9 @@ impl<'a> Supervisor<'a> {
     /// Extends the leases that still are ours, and ends the leads of those that are not.
     fn renew(&mut self, sent: Duration, board: &Board) {
         let options = &self.relay.options;
+        let rows: HashMap<_, _> = board.leases.iter().map(|l| (&l.destination, l)).collect();
         for (name, led) in &self.led {
-            let row = board.leases.iter().find(|l| l.destination == *name);
-            match row {
+            match rows.get(name) {
                 Some(row) if led.still_ours(row, &options.instance) => {
                     led.deadline.extend(sent, options.lease_ttl);
                     led.control.send_if_modified(|known| {
@@ -489,6 +491,7 @@ impl<'a> Supervisor<'a> {
                 abandon: self.abandon.child_token(),
                 control: control_seen,
                 bell: self.relay.bell.heard(),
+                commons: self.commons.clone(),
                 progress: self.stalled.remove(&name).unwrap_or_default(),
             },
         );

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use outbox_core::{Backlog, Store};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::engine::bounded_by;
@@ -21,10 +22,14 @@ pub(crate) async fn survey(
     let rounds = async {
         let mut shown = BTreeSet::new();
         loop {
+            let began = Instant::now();
             if quiet.is_over(&health) {
                 look(&*store, &health, &mut shown).await;
             }
-            tokio::time::sleep(limits::SURVEY_INTERVAL).await;
+            // A survey reads rows for each destination, so with many it must be rarer.
+            let pause = began.elapsed() * limits::SURVEY_PAUSE_FACTOR;
+            tokio::time::sleep(pause.clamp(limits::SURVEY_INTERVAL, limits::SURVEY_INTERVAL_MAX))
+                .await;
         }
     };
     // Dropping a round loses nothing: the next one reads everything again.

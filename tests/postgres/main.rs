@@ -28,6 +28,7 @@ mod retention;
 mod rights;
 mod roles;
 mod servers;
+mod sharing;
 mod stage;
 mod statements;
 mod strangers;

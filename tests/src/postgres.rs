@@ -9,6 +9,7 @@
 //! - `process`: a server as a child process, gone when its owner is gone, however it went.
 //! - `docker`: a server as a container.
 //! - [`PgBouncer`]: a pooler in transaction mode in front of a server.
+//! - [`Meter`]: a proxy that counts statements, rows and connections.
 //! - [`embedded`]: the binaries of another major version, from npm.
 //!
 //! Where a server comes from, first match wins:
@@ -23,6 +24,7 @@ mod binaries;
 mod database;
 mod docker;
 pub mod embedded;
+mod meter;
 mod pgbouncer;
 mod process;
 mod server;
@@ -30,5 +32,6 @@ pub mod switch;
 
 pub use binaries::{BIN_VARIABLE, Binaries};
 pub use database::TestDb;
+pub use meter::Meter;
 pub use pgbouncer::PgBouncer;
 pub use server::{Server, ServerOptions, URL_VARIABLE};

@@ -90,6 +90,11 @@ impl Loan {
         lent.slot
     }
 
+    /// Returns whether this holds a connection.
+    pub(crate) fn is_lent(&self) -> bool {
+        self.0.is_some()
+    }
+
     /// Returns a watch for a call on this connection.
     pub(crate) fn watch(&self) -> Watch {
         self.lent().watch()
@@ -108,6 +113,9 @@ impl Loan {
         &mut self,
         result: Result<T, StoreError>,
     ) -> Result<T, StoreError> {
+        if !self.is_lent() {
+            return result;
+        }
         let loan = std::mem::take(self);
         match result {
             Ok(value) => loan.commit().await.or_store("commit").map(|()| value),

@@ -109,7 +109,7 @@ impl World {
         })
     }
 
-    fn late_row(&self, seq: Seq, row: &Row) -> LateRow {
+    pub(super) fn late_row(&self, seq: Seq, row: &Row) -> LateRow {
         LateRow {
             seq,
             topic: self.template.topic.clone(),

@@ -11,8 +11,10 @@ use super::faults::Fault;
 use super::log::World;
 use super::promises::Broken;
 use super::server::Visible;
+use super::shared::{Shared, SharedLog};
 use crate::gaps::{GAPS_MAX, GAPS_STORED_MAX};
 use crate::reading::{Part, Reading, Stored};
+use crate::sharing::{Reader, Tick};
 use crate::snapshot::Snapshot;
 
 /// Pages in a row that may hand out nothing although messages wait.
@@ -69,6 +71,8 @@ pub(super) struct Session {
     pub(super) gaps_most: usize,
     /// So many were loaded: an earlier release stored any number.
     gaps_loaded: usize,
+    /// Set if other sessions read beside this one.
+    pub(super) shared: Option<Shared>,
 }
 
 impl Session {
@@ -88,6 +92,7 @@ impl Session {
             holders_before: Vec::new(),
             gaps_most: 0,
             gaps_loaded: 0,
+            shared: None,
         }
     }
 
@@ -97,6 +102,9 @@ impl Session {
         (self.age, self.opened) = (self.stored_age, world.now);
         (self.more, self.barren) = (true, 0);
         self.gaps_loaded = self.stored.gaps.len();
+        if let Some(shared) = &mut self.shared {
+            shared.reader = Reader::new();
+        }
         self.sent.clear();
         self.of_page.clear();
         world.promises.begin_life(self.half_settled.clone());
@@ -192,6 +200,7 @@ impl Session {
 
     /// Looks whether there may be something, and reads it.
     pub(super) fn poll(&mut self, world: &mut World) -> Result<(), Broken> {
+        self.others_read(world);
         let last_taken = world.server.last_value();
         if !self.more && !self.reading.wants_a_page(last_taken, self.now(world)) {
             return Ok(());
@@ -200,10 +209,13 @@ impl Session {
         let from = self.reading.position() + 1;
         let bound = last_taken.min(world.same_until(from));
         let floor = (from - 1) / self.habits.window * self.habits.window + 1;
-        let waiting = self.waits(world, bound);
+        // Another session's snapshot may be older than what waits.
+        let waiting = self.waits(world, bound) && self.shared.is_none();
+        let shared = self.shared.as_mut();
+        let mut log = SharedLog { world, shared };
         let page = self
             .reading
-            .page(world, (floor, bound, last_taken), self.habits.limit, now);
+            .page(&mut log, (floor, bound, last_taken), self.habits.limit, now);
         let part = page
             .now_or_never()
             .expect("nothing waits")
@@ -213,17 +225,30 @@ impl Session {
         self.read_again(world)?;
         self.more &= found;
         if self.reading.wants_locks(now) {
+            self.others_read(world);
             world.others_run();
             let holders = match world.has(Fault::LocksBeforePage) {
                 true => std::mem::take(&mut self.holders_before),
                 false => world.server.holders(),
             };
             self.reading.locks_read(holders.into_iter());
+            if let Some(shared) = &mut self.shared {
+                shared.reader.advance(Tick::now());
+            }
         }
         if world.has(Fault::LocksBeforePage) {
             self.holders_before = world.server.holders();
         }
         self.check_memory(now)
+    }
+
+    fn others_read(&mut self, world: &mut World) {
+        if let Some(shared) = &mut self.shared {
+            for _ in 0..world.random.below(3) {
+                let read = shared.another_reads(world, self.reading.position());
+                read.now_or_never().expect("nothing waits");
+            }
+        }
     }
 
     /// Whether something lies behind the position that a page must find.

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::commons::Commons;
 use super::held::Held;
 use super::progress::Progress;
 use crate::alerts::Alerts;
@@ -36,6 +37,7 @@ pub(crate) struct Context {
     pub control: watch::Receiver<i64>,
     /// Rings when there may be something to send.
     pub bell: watch::Receiver<()>,
+    pub commons: Arc<Commons>,
     pub meters: Meters,
     pub health: Health,
     pub alerts: Alerts,
@@ -53,6 +55,7 @@ pub(crate) struct Lead {
     pub abandon: CancellationToken,
     pub control: watch::Receiver<i64>,
     pub bell: watch::Receiver<()>,
+    pub commons: Arc<Commons>,
     pub progress: Arc<Progress>,
 }
 
@@ -75,6 +78,7 @@ impl Context {
             abandon: lead.abandon,
             control: lead.control,
             bell: lead.bell,
+            commons: lead.commons,
             meters: Meters::new(name),
             health,
             alerts,
@@ -96,6 +100,7 @@ impl Context {
             abandon: self.abandon.clone(),
             control: self.control.clone(),
             bell: self.bell.clone(),
+            commons: self.commons.clone(),
             meters: self.meters.clone(),
             health: self.health.clone(),
             alerts: self.alerts.clone(),

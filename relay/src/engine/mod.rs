@@ -10,9 +10,11 @@
 //! - `outcome`, `exceptions`: what failed, and what gets another turn; `held`: what the broker has no place for.
 //! - `requests`: what operators asked for.
 //! - `failing`: sessions that end before anything gets through; `progress`: when to give up.
-//! - `changes`, `pace`: what those are made of.
+//! - `pace`: when to read; `commons`: what all destinations share.
+//! - `changes`: what the next settle writes.
 
 mod changes;
+mod commons;
 mod context;
 mod exceptions;
 mod failing;
@@ -42,6 +44,8 @@ use crate::keys::Keys;
 use crate::limits;
 pub(crate) use changes::cut;
 use changes::{Changes, Ledger};
+pub(crate) use commons::Commons;
+use commons::Paging;
 pub(crate) use context::{Context, Lead};
 use pace::Pace;
 pub(crate) use progress::{Progress, bounded_by};
@@ -91,8 +95,12 @@ pub(crate) struct Engine {
     /// There may be more right behind the last page.
     more: bool,
     pace: Pace,
+    /// Set while it holds pages, except in an outage.
+    paging: Option<Paging>,
     bell: watch::Receiver<()>,
     settled_at: Option<Instant>,
+    /// The time that is reserved for the next settle.
+    settle_slot: Option<Instant>,
     /// Messages sent since.
     unsettled: usize,
     /// When the next row is due, as far as known.
@@ -114,7 +122,6 @@ impl Engine {
         let opened = session.opened();
         let destination = opened.destination.clone();
         let ordered = destination.order == Order::Key;
-        let options = &context.options;
         Self {
             control_version: opened.control_version,
             fence: Fence {
@@ -133,9 +140,11 @@ impl Engine {
             backlog: VecDeque::new(),
             serial: 0,
             more: true,
-            pace: Pace::new(options.poll_busy, options.poll_idle),
+            pace: Pace::new(context.commons.polls.clone()),
+            paging: None,
             bell: context.bell.clone(),
             settled_at: None,
+            settle_slot: None,
             unsettled: 0,
             next_due: (opened.waiting > 0).then(|| context.clock.now()),
             streak: 0,
@@ -279,12 +288,20 @@ impl Engine {
             .min();
     }
 
-    fn settle_is_due(&self) -> bool {
+    fn settle_is_due(&mut self) -> bool {
         if self.ledger.is_urgent() {
             return true;
         }
+        if !self.has_to_settle() {
+            self.settle_slot = None;
+            return false;
+        }
+        let has_come = |at: Option<Instant>| at.is_none_or(|at| Instant::now() >= at);
+        if self.settle_slot.is_none() && has_come(self.settle_at()) {
+            self.settle_slot = Some(self.context.commons.settle_slot());
+        }
         let many = self.unsettled >= limits::UNSETTLED_SETTLE;
-        self.has_to_settle() && (many || self.settle_at().is_none_or(|at| Instant::now() >= at))
+        many || self.settle_slot.is_some() && has_come(self.settle_slot)
     }
 
     fn has_to_settle(&self) -> bool {
@@ -293,7 +310,8 @@ impl Engine {
 
     /// When the next settle may be; `None` for at once.
     fn settle_at(&self) -> Option<Instant> {
-        Some(self.settled_at? + self.context.options.settle_interval)
+        let interval = self.context.options.settle_interval;
+        self.settle_slot.or(self.settled_at.map(|at| at + interval))
     }
 
     async fn settle(&mut self) -> Result<(), Ended> {
@@ -308,7 +326,7 @@ impl Engine {
             self.context.got_through();
             self.cursor = settlement.through;
         }
-        self.settled_at = Some(Instant::now());
+        (self.settled_at, self.settle_slot) = (Some(Instant::now()), None);
         self.unsettled = 0;
         let meters = &self.context.meters;
         meters.settle.record(began.elapsed().as_secs_f64());
@@ -362,27 +380,26 @@ impl Engine {
     }
 
     fn read_is_wanted(&self) -> bool {
-        self.may_read() && (self.more || Instant::now() >= self.pace.next())
+        self.may_read() && (self.more || self.pace.is_due())
     }
 
     async fn read(&mut self) -> Result<(), Ended> {
         self.streak = 0;
-        let began = Instant::now();
-        if !self.more && !bounded(&self.context, "poll", self.session.poll()).await? {
-            self.pace.miss(self.session.has_gaps());
+        let read = self.pace.begin(self.more);
+        if read.polls() && !bounded(&self.context, "poll", self.session.poll()).await? {
+            self.pace.missed(read);
             self.context.got_through();
             return Ok(());
         }
-        let limit = self.context.broker.page_limit();
+        let commons = &self.context.commons;
+        self.paging.get_or_insert_with(|| commons.paging());
+        let limit = commons.page_limit(self.context.broker.page_limit());
         let page = bounded(&self.context, "page", self.session.page(limit)).await?;
         let found = !page.messages.is_empty() || page.through > self.read_through;
-        match found {
-            true => self.pace.hit(began),
+        self.pace.paged(read, page.through, found);
+        if !found {
             // A page may be read in vain while gaps are open.
-            false => {
-                self.pace.miss(self.session.has_gaps());
-                self.context.got_through();
-            }
+            self.context.got_through();
         }
         self.more = page.more && found;
         self.context.saw(&page);
@@ -403,18 +420,23 @@ impl Engine {
             // The messages that the broker did not take were discarded, or have expired.
             self.context.recovered();
         }
+        if is_idle || self.context.in_outage() {
+            self.paging = None;
+        }
         self.context.watch_outage();
         // The settle of its late messages closes a gap, and without one no page is read to say so.
         if !self.session.has_gaps() {
             self.context.no_gaps();
         }
-        let wake = self.wake();
+        self.plan_own_poll();
+        let (wake, reads) = (self.wake(), self.would_read());
         let mut control = self.context.control.clone();
         let known = self.control_version;
         // Every arm is cancel-safe: `next` takes a report only when it resolves, and the others
         // are a timer, a token and a watch, which are looked at again in the next round.
         let report = tokio::select! {
             report = self.publisher.next() => Some(report.ok_or_else(publisher_died)?),
+            () = self.pace.woken(), if reads => None,
             () = tokio::time::sleep_until(wake) => None,
             () = self.context.stop.cancelled() => None,
             Ok(_) = control.wait_for(|version| *version > known) => None,
@@ -429,13 +451,27 @@ impl Engine {
         }
     }
 
+    /// Returns whether the loop would read if that were due.
+    fn would_read(&self) -> bool {
+        self.may_read() && !self.turn_is_wanted() && !self.requests_are_wanted()
+    }
+
+    /// Sets a poll of this destination's own where it cannot rely on the polls of others.
+    fn plan_own_poll(&mut self) {
+        if self.streak > 0 || self.context.is_failing() {
+            self.pace.poll_within(self.context.options.poll_busy);
+        } else if self.session.has_gaps() {
+            // The others may not have this gap, and its message may come without a ring.
+            self.pace.poll_within(limits::POLL_WITHOUT_BELL);
+        }
+    }
+
     /// When to look again if nothing happens before.
     fn wake(&self) -> Instant {
         let now = Instant::now();
         let mut wake = now + limits::TICK.min(self.context.deadline.left());
-        let reads = !self.turn_is_wanted() && !self.requests_are_wanted();
-        if self.may_read() && reads {
-            wake = wake.min(self.pace.next());
+        if let Some(at) = self.pace.next().filter(|_| self.would_read()) {
+            wake = wake.min(at);
         }
         if let Some(at) = self.requests_at.filter(|at| *at > now) {
             wake = wake.min(at);

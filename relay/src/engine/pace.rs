@@ -1,68 +1,266 @@
-//! How often an idle destination looks for more.
+//! When a destination reads the store.
+//!
+//! The destinations of a relay share one schedule of polls, and those that are idle take turns. The
+//! one whose poll succeeds reads its page at once, and then wakes the others. An idle relay thus
+//! costs one timer and one statement at a time, however many destinations it leads.
 
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::time::Instant;
+use outbox_core::Seq;
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until};
 
 use crate::limits;
 
+/// The resolution of tokio's timers.
+const TIMER_TICK: Duration = Duration::from_millis(1);
+
 /// Backoff of the poll: quick while there is traffic, slow when there is none.
 #[derive(Debug)]
-pub(crate) struct Pace {
+struct Schedule {
     busy: Duration,
     idle: Duration,
     delay: Duration,
+    /// The delay does not grow before this.
+    hot_until: Instant,
     next: Instant,
+    /// The end of the last page that the other destinations were woken for.
+    announced: Seq,
 }
 
-impl Pace {
-    /// Polls at once, then between `busy` and `idle` apart.
-    pub(crate) fn new(busy: Duration, idle: Duration) -> Self {
+impl Schedule {
+    fn new(busy: Duration, idle: Duration) -> Self {
+        let now = Instant::now();
         Self {
             busy,
             idle,
             delay: busy,
-            next: Instant::now(),
+            hot_until: now,
+            next: now,
+            announced: 0,
         }
     }
 
-    /// When to look next.
-    pub(crate) fn next(&self) -> Instant {
-        self.next
+    /// A read that `began` then found something. The wait counts from there, because messages have
+    /// arrived during the read.
+    fn hit(&mut self, began: Instant) {
+        (self.delay, self.hot_until) = (self.busy, began + limits::POLL_HOT);
+        self.next = after(began, self.delay);
     }
 
-    /// There was something when it was looked at `began`: look again soon. Counted from there, for
-    /// reading a page takes about as long as the pause, and messages have come meanwhile.
-    pub(crate) fn hit(&mut self, began: Instant) {
+    /// A poll found nothing. After a wait of a second the next is `idle`, so that the store may sleep.
+    fn miss(&mut self) {
+        let now = Instant::now();
+        self.next = after(now, self.delay);
+        if now >= self.hot_until {
+            self.delay = match self.delay * 2 {
+                longer if longer > limits::POLL_WITHOUT_BELL => self.idle,
+                longer => longer.min(self.idle),
+            };
+        }
+    }
+
+    /// Starts the backoff again.
+    fn restart(&mut self) {
         self.delay = self.busy;
-        self.next = began + self.delay;
+        self.next = self.next.min(after(Instant::now(), self.delay));
+    }
+}
+
+/// Returns the deadline for a wait. The timer rounds up, and then sleeps whole ticks, so a wait
+/// below a tick would often take two. Such a wait ends with the next tick instead.
+fn after(from: Instant, wait: Duration) -> Instant {
+    match wait < TIMER_TICK {
+        true => from + wait.min(Duration::from_micros(1)),
+        false => from + wait,
+    }
+}
+
+/// The polls of one relay.
+#[derive(Debug)]
+pub(crate) struct Polls {
+    schedule: Mutex<Schedule>,
+    /// The idle destinations in order. Only the first one has a timer.
+    queue: tokio::sync::Mutex<()>,
+    rescheduled: Notify,
+    /// Counts the times that every destination was told to read a page.
+    news: watch::Sender<u64>,
+}
+
+impl Polls {
+    /// Polls at once, then between `busy` and `idle` apart.
+    pub(crate) fn new(busy: Duration, idle: Duration) -> Self {
+        Self {
+            schedule: Mutex::new(Schedule::new(busy, idle)),
+            queue: tokio::sync::Mutex::default(),
+            rescheduled: Notify::new(),
+            news: watch::Sender::new(0),
+        }
     }
 
-    /// There was nothing: wait longer each time. Past a second only a bell is quicker than the longest wait,
-    /// so that the store may sleep; unless a `gap` is open, whose message may come without a ring.
-    pub(crate) fn miss(&mut self, gap: bool) {
-        let often = limits::POLL_WITHOUT_BELL;
-        let delay = if gap {
-            self.delay.min(often)
-        } else {
-            self.delay
+    fn schedule(&self) -> MutexGuard<'_, Schedule> {
+        // Plain data: a panic elsewhere leaves nothing half-done in it.
+        self.schedule.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn reschedule(&self, change: impl FnOnce(&mut Schedule)) {
+        change(&mut self.schedule());
+        self.rescheduled.notify_one();
+    }
+
+    /// Resolves when the caller is to poll. Cancel-safe: the turn is taken only when this resolves.
+    async fn turn(&self) {
+        let _first = self.queue.lock().await;
+        loop {
+            let next = self.schedule().next;
+            tokio::select! {
+                biased;
+                () = self.rescheduled.notified() => continue,
+                () = sleep_until(next) => {}
+            }
+            // The result of the poll sets the next time. This one holds if the poll hangs or fails.
+            self.schedule().next = Instant::now() + limits::POLL_TURN_MAX;
+            return;
+        }
+    }
+}
+
+/// Why a destination reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Reason {
+    /// It is its turn to poll for all.
+    Turn,
+    /// It needs a poll of its own.
+    Own,
+    /// There is more after its last page, or another destination has found something.
+    News,
+}
+
+/// A read in progress.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Read {
+    reason: Reason,
+    began: Instant,
+}
+
+impl Read {
+    /// Returns whether a poll is to precede the page.
+    pub(crate) fn polls(self) -> bool {
+        self.reason != Reason::News
+    }
+}
+
+/// One destination's part in the polls.
+#[derive(Debug)]
+pub(crate) struct Pace {
+    polls: Arc<Polls>,
+    news: watch::Receiver<u64>,
+    /// The count of news that its last page has covered.
+    seen: u64,
+    has_turn: bool,
+    /// When it polls for itself, unless it has read before.
+    own: Option<Instant>,
+}
+
+impl Pace {
+    pub(crate) fn new(polls: Arc<Polls>) -> Self {
+        polls.reschedule(Schedule::restart);
+        let news = polls.news.subscribe();
+        let seen = *news.borrow();
+        Self {
+            polls,
+            news,
+            seen,
+            has_turn: false,
+            own: None,
+        }
+    }
+
+    /// Returns when the destination polls for itself, if it needs to.
+    pub(crate) fn next(&self) -> Option<Instant> {
+        self.own
+    }
+
+    /// Returns whether the destination is to read now.
+    pub(crate) fn is_due(&self) -> bool {
+        self.has_turn || self.has_news() || self.own.is_some_and(|at| Instant::now() >= at)
+    }
+
+    fn has_news(&self) -> bool {
+        *self.news.borrow() > self.seen
+    }
+
+    /// Resolves when another destination has news, or it is this one's turn. Cancel-safe.
+    pub(crate) async fn woken(&mut self) {
+        let seen = self.seen;
+        tokio::select! {
+            biased;
+            Ok(_) = self.news.wait_for(|count| *count > seen) => {}
+            () = self.polls.turn() => self.has_turn = true,
+        }
+    }
+
+    /// Begins a read. `more`: there may be more after the last page.
+    pub(crate) fn begin(&mut self, more: bool) -> Read {
+        let reason = match std::mem::take(&mut self.has_turn) {
+            true => Reason::Turn,
+            false if more || self.has_news() => Reason::News,
+            false => Reason::Own,
         };
-        self.next = Instant::now() + delay;
-        self.delay = match self.delay * 2 {
-            longer if longer > often => self.idle,
-            longer => longer.min(self.idle),
-        };
+        if reason == Reason::News {
+            self.seen = *self.news.borrow();
+        }
+        self.own = None;
+        let began = Instant::now();
+        Read { reason, began }
+    }
+
+    /// Records that the poll found nothing.
+    pub(crate) fn missed(&self, read: Read) {
+        if read.reason == Reason::Turn {
+            self.polls.reschedule(Schedule::miss);
+        }
+    }
+
+    /// Records a page that ends at `through`, and wakes the others if they may not have read it.
+    ///
+    /// They are also woken if a poll led to an empty page: a gap was due, and theirs are the same.
+    pub(crate) fn paged(&mut self, read: Read, through: Seq, found: bool) {
+        let is_ahead = found && through > self.polls.schedule().announced;
+        if !read.polls() && !is_ahead {
+            return;
+        }
+        let others = self.polls.news.receiver_count().saturating_sub(1);
+        let waking = limits::WAKE_TIME.saturating_mul(u32::try_from(others).unwrap_or(u32::MAX));
+        self.polls.reschedule(|schedule| {
+            match found {
+                true => schedule.hit(read.began),
+                false => schedule.miss(),
+            }
+            schedule.next = schedule.next.max(after(read.began, waking));
+            // It may go down: after a failover seqs are used again.
+            schedule.announced = through;
+        });
+        self.polls.news.send_modify(|count| *count += 1);
+        // Only its own: news that arrived during this read still wake this destination.
+        self.seen += 1;
+    }
+
+    /// Polls within `wait`, whatever the other destinations do.
+    pub(crate) fn poll_within(&mut self, wait: Duration) {
+        let at = Instant::now() + wait;
+        self.own = Some(self.own.map_or(at, |own| own.min(at)));
+    }
+
+    /// Polls at once.
+    pub(crate) fn now(&mut self) {
+        self.poll_within(Duration::ZERO);
     }
 
     /// Somebody says that there is something.
-    pub(crate) fn rung(&mut self) {
-        self.delay = self.busy;
-        self.next = Instant::now() + self.busy;
-    }
-
-    /// Look at once.
-    pub(crate) fn now(&mut self) {
-        self.next = Instant::now();
+    pub(crate) fn rung(&self) {
+        self.polls.reschedule(Schedule::restart);
     }
 }
 
@@ -70,26 +268,27 @@ impl Pace {
 mod tests {
     use super::*;
 
+    fn waits(schedule: &mut Schedule, count: usize) -> Vec<u128> {
+        let wait = |_| {
+            schedule.miss();
+            (schedule.next - Instant::now()).as_millis()
+        };
+        (0..count).map(wait).collect()
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn an_idle_poll_slows_down_to_the_limit_and_a_hit_resets_it() {
-        let (busy, idle) = (Duration::from_millis(1), Duration::from_millis(25));
-        let mut pace = Pace::new(busy, idle);
-        let mut waits = Vec::new();
-        for _ in 0..8 {
-            pace.miss(false);
-            waits.push((pace.next() - Instant::now()).as_millis());
-        }
-        assert_eq!(waits, [1, 2, 4, 8, 16, 25, 25, 25]);
-        let mut sleepy = Pace::new(Duration::from_millis(300), Duration::from_secs(3_600));
-        let mut waits = Vec::new();
-        for gap in [false, false, false, true] {
-            sleepy.miss(gap);
-            waits.push((sleepy.next() - Instant::now()).as_millis());
-        }
-        assert_eq!(waits, [300, 600, 3_600_000, 1_000]);
-        let began = Instant::now();
-        tokio::time::advance(busy / 2).await;
-        pace.hit(began);
-        assert_eq!(pace.next() - Instant::now(), busy / 2);
+    async fn poll_backs_off_only_when_the_last_message_is_old() {
+        let mut schedule = Schedule::new(Duration::from_millis(1), Duration::from_millis(25));
+        assert_eq!(waits(&mut schedule, 7), [1, 2, 4, 8, 16, 25, 25]);
+        schedule.hit(Instant::now());
+        assert_eq!(waits(&mut schedule, 3), [1, 1, 1]);
+        tokio::time::advance(limits::POLL_HOT).await;
+        assert_eq!(waits(&mut schedule, 3), [1, 2, 4]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn sleepy_poll_goes_from_a_second_to_its_limit() {
+        let mut schedule = Schedule::new(Duration::from_millis(300), Duration::from_hours(1));
+        assert_eq!(waits(&mut schedule, 3), [300, 600, 3_600_000]);
     }
 }

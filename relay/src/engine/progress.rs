@@ -59,6 +59,15 @@ impl Context {
         what: &'static str,
         call: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
+        // Both arms are cancel-safe. The semaphore is never closed.
+        let _permit = tokio::select! {
+            biased;
+            permit = self.commons.calls.acquire() => permit,
+            () = self.deadline.over() => {
+                let text = format!("the lease expired while `{what}` waited for other calls");
+                return Err(StoreError::Outage(text.into()));
+            }
+        };
         let (base, began) = (self.options.stall_timeout(), Instant::now());
         let limit = {
             let history = self.progress.history();

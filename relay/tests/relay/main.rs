@@ -3,6 +3,7 @@
 mod alerts;
 mod blame;
 mod brokers;
+mod crowds;
 mod damage;
 mod delivery;
 mod http;

@@ -1,0 +1,206 @@
+//! The message table as one session reads it: from its group's cache, or with its own statements.
+
+use std::sync::Arc;
+
+use outbox_core::{PageLimit, Pending, Seq, StoreError, TopicPattern};
+
+use crate::error::damaged;
+use crate::page::DOING;
+use crate::page_header::Header;
+use crate::page_rows::{Kind, LogRow, copy_rows, prepared_rows};
+use crate::page_statement::{LateRequest, PageRequest, Scope};
+use crate::reading::{Ask, Found, LateAsk, LateFound, LateRow, Log};
+use crate::routes::Routes;
+use crate::session::PostgresSession;
+use crate::unrouted::{self, Foreign};
+
+/// The reads of one page.
+pub(crate) struct SessionLog<'a> {
+    pub(crate) session: &'a mut PostgresSession,
+    /// Messages that no route covers were counted up to here.
+    pub(crate) counted: Seq,
+    /// The session has read the sequence itself for this page, and found no reset.
+    pub(crate) sequence_is_checked: bool,
+    /// Some rows did not come from the cache, so they may not be durable yet.
+    pub(crate) has_own_rows: bool,
+}
+
+impl SessionLog<'_> {
+    /// Checks for a reset of the sequence, which must precede every statement that reads rows.
+    pub(crate) async fn check_sequence(&mut self) -> Result<(), StoreError> {
+        if !std::mem::replace(&mut self.sequence_is_checked, true) {
+            self.session.read_sequence().await?;
+        }
+        Ok(())
+    }
+
+    /// Runs the statement for `ask`, with the payloads of `patterns`, and passes each row on.
+    pub(crate) async fn select(
+        &mut self,
+        ask: &Ask<'_>,
+        patterns: &[TopicPattern],
+        each: impl FnMut(LogRow) + Send,
+    ) -> Result<(), StoreError> {
+        let session = &mut *self.session;
+        let watch = session.connected().await?;
+        let request = PageRequest {
+            scope: scope(session),
+            after: ask.after,
+            bound: ask.bound,
+            patterns,
+            look_up: ask.look_up,
+            limit: ask.limit,
+        };
+        // Behind a pooler nothing stays prepared.
+        let prepared = request.prepared().filter(|_| !session.store.pooled());
+        let statement = prepared.ok_or_else(|| request.copy());
+        let (connection, interner) = (&mut *session.connection, &mut session.interner);
+        match statement {
+            Ok(prepared) => {
+                let rows = prepared_rows(connection, prepared, interner, each);
+                watch.call(rows).await
+            }
+            Err(copy) => {
+                let rows = copy_rows(connection, &copy, interner, each);
+                watch.call(rows).await
+            }
+        }
+    }
+
+    /// Reads `ask` for this session only.
+    async fn alone(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
+        self.check_sequence().await?;
+        let routes = self.session.routes.clone();
+        let mut rows = Rows::new(ask.after, ask.bound, ask.limit, self.counted);
+        let patterns = routes.patterns_at(ask.after + 1);
+        self.select(ask, &patterns, |row| rows.take(row, &routes))
+            .await?;
+        self.session.member.read_alone();
+        self.has_own_rows = true;
+        rows.found(!ask.look_up.is_empty())
+    }
+}
+
+fn scope(session: &PostgresSession) -> Scope<'_> {
+    Scope {
+        schema: session.store.schema(),
+        destination: &session.lease.destination,
+        token: session.token,
+        wal_positions: session.wal.has_positions,
+    }
+}
+
+impl Log for SessionLog<'_> {
+    async fn stretch(&mut self, ask: &Ask<'_>) -> Result<Found, StoreError> {
+        match self.shared(ask).await? {
+            Some(found) => Ok(found),
+            None => self.alone(ask).await,
+        }
+    }
+
+    async fn late(&mut self, ask: &LateAsk<'_>) -> Result<LateFound, StoreError> {
+        self.check_sequence().await?;
+        self.has_own_rows = true;
+        let session = &mut *self.session;
+        let watch = session.connected().await?;
+        // The topics that are ours must be the same in all of it.
+        let hi = ask.hi.min(session.routes.same_until(ask.lo));
+        let request = LateRequest {
+            scope: scope(session),
+            ask: &LateAsk { hi, ..*ask },
+            patterns: &session.routes.patterns_at(ask.lo),
+        };
+        let copy = request.copy();
+        let (mut header, mut rows) = (None, Vec::new());
+        let each = |row: LogRow| match row.kind {
+            Kind::Header => header = Some(row.topic),
+            _ => rows.push(row.into_late()),
+        };
+        let read = copy_rows(&mut session.connection, &copy, &mut session.interner, each);
+        watch.call(read).await?;
+        let cut = Header::read(header)?.first_cut();
+        Ok(LateFound {
+            rows,
+            cut: cut.or((hi < ask.hi).then_some(hi)),
+        })
+    }
+}
+
+/// What the statement answered.
+struct Rows {
+    header: Option<Arc<str>>,
+    looked_up: Vec<LateRow>,
+    messages: Vec<Pending>,
+    missing: Vec<(Seq, Seq)>,
+    last: Seq,
+    /// Rows came out of order: the books of gaps would be wrong.
+    disordered: bool,
+    /// Messages that no route covers were counted up to here.
+    counted: Seq,
+    /// Topics of the stretch that are not ours, behind that.
+    foreign: Foreign,
+}
+
+impl Rows {
+    fn new(after: Seq, bound: Seq, limit: PageLimit, counted: Seq) -> Self {
+        let expected = usize::try_from(bound - after).unwrap_or(0);
+        Self {
+            header: None,
+            looked_up: Vec::new(),
+            messages: Vec::with_capacity(expected.min(limit.rows)),
+            missing: Vec::new(),
+            last: after,
+            disordered: false,
+            counted,
+            foreign: Foreign::new(),
+        }
+    }
+
+    fn take(&mut self, row: LogRow, routes: &Routes) {
+        match row.kind {
+            Kind::Header => self.header = Some(row.topic),
+            Kind::LookedUp => {
+                // Which topics were ours at an earlier seq is decided row by row.
+                let mut row = row.into_late();
+                row.message = row.message.filter(|m| routes.ours(m.seq, &m.topic));
+                self.looked_up.push(row);
+            }
+            Kind::Stretch => self.stretch(row),
+        }
+    }
+
+    fn stretch(&mut self, row: LogRow) {
+        let seq = row.seq;
+        if seq > self.last + 1 {
+            self.missing.push((self.last + 1, seq - 1));
+        }
+        self.disordered |= seq <= self.last;
+        self.last = self.last.max(seq);
+        let topic = row.topic.clone();
+        match row.into_pending(false) {
+            Some(message) => self.messages.push(message),
+            None if seq > self.counted => unrouted::count(&mut self.foreign, &topic, seq),
+            None => {}
+        }
+    }
+
+    fn found(self, looks_up: bool) -> Result<Found, StoreError> {
+        let header = Header::read(self.header)?;
+        if self.disordered {
+            return Err(damaged(DOING, "rows came out of order"));
+        }
+        let whole = !looks_up || header.first_cut().is_none();
+        let cut = header.last_is_cut();
+        Ok(Found {
+            snapshot: header.snapshot,
+            insert_lsn: header.insert_lsn,
+            flush_lsn: header.flush_lsn,
+            looked_up: whole.then_some(self.looked_up),
+            messages: self.messages,
+            missing: self.missing,
+            last: self.last,
+            foreign: self.foreign,
+            cut,
+        })
+    }
+}

@@ -1,0 +1,134 @@
+//! A proxy in front of PostgreSQL that counts statements, rows and connections.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+
+use anyhow::Result;
+use sqlx::postgres::PgConnectOptions;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio_util::task::AbortOnDropHandle;
+
+/// A message of the server begins with its type and its length, which includes these four bytes.
+const HEAD_BYTES: usize = 5;
+
+/// Counts what the server sends to the clients of [`Meter::url`].
+#[derive(Debug)]
+pub struct Meter {
+    url: String,
+    counts: Arc<Counts>,
+    _accepting: AbortOnDropHandle<()>,
+}
+
+#[derive(Debug, Default)]
+struct Counts {
+    marker: &'static [u8],
+    statements: AtomicU64,
+    rows: AtomicU64,
+    connections: AtomicU64,
+    connections_max: AtomicU64,
+}
+
+impl Meter {
+    /// Forwards to the loopback server in `url`. Rows count if they contain `marker`.
+    pub async fn before(url: &str, marker: &'static str) -> Result<Self> {
+        let port = url.parse::<PgConnectOptions>()?.get_port();
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let own = listener.local_addr()?.port();
+        let url = url.replace(&format!(":{port}/"), &format!(":{own}/"));
+        let separator = if url.contains('?') { '&' } else { '?' };
+        let counts = Arc::new(Counts {
+            marker: marker.as_bytes(),
+            ..Counts::default()
+        });
+        Ok(Self {
+            url: format!("{url}{separator}sslmode=disable"),
+            _accepting: AbortOnDropHandle::new(tokio::spawn(accept(
+                listener,
+                port,
+                counts.clone(),
+            ))),
+            counts,
+        })
+    }
+
+    /// The URL for the clients that are to be measured.
+    pub fn url(&self) -> &str {
+        &self.url
+    }
+
+    /// Statements completed so far, including `begin`, `set` and `commit`.
+    pub fn statements(&self) -> u64 {
+        self.counts.statements.load(SeqCst)
+    }
+
+    /// Rows with the marker that queries and `COPY` have returned so far.
+    pub fn rows(&self) -> u64 {
+        self.counts.rows.load(SeqCst)
+    }
+
+    /// The most connections that were open at a time.
+    pub fn connections_max(&self) -> u64 {
+        self.counts.connections_max.load(SeqCst)
+    }
+}
+
+async fn accept(listener: TcpListener, port: u16, counts: Arc<Counts>) {
+    let mut connections = JoinSet::new();
+    while let Ok((client, _)) = listener.accept().await {
+        connections.spawn(forward(client, port, counts.clone()));
+    }
+}
+
+async fn forward(client: TcpStream, port: u16, counts: Arc<Counts>) -> std::io::Result<()> {
+    let server = TcpStream::connect(("127.0.0.1", port)).await?;
+    client.set_nodelay(true)?;
+    server.set_nodelay(true)?;
+    let open = counts.connections.fetch_add(1, SeqCst) + 1;
+    counts.connections_max.fetch_max(open, SeqCst);
+    let (mut requests, to_client) = client.into_split();
+    let (responses, mut to_server) = server.into_split();
+    // Either side's close ends the connection.
+    tokio::select! {
+        _ = tokio::io::copy(&mut requests, &mut to_server) => {}
+        _ = count(responses, to_client, &counts) => {}
+    }
+    counts.connections.fetch_sub(1, SeqCst);
+    Ok(())
+}
+
+/// Counts each response before the client gets it.
+async fn count(
+    mut from: OwnedReadHalf,
+    mut to: OwnedWriteHalf,
+    counts: &Counts,
+) -> std::io::Result<()> {
+    let mut pending = Vec::with_capacity(64 * 1024);
+    while from.read_buf(&mut pending).await? > 0 {
+        let mut rest = pending.as_slice();
+        while let Some((kind, body)) = next_message(&mut rest) {
+            let is_marked = || {
+                body.windows(counts.marker.len())
+                    .any(|w| w == counts.marker)
+            };
+            match kind {
+                b'C' | b's' => counts.statements.fetch_add(1, SeqCst),
+                b'D' | b'd' if is_marked() => counts.rows.fetch_add(1, SeqCst),
+                _ => 0,
+            };
+        }
+        let complete = pending.len() - rest.len();
+        to.write_all(&pending[..complete]).await?;
+        pending.drain(..complete);
+    }
+    Ok(())
+}
+
+fn next_message<'a>(bytes: &mut &'a [u8]) -> Option<(u8, &'a [u8])> {
+    let [kind, length @ ..] = *bytes.first_chunk::<HEAD_BYTES>()?;
+    let (message, rest) = bytes.split_at_checked(1 + u32::from_be_bytes(length) as usize)?;
+    *bytes = rest;
+    Some((kind, message.get(HEAD_BYTES..)?))
+}
