@@ -58,6 +58,8 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
                                          or broker (and which of their rows)
        cargo xtask bench debezium [ROW]... [--ours] [--binary FILE] [--runs N]
                                          beside Debezium: drain, exactly-once, latency, write, idle
+       cargo xtask bench destinations [ROW]...
+                                         many destinations on one relay: idle, shared, thousand
        cargo xtask bench chart           draw docs/benchmarks.svg from docs/benchmarks.md
        cargo xtask api                   check the docs, and compare the Rust API with every release
        cargo xtask release add [COMMIT] [--binary FILE] [--into DIRECTORY]

@@ -11,6 +11,7 @@ mod adapters;
 mod broker;
 mod consume;
 mod debezium;
+mod destinations;
 mod drain;
 mod flights;
 mod gaps;
@@ -28,7 +29,7 @@ mod write_cost;
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-const NAMES: &str = "debezium drain latency write-cost held-xmin gaps idle flights reconcile consume adapters broker";
+const NAMES: &str = "debezium destinations drain latency write-cost held-xmin gaps idle flights reconcile consume adapters broker";
 
 /// How a benchmark is run.
 #[derive(Clone, Copy, Debug)]
@@ -90,7 +91,14 @@ async fn main() -> anyhow::Result<()> {
         .with_context(|| format!("which benchmark? {NAMES}"))?;
     ensure!(
         rows.is_empty()
-            || ["adapters", "broker", "debezium", "null-broker"].contains(&name.as_str()),
+            || [
+                "adapters",
+                "broker",
+                "debezium",
+                "destinations",
+                "null-broker"
+            ]
+            .contains(&name.as_str()),
         "{name} has no rows to choose from"
     );
     ensure!(
@@ -104,6 +112,7 @@ async fn main() -> anyhow::Result<()> {
         // What the row above compares with, as a process of its own.
         "null-broker" => return broker::null_broker(rows.concat().parse()?),
         "debezium" => debezium::run(run, rows).await?,
+        "destinations" => destinations::run(run, rows).await?,
         "drain" => drain::run(run).await?,
         "latency" => latency::run(run).await?,
         "write-cost" => write_cost::run(run).await?,
