@@ -168,6 +168,16 @@ pub trait Session: Send {
     /// are none and the key has a marker, its followers re-read from the log.
     async fn parked(&mut self, key: &KeyRef, limit: PageLimit) -> Result<Parked, StoreError>;
 
+    /// Returns the first messages with `Parked` rows of several keys at once, each key's in seq order.
+    /// It may leave out any key: the relay then calls [`Session::parked`] for it.
+    async fn parked_rows(
+        &mut self,
+        _keys: &[KeyRef],
+        _limit: PageLimit,
+    ) -> Result<Vec<Pending>, StoreError> {
+        Ok(Vec::new())
+    }
+
     /// What operators asked for and no leader has applied, at most 1,000 messages: oldest first, and those with
     /// a rate last.
     async fn requests(&mut self) -> Result<Vec<Request>, StoreError>;

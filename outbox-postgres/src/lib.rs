@@ -29,6 +29,7 @@ mod charset;
 mod connect;
 mod dead_letters;
 mod doctor;
+mod due_floor;
 mod enqueue;
 mod error;
 mod gaps;

@@ -9,14 +9,15 @@ use std::time::{Duration, Instant};
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    BlockedKey, Destination, Due, KeyRef, Lease, Opened, Page, PageLimit, Parked, Request, Seq,
-    Session, Settlement, StoreError, Unrouted, limits,
+    BlockedKey, Destination, Due, KeyRef, Lease, Opened, Page, PageLimit, Parked, Pending, Request,
+    Seq, Session, Settlement, StoreError, Unrouted, limits,
 };
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
+use crate::due_floor::DueFloor;
 use crate::error::{OrStoreError, damaged};
 use crate::identity::Identity;
 use crate::page_rows::Interner;
@@ -63,6 +64,7 @@ pub(crate) struct PostgresSession {
     /// Unrouted messages of pages that are not settled yet, with the end of the page.
     pub(crate) unrouted: Vec<(Seq, Vec<Unrouted>)>,
     pub(crate) interner: Interner,
+    pub(crate) due_floor: DueFloor,
     pub(crate) wal: Wal,
     pub(crate) standby_wait: StandbyWait,
     started: Instant,
@@ -146,6 +148,7 @@ impl PostgresSession {
             resets,
             unrouted: Vec::new(),
             interner: Interner::default(),
+            due_floor: DueFloor::default(),
             wal,
             standby_wait: StandbyWait::default(),
             started: Instant::now(),
@@ -294,6 +297,17 @@ impl Session for PostgresSession {
         let watch = self.enter().await?;
         let parked = watch.call(session_waiting::parked(self, key, limit)).await;
         self.connection.finish(parked).await
+    }
+
+    async fn parked_rows(
+        &mut self,
+        keys: &[KeyRef],
+        limit: PageLimit,
+    ) -> Result<Vec<Pending>, StoreError> {
+        let watch = self.enter().await?;
+        let rows = session_waiting::parked_rows(self, keys, limit);
+        let rows = watch.call(rows).await;
+        self.connection.finish(rows).await
     }
 
     async fn requests(&mut self) -> Result<Vec<Request>, StoreError> {

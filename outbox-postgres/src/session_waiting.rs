@@ -18,7 +18,7 @@ use crate::error::{OrStoreError, damaged};
 use crate::page_rows::{LogRow, copy_rows};
 use crate::page_statement::{copy_seqs, heads_of_seqs, lengths_of_key, lengths_of_seqs};
 use crate::session::PostgresSession;
-use crate::sql::{DUE, EDITED, PARKED, REQUESTED, REQUESTS};
+use crate::sql::{DUE, EDITED, PARKED, PARKED_ROWS, REQUESTED, REQUESTS};
 
 /// Most seqs of the log that one look behind a marker scans: they are filtered by key, not
 /// found by an index.
@@ -34,11 +34,14 @@ pub(crate) async fn due(
     limit: PageLimit,
 ) -> Result<Due, StoreError> {
     let doing = "read due messages";
+    let (from_time, from_seq) = session.due_floor.start();
     let rows = session
         .store
         .query(DUE)
         .bind(&session.lease.destination)
         .bind(i64::try_from(limit.rows.max(1)).unwrap_or(i64::MAX - 1) + 1)
+        .bind(from_time)
+        .bind(from_seq)
         .fetch_all(&mut *session.connection)
         .await
         .or_store(doing)?;
@@ -46,6 +49,9 @@ pub(crate) async fn due(
         .iter()
         .map(WaitingRow::read)
         .collect::<Result<_, _>>()?;
+    if let Some(first) = rows.first() {
+        session.due_floor.found((first.next_attempt, first.seq));
+    }
     let due = rows
         .iter()
         .take_while(|row| row.next_attempt <= now)
@@ -141,7 +147,7 @@ pub(crate) async fn parked(
         .await
         .or_store("read a key's parked messages")?;
     let marker: Option<Seq> = rows.iter().find_map(|row| row.get(3));
-    let rows: Vec<(Seq, i32, i32)> = rows
+    let rows: Vec<ParkedRow> = rows
         .iter()
         .filter_map(|row| Some((row.get::<Option<Seq>, _>(0)?, row.get(1), row.get(2))))
         .collect();
@@ -151,8 +157,49 @@ pub(crate) async fn parked(
             None => Ok(Parked::default()),
         };
     }
-    let seqs: Vec<Seq> = rows.iter().take(rows_max).map(|row| row.0).collect();
-    let (mut messages, taken) = fetch(session, &seqs, limit.bytes).await?;
+    let first = &rows[..rows.len().min(rows_max)];
+    let (messages, taken) = fetch_parked(session, first, limit.bytes).await?;
+    Ok(Parked {
+        messages,
+        through: None,
+        more: taken < rows.len() || marker.is_some(),
+    })
+}
+
+/// The first parked rows of several keys. Each key gets an equal part of the limit's rows.
+pub(crate) async fn parked_rows(
+    session: &mut PostgresSession,
+    keys: &[KeyRef],
+    limit: PageLimit,
+) -> Result<Vec<Pending>, StoreError> {
+    let keys = &keys[..keys.len().min(limit.rows)];
+    let each = limit.rows / keys.len().max(1);
+    let rows = session
+        .store
+        .query(PARKED_ROWS)
+        .bind(&session.lease.destination)
+        .bind(keys.iter().map(|key| &*key.topic).collect::<Vec<_>>())
+        .bind(keys.iter().map(|key| &*key.key).collect::<Vec<_>>())
+        .bind(i64::try_from(each).unwrap_or(i64::MAX))
+        .fetch_all(&mut *session.connection)
+        .await
+        .or_store("read parked messages")?;
+    let rows = rows.iter().map(|row| (row.get(0), row.get(1), row.get(2)));
+    let rows: Vec<ParkedRow> = rows.collect();
+    Ok(fetch_parked(session, &rows, limit.bytes).await?.0)
+}
+
+/// Seq, attempts and redelivery number.
+type ParkedRow = (Seq, i32, i32);
+
+/// Like [`fetch`], in the order of `rows`.
+async fn fetch_parked(
+    session: &mut PostgresSession,
+    rows: &[ParkedRow],
+    bytes: usize,
+) -> Result<(Vec<Pending>, usize), StoreError> {
+    let seqs: Vec<Seq> = rows.iter().map(|row| row.0).collect();
+    let (mut messages, taken) = fetch(session, &seqs, bytes).await?;
     let parked = rows[..taken]
         .iter()
         .filter_map(|&(seq, attempts, redelivery)| {
@@ -161,11 +208,7 @@ pub(crate) async fn parked(
             message.redelivery = redelivery.unsigned_abs();
             Some(message)
         });
-    Ok(Parked {
-        messages: parked.collect(),
-        through: None,
-        more: taken < rows.len() || marker.is_some(),
-    })
+    Ok((parked.collect(), taken))
 }
 
 /// Re-reads a key's followers from the log, one stretch at a time. What has committed since the last page is left

@@ -32,6 +32,7 @@ pub(crate) async fn settle(
     if !moved && unrouted.is_empty() && is_empty(settlement) {
         return Ok(());
     }
+    session.due_floor.written(&settlement.upsert);
     let reading = session.reading.settle(cursor, &settlement.late);
     let began = Tick::now();
     let Some(xid) = write(session, settlement, &reading, &unrouted).await? else {
@@ -75,7 +76,7 @@ async fn write(
         .remove
         .iter()
         .copied()
-        .filter(|seq| !upserts.seqs.contains(seq));
+        .filter(|seq| upserts.seqs.binary_search(seq).is_err());
     let removed: Vec<Seq> = removed.collect();
     // Of one key the last word counts; one statement cannot write a row twice.
     let markers: BTreeMap<_, _> = settlement
@@ -185,7 +186,7 @@ fn unrouted_up_to(pages: &[(Seq, Vec<Unrouted>)], cursor: Seq) -> Vec<Unrouted> 
     topics.into_values().collect()
 }
 
-/// Delivery rows by column, as UNNEST takes them; of one seq the last.
+/// Delivery rows by column, as UNNEST takes them, in seq order; of one seq the last.
 #[derive(Default)]
 struct Upserts<'a> {
     seqs: Vec<Seq>,

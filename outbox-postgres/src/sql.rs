@@ -64,6 +64,7 @@ statements! {
     DUE = "due";
     EDITED = "edited";
     PARKED = "parked";
+    PARKED_ROWS = "parked_rows";
     REQUESTS = "requests";
     REQUESTED = "requested";
     ENQUEUE = "enqueue";

@@ -36,6 +36,7 @@ async fn what_is_due_is_read_in_the_order_of_its_index() {
         .find(|(name, _)| *name == "due")
         .expect("it is there");
     let due = due.replace("$1", "'d'").replace("$2", "4097");
+    let due = due.replace("$3", "now()").replace("$4", "0");
     let settings = "set local enable_seqscan = off; set local enable_bitmapscan = off";
     (&mut *tx).execute(settings).await.expect("set");
     let explain = outbox_migrations::in_schema(&format!("explain {due}"), "outbox");

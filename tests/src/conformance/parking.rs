@@ -65,6 +65,15 @@ pub async fn parked_messages_come_in_order_for_each_key(f: &dyn Fixture) {
         parked(&mut *session, &key("u", "b")).await,
         Parked::default()
     );
+    // Read together, a key is left out or begins with its first message.
+    let keys = [key("u", "a"), key("u", "b"), key("t", "a")];
+    let limit = PageLimit {
+        rows: 6,
+        ..PageLimit::default()
+    };
+    let together = session.parked_rows(&keys, limit).await.expect("parked");
+    let expected = [2, 5, 0, 3].map(|n| all[n].clone());
+    assert!(together.is_empty() || together == expected, "{together:?}");
 }
 
 /// A long queue comes in parts.

@@ -54,6 +54,15 @@ pub async fn due_says_when_the_next_one_is_due(f: &dyn Fixture) {
         (later.messages.len(), later.next),
         (2, rows[0].next_attempt)
     );
+    // A row that is written later may be due before all that were read.
+    let earlier = Exception {
+        next_attempt: Some(now() - TimeDelta::seconds(50)),
+        ..rows[0].clone()
+    };
+    settle_rows(&mut *session, &all, vec![earlier]).await;
+    let due = session.due(now(), PageLimit::default()).await.expect("due");
+    let seqs: Vec<_> = due.messages.iter().map(|w| w.message.seq).collect();
+    assert_eq!(seqs, [all[0].seq, all[1].seq]);
 }
 
 /// A burst of retries comes in bounded parts.
