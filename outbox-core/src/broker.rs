@@ -42,6 +42,18 @@ pub trait Broker: Send + Sync {
     async fn publish_with_positions(&self, batch: &Batch) -> (Answer, Vec<Option<Position>>) {
         (self.publish(batch).await, vec![None; batch.messages.len()])
     }
+
+    /// Returns whether one [`Broker::publish_overlapping`] may run at the same time as one
+    /// [`Broker::publish`]. New messages then do not wait for retries that fail slowly.
+    fn can_overlap(&self) -> bool {
+        false
+    }
+
+    /// Like [`Broker::publish`], for retried, scheduled and parked messages. The two batches need no
+    /// order between them. This call must leave the other one a part of the broker's concurrency.
+    async fn publish_overlapping(&self, batch: &Batch) -> Answer {
+        self.publish(batch).await
+    }
 }
 
 /// Where a broker stored a message within its topic.

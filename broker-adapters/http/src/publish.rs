@@ -9,6 +9,7 @@ use outbox_core::{
     Answer, Batch, Broker, Capabilities, CheckError, Class, Failure, Outcome, Pending, Stopped,
 };
 use reqwest::{Method, Request};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use crate::classify::{Blame, Refusal, confirm_unprocessable};
@@ -26,6 +27,8 @@ pub struct Webhooks {
     options: Options,
     client: Client,
     places: Places,
+    /// Held by the call that uses the second half of `concurrency`.
+    second_half: Mutex<()>,
 }
 
 impl Webhooks {
@@ -35,6 +38,7 @@ impl Webhooks {
             client: Client::new(&options)?,
             options,
             places: Places::default(),
+            second_half: Mutex::default(),
         })
     }
 }
@@ -64,6 +68,26 @@ impl Broker for Webhooks {
     }
 
     async fn publish(&self, batch: &Batch) -> Answer {
+        let all = self.options.concurrency;
+        match self.second_half.try_lock() {
+            Ok(_second_half) => self.post(batch, all).await,
+            Err(_) => self.post(batch, all.div_ceil(2)).await,
+        }
+    }
+
+    fn can_overlap(&self) -> bool {
+        self.options.concurrency > 1
+    }
+
+    async fn publish_overlapping(&self, batch: &Batch) -> Answer {
+        let _second_half = self.second_half.lock().await;
+        self.post(batch, self.options.concurrency / 2).await
+    }
+}
+
+impl Webhooks {
+    /// Sends `batch` with up to `width` concurrent requests to each server.
+    async fn post(&self, batch: &Batch, width: usize) -> Answer {
         let server_of = |message: &Pending| {
             let url = self.options.urls.of(&message.topic).ok();
             url.as_ref().map(server)
@@ -72,16 +96,14 @@ impl Broker for Webhooks {
         let servers = servers.len();
         let call = Call::begin();
         let mut answer = side_by_side(batch, server_of, async |part| {
-            let width = call.concurrency(self.options.concurrency);
+            let width = call.concurrency(width);
             lanes(&part, width, |message| self.send(message, servers)).await
         })
         .await;
         confirm_unprocessable(&batch.messages, &mut answer.outcomes);
         answer
     }
-}
 
-impl Webhooks {
     /// Sends `message` over a link that it shares with requests to `servers` servers.
     async fn send(&self, message: &Pending, servers: usize) -> Result<Outcome, Stopped> {
         let url = self.options.urls.of(&message.topic);

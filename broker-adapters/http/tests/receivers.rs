@@ -113,6 +113,33 @@ async fn a_redirect_never_shows_another_server_what_is_secret_nor_loses_a_messag
 }
 
 #[tokio::test]
+async fn hanging_retries_leave_half_of_the_concurrency_to_new_messages() {
+    let (arrived, mut arrivals) = tokio::sync::mpsc::unbounded_channel();
+    let hang = async move |uri: Uri| {
+        arrived.send(uri.to_string()).expect("the test runs");
+        if uri == "/retry" {
+            std::future::pending::<()>().await;
+        }
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await;
+    let listener = listener.expect("a port is free");
+    let server = listener.local_addr().expect("it listens");
+    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(hang)).await });
+    let address = format!("http://{server}/{{topic}}?allow_private=true&concurrency=4");
+    let broker = broker(&address, &[]).await.expect("an address");
+    assert!(broker.can_overlap());
+    let messages = |topic| (1..=9).map(|seq| pending(seq, topic, None)).collect();
+    let (retrying, retries) = (broker.clone(), batch("webhooks", 1, messages("retry")));
+    tokio::spawn(async move { retrying.publish_overlapping(&retries).await });
+    for _ in 0..2 {
+        assert_eq!(arrivals.recv().await.as_deref(), Some("/retry"));
+    }
+    let answer = publish(&broker, messages("new")).await;
+    assert_eq!(answer.outcomes, vec![SENT; 9]);
+    assert_eq!(arrivals.len(), 9, "no third retry was started");
+}
+
+#[tokio::test]
 async fn a_receiver_that_asks_for_patience_gets_it_and_others_go_on() {
     let receiver = Receiver::start(|path: &str, _: &[u8]| match path {
         "/busy" => (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "100")]),
