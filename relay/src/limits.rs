@@ -50,7 +50,7 @@ pub const SUSPECT_RETENTION: Duration = Duration::from_hours(1);
 /// Distinct messages of a topic that fail, with no pass between them, before its breaker opens.
 pub const BREAKER_FAILURES: usize = 16;
 
-/// New messages, and as many retried ones, that probe an open breaker in each interval.
+/// New messages, and as many held and as many retried ones, that probe an open breaker in each interval.
 pub const PROBES: usize = 2;
 
 /// Shortest time between probes. Below [`HELD_RETRY_STEP`], so each turn of held rows has one.
@@ -85,14 +85,14 @@ pub const GIVEN_UP_AFTER: Duration = Duration::from_hours(24);
 /// Messages that wait so come in turns this far apart, together.
 pub const HELD_RETRY_STEP: Duration = Duration::from_secs(1);
 
-/// Messages of one batch of exceptions (due, or freed from behind a key).
+/// Most messages of one turn of exceptions (due, or freed from behind a key).
 pub const EXCEPTION_ROWS_MAX: usize = 4_096;
 
-/// Keys drained in one turn of exceptions: each costs a query.
+/// Keys of one turn whose parked messages are read with a query each.
 pub const DRAIN_KEYS_MAX: usize = 64;
 
-/// Turns of exceptions in a row before the log gets its turn: enough for a drain to catch up with
-/// a key that takes all of the traffic, few enough that other keys never wait long.
+/// A limit of an earlier release. The message table is now polled after every turn.
+#[deprecated(note = "the relay no longer uses it")]
 pub const TURNS_IN_A_ROW_MAX: u32 = 4;
 
 /// Messages sent since the last settle at which the next one does not wait for its interval.

@@ -1,8 +1,6 @@
 //! Messages with a delivery row: what is due, and what is parked behind a key that is free again.
 //!
-//! They are sent in turns of their own, which begin while no stretch of the log is out or waiting, and no
-//! stretch is handed out before they end: so nothing is parked or absorbed by a marker between reading a key's
-//! followers and having sent them.
+//! They are sent in turns: see `turns`.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -13,10 +11,12 @@ use outbox_core::{
     Class, DeliveryState, Exception, Failure, KeyRef, OnDead, PageLimit, Parked, Pending, Seq,
     Waiting,
 };
+use rand::seq::SliceRandom;
+use tokio::time::Instant;
 
 use super::changes::{Changes, cut, row};
-use super::publisher::{Report, Work};
-use super::stretch::{batch, has_expired};
+use super::publisher::Report;
+use super::stretch::has_expired;
 use super::{Ended, Engine};
 use crate::limits;
 
@@ -41,12 +41,14 @@ pub(crate) struct Exceptions {
     /// Keys re-read behind their marker, and up to where.
     scans: HashMap<KeyRef, Seq>,
     changes: Changes,
+    pub expired: usize,
 }
 
 /// Messages of a turn, within bounds.
-struct Load {
-    messages: Vec<Pending>,
-    bytes: usize,
+pub(super) struct Load {
+    pub messages: Vec<Pending>,
+    /// What is left of its limit.
+    left: PageLimit,
 }
 
 impl Exceptions {
@@ -58,46 +60,32 @@ impl Exceptions {
 }
 
 impl Load {
-    fn room(&self, limit: PageLimit) -> Option<PageLimit> {
-        let rows = limits::EXCEPTION_ROWS_MAX.checked_sub(self.messages.len())?;
-        let bytes = limit.bytes.checked_sub(self.bytes)?;
-        (rows > 0 && bytes > 0).then_some(PageLimit { rows, bytes })
+    pub(super) fn new(rows: usize, bytes: usize) -> Self {
+        Self {
+            messages: Vec::new(),
+            left: PageLimit { rows, bytes },
+        }
+    }
+
+    fn room(&self) -> Option<PageLimit> {
+        (self.left.rows > 0 && self.left.bytes > 0).then_some(self.left)
     }
 
     fn push(&mut self, message: Pending) {
-        self.bytes += message.size();
+        self.left.rows = self.left.rows.saturating_sub(1);
+        self.left.bytes = self.left.bytes.saturating_sub(message.size());
         self.messages.push(message);
     }
 }
 
 impl Engine {
-    /// Collects what is due or free and hands it to the publisher.
-    pub(super) async fn turn(&mut self) -> Result<(), Ended> {
-        self.streak += 1;
-        if self.streak >= limits::TURNS_IN_A_ROW_MAX {
-            self.pace.now();
-        }
-        let mut turn = Exceptions::default();
-        let mut load = Load {
-            messages: Vec::new(),
-            bytes: 0,
-        };
-        self.collect_due(&mut turn, &mut load).await?;
-        self.collect_parked(&mut turn, &mut load).await?;
-        let batch = batch(&self.fence, self.ordered(), self.last_seq(), load.messages);
-        self.publisher.send(batch, Work::Exceptions(turn));
-        self.turn_is_out = true;
-        Ok(())
-    }
-
-    async fn collect_due(&mut self, turn: &mut Exceptions, load: &mut Load) -> Result<(), Ended> {
-        let now = self.context.clock.now();
-        if self.next_due.is_none_or(|at| at > now) {
-            return Ok(());
-        }
-        let Some(limit) = load.room(self.context.options.page) else {
-            return Ok(());
-        };
+    /// Collects the rows that are due.
+    pub(super) async fn collect_due(
+        &mut self,
+        turn: &mut Exceptions,
+        load: &mut Load,
+    ) -> Result<(), Ended> {
+        let (now, limit) = (self.context.clock.now(), load.left);
         let due = super::bounded(&self.context, "due", self.session.due(now, limit)).await?;
         self.next_due = due.next;
         for waiting in due.messages {
@@ -127,14 +115,25 @@ impl Engine {
         load.push(message);
     }
 
-    async fn collect_parked(
+    /// Collects parked messages of keys without a blocker, and returns those keys. Keys that need a
+    /// query of their own are read only `until` then, but at least one is.
+    pub(super) async fn collect_parked(
         &mut self,
         turn: &mut Exceptions,
         load: &mut Load,
-    ) -> Result<(), Ended> {
-        for key in self.keys.take_ready(limits::DRAIN_KEYS_MAX) {
-            let Some(limit) = load.room(self.context.options.page) else {
-                return Ok(());
+        until: Instant,
+    ) -> Result<HashSet<KeyRef>, Ended> {
+        let mut ready = self.keys.take_ready(load.left.rows);
+        let rows = self.session.parked_rows(&ready, load.left);
+        let rows = super::bounded(&self.context, "parked", rows).await?;
+        let mut draining: HashSet<KeyRef> = rows.iter().filter_map(Pending::key_ref).collect();
+        self.take_parked_rows(rows, turn, load);
+        ready.retain(|key| !draining.contains(key));
+        // Not all of them may fit, and none must always be last.
+        ready.shuffle(&mut self.rng);
+        for key in ready.into_iter().take(limits::DRAIN_KEYS_MAX) {
+            let Some(limit) = load.room() else {
+                break;
             };
             let parked =
                 super::bounded(&self.context, "parked", self.session.parked(&key, limit)).await?;
@@ -142,8 +141,12 @@ impl Engine {
                 Some(through) => self.take_marked(&key, through, parked, turn, load),
                 None => self.take_parked(&key, parked, turn, load)?,
             }
+            draining.insert(key);
+            if Instant::now() > until {
+                break;
+            }
         }
-        Ok(())
+        Ok(draining)
     }
 
     fn take_parked(
@@ -168,8 +171,13 @@ impl Engine {
             );
             self.keys.no_rows_parked(key);
         }
+        self.take_parked_rows(parked.messages, turn, load);
+        Ok(())
+    }
+
+    fn take_parked_rows(&mut self, rows: Vec<Pending>, turn: &mut Exceptions, load: &mut Load) {
         let now = self.context.clock.now();
-        for message in parked.messages {
+        for message in rows {
             if has_expired(&message, now) {
                 self.expire(&message, Origin::Parked, turn);
                 continue;
@@ -177,7 +185,6 @@ impl Engine {
             turn.origins.insert(message.seq, Origin::Parked);
             load.push(message);
         }
-        Ok(())
     }
 
     fn take_marked(
@@ -207,6 +214,7 @@ impl Engine {
 
     fn expire(&mut self, message: &Pending, origin: Origin, turn: &mut Exceptions) {
         self.context.meters.expired.increment(1);
+        turn.expired += 1;
         turn.changes.upsert(row(message, DeliveryState::Expired));
         self.leave(message, origin);
     }
@@ -243,8 +251,9 @@ impl Engine {
         }
         self.move_markers(&mut turn, &left_behind);
         self.commit_changes(turn.changes);
+        let next = [self.next_due, self.begun_due].into_iter().flatten().min();
         match left_behind.is_empty() {
-            true => self.context.tried_before(self.next_due),
+            true => self.context.tried_before(next),
             false => self.next_due = Some(self.context.clock.now()),
         }
     }
@@ -345,8 +354,8 @@ fn mark_as_sent_again(message: &mut Pending) {
     }
 }
 
-/// When a message is tried again whose place at the broker takes none for now. Many come together, for each
-/// turn keeps the log waiting.
+/// When a message is tried again whose place at the broker takes none for now. Many come together, so
+/// that they share turns.
 fn hold_until(waited: Duration, now: DateTime<Utc>) -> DateTime<Utc> {
     let step = limits::HELD_RETRY_STEP;
     let wait = (waited / 8).clamp(step, limits::HELD_RETRY_MAX);

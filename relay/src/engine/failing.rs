@@ -77,7 +77,7 @@ impl Engine {
     /// Whether another page may be read. After a failure none is read ahead: if that was what failed, the pages before
     /// it would never be settled, and be sent again by each session.
     pub(super) fn may_read(&self) -> bool {
-        let is_settled = || self.publisher.out() == 0 && !self.has_to_settle();
+        let is_settled = || !self.is_publishing() && !self.has_to_settle();
         match self.context.is_failing() {
             true => self.backlog.is_empty() && is_settled(),
             false => self.backlog.len() < limits::PAGES_READ_AHEAD,

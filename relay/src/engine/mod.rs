@@ -8,6 +8,7 @@
 //! - `publisher`: batches in order, outages waited out; `outage`: their backoff and alert.
 //! - `unreadable`: what no broker ever sees.
 //! - `outcome`, `exceptions`: what failed, and what gets another turn; `held`: what the broker has no place for.
+//! - `turns`: when those are sent; `share`: how much time they get.
 //! - `requests`: what operators asked for.
 //! - `failing`: sessions that end before anything gets through; `progress`: when to give up.
 //! - `pace`: when to read; `commons`: what all destinations share.
@@ -25,9 +26,11 @@ mod pace;
 mod progress;
 mod publisher;
 mod requests;
+mod share;
 mod stretch;
 #[cfg(test)]
 pub(crate) mod testing;
+mod turns;
 mod unreadable;
 
 use std::collections::VecDeque;
@@ -42,6 +45,7 @@ use tokio::time::Instant;
 
 use crate::keys::Keys;
 use crate::limits;
+use crate::triage::Lane;
 pub(crate) use changes::cut;
 use changes::{Changes, Ledger};
 pub(crate) use commons::Commons;
@@ -51,6 +55,7 @@ use pace::Pace;
 pub(crate) use progress::{Progress, bounded_by};
 use publisher::{Publisher, Report, Verdict, Work};
 use stretch::{Planner, Stretch};
+use turns::Turns;
 
 /// Why the loop ended. Whatever it is, the session is over.
 #[derive(Debug)]
@@ -105,14 +110,15 @@ pub(crate) struct Engine {
     unsettled: usize,
     /// When the next row is due, as far as known.
     next_due: Option<DateTime<Utc>>,
-    /// Turns of exceptions and requests since the log had its turn.
-    streak: u32,
+    /// The same for the rows of a stretch that is half sent, which are not written yet.
+    begun_due: Option<DateTime<Utc>>,
+    turns: Turns,
+    /// Requests were applied since the message table was last polled.
+    requests_owe_a_poll: bool,
     /// When operators' requests are looked at next; `None`: none wait.
     requests_at: Option<Instant>,
     /// A stretch came back broken: nothing is handed out until all that was out is back too.
     recall: bool,
-    /// Exceptions are out: a page may be read meanwhile, but is planned when their keys are up to date.
-    turn_is_out: bool,
     rng: StdRng,
 }
 
@@ -147,12 +153,13 @@ impl Engine {
             settle_slot: None,
             unsettled: 0,
             next_due: (opened.waiting > 0).then(|| context.clock.now()),
-            streak: 0,
+            begun_due: None,
+            turns: Turns::default(),
+            requests_owe_a_poll: false,
             requests_at: None,
             recall: false,
-            turn_is_out: false,
             rng: context.random(epoch.unsigned_abs()),
-            publisher: Publisher::spawn(context.clone(), opened.last_seq),
+            publisher: Publisher::spawn(context.clone(), opened.last_seq, Lane::Pages),
             destination,
             session,
             context,
@@ -182,14 +189,13 @@ impl Engine {
     async fn work(&mut self) -> Result<Ended, Ended> {
         self.apply_requests().await?;
         loop {
-            while let Some(report) = self.publisher.try_next() {
+            while let Some(report) = self.publisher.try_next().or_else(|| self.turns.try_next()) {
                 self.take(report)?;
             }
             if self.context.deadline.is_over() {
                 return Ok(Ended::LeaseOver);
             }
             if let Some(ended) = self.asked_to_end() {
-                self.publisher.halt();
                 self.finish().await?;
                 return Ok(ended);
             }
@@ -197,9 +203,14 @@ impl Engine {
                 self.settle().await?;
             } else if self.may_hand_out() {
                 self.hand_out();
-            } else if self.turn_is_wanted() || self.requests_are_wanted() {
+            } else if self.turn_is_wanted() {
+                self.turns.waits();
                 match self.publisher.out() + self.backlog.len() {
-                    0 if self.turn_is_wanted() => self.turn().await?,
+                    0 => self.turn().await?,
+                    _ => self.rest().await?,
+                }
+            } else if self.requests_are_wanted() {
+                match self.publisher.out() + self.backlog.len() {
                     0 => self.apply_requests().await?,
                     _ => self.rest().await?,
                 }
@@ -224,8 +235,14 @@ impl Engine {
 
     /// Takes in what is in flight and settles it.
     async fn finish(&mut self) -> Result<(), Ended> {
+        self.publisher.halt();
+        self.turns.halt();
         while self.publisher.out() > 0 {
             let report = self.publisher.next().await.ok_or_else(publisher_died)?;
+            self.take(report)?;
+        }
+        if self.turns.is_out() {
+            let report = self.turns.next().await.ok_or_else(publisher_died)?;
             self.take(report)?;
         }
         self.leave_begun();
@@ -236,8 +253,16 @@ impl Engine {
     /// session sends the same messages, or their copies could mix.
     async fn let_flight_land(&mut self) {
         self.publisher.halt();
+        self.turns.halt();
         // The publish deadline and the lease both bound this wait.
         while self.publisher.out() > 0 && self.publisher.next().await.is_some() {}
+        if self.turns.is_out() {
+            self.turns.next().await;
+        }
+    }
+
+    fn is_publishing(&self) -> bool {
+        self.publisher.out() > 0 || self.turns.is_out()
     }
 
     fn take(&mut self, mut report: Report) -> Result<(), Ended> {
@@ -248,15 +273,18 @@ impl Engine {
             Verdict::Clean | Verdict::Broken => {}
         }
         self.unsettled += report.count;
-        self.recall |= report.verdict == Verdict::Broken;
-        self.recall &= self.publisher.out() > 0;
+        if let Work::Stretch(_) = report.work {
+            self.recall |= report.verdict == Verdict::Broken;
+            self.recall &= self.publisher.out() > 0;
+            self.turns.page_was_sent(report.count);
+        }
         match std::mem::replace(&mut report.work, Work::Stretch(Stretch::default())) {
             Work::Stretch(stretch) if report.verdict == Verdict::Clean => {
                 self.stretch_is_over(stretch);
             }
             Work::Stretch(stretch) => self.stretch_came_back(stretch, report),
             Work::Exceptions(turn) => {
-                self.turn_is_out = false;
+                self.turns.end(&report);
                 self.turn_is_over(turn, report);
             }
         }
@@ -266,6 +294,7 @@ impl Engine {
     /// Everything of a stretch is sent, or in its changes.
     fn stretch_is_over(&mut self, stretch: Stretch) {
         self.note(&stretch.changes);
+        self.begun_due = None;
         self.context
             .meters
             .late
@@ -337,8 +366,8 @@ impl Engine {
     }
 
     fn may_hand_out(&self) -> bool {
-        let held_up = self.recall || self.turn_is_out;
-        !held_up && !self.backlog.is_empty() && self.publisher.out() < limits::JOBS_OUT_MAX
+        let has_room = !self.recall && self.publisher.out() < limits::JOBS_OUT_MAX;
+        has_room && (self.backlog.front()).is_some_and(|next| !self.turns.hold_back(next))
     }
 
     fn hand_out(&mut self) {
@@ -372,19 +401,13 @@ impl Engine {
         self.session.opened().last_seq.max(self.read_through)
     }
 
-    fn turn_is_wanted(&self) -> bool {
-        let due = self
-            .next_due
-            .is_some_and(|at| at <= self.context.clock.now());
-        (due || self.keys.has_ready()) && self.streak < limits::TURNS_IN_A_ROW_MAX
-    }
-
     fn read_is_wanted(&self) -> bool {
         self.may_read() && (self.more || self.pace.is_due())
     }
 
     async fn read(&mut self) -> Result<(), Ended> {
-        self.streak = 0;
+        self.requests_owe_a_poll = false;
+        self.turns.polled();
         let read = self.pace.begin(self.more);
         if read.polls() && !bounded(&self.context, "poll", self.session.poll()).await? {
             self.pace.missed(read);
@@ -415,7 +438,7 @@ impl Engine {
     async fn rest(&mut self) -> Result<(), Ended> {
         self.context.watch_lag(self.oldest());
         self.context.watch_held();
-        let is_idle = self.publisher.out() == 0 && self.backlog.is_empty() && !self.more;
+        let is_idle = !self.is_publishing() && self.backlog.is_empty() && !self.more;
         if is_idle && self.context.held.oldest().is_none() {
             // The messages that the broker did not take were discarded, or have expired.
             self.context.recovered();
@@ -436,6 +459,7 @@ impl Engine {
         // are a timer, a token and a watch, which are looked at again in the next round.
         let report = tokio::select! {
             report = self.publisher.next() => Some(report.ok_or_else(publisher_died)?),
+            report = self.turns.next() => Some(report.ok_or_else(publisher_died)?),
             () = self.pace.woken(), if reads => None,
             () = tokio::time::sleep_until(wake) => None,
             () = self.context.stop.cancelled() => None,
@@ -458,7 +482,7 @@ impl Engine {
 
     /// Sets a poll of this destination's own where it cannot rely on the polls of others.
     fn plan_own_poll(&mut self) {
-        if self.streak > 0 || self.context.is_failing() {
+        if self.requests_owe_a_poll || self.turns.owes_a_poll || self.context.is_failing() {
             self.pace.poll_within(self.context.options.poll_busy);
         } else if self.session.has_gaps() {
             // The others may not have this gap, and its message may come without a ring.
@@ -476,6 +500,9 @@ impl Engine {
         if let Some(at) = self.requests_at.filter(|at| *at > now) {
             wake = wake.min(at);
         }
+        if let Some(at) = self.turns.resume_at() {
+            wake = wake.min(at);
+        }
         if let (true, Some(at)) = (self.has_to_settle(), self.settle_at()) {
             wake = wake.min(at);
         }
@@ -486,7 +513,12 @@ impl Engine {
                 wake = wake.min(now + left);
             }
         }
-        wake
+        // One may have become wanted since the loop checked. Then no report will end this wait.
+        let is_wanted = self.turn_is_wanted() || self.requests_are_wanted();
+        match is_wanted && self.publisher.out() == 0 {
+            true => now,
+            false => wake,
+        }
     }
 
     fn oldest(&self) -> Option<DateTime<Utc>> {

@@ -24,6 +24,9 @@ impl Engine {
         if stretch.messages.is_empty() && stretch.begun {
             self.stretch_is_over(stretch);
         } else {
+            if stretch.begun {
+                self.begun_due = stretch.changes.next_due();
+            }
             let at = self.backlog.partition_point(|s| s.serial < stretch.serial);
             self.backlog.insert(at, stretch);
         }

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
-use outbox_core::{Answer, Batch, Broker, Failure, Outcome, Pending, Seq, Stopped};
+use outbox_core::{Answer, Batch, Failure, Outcome, Pending, Seq, Stopped};
 use rand::RngExt;
 use rand::rngs::StdRng;
 use tokio::sync::mpsc;
@@ -26,6 +26,7 @@ use super::outage::Interruption;
 use super::stretch::Stretch;
 use super::unreadable;
 use crate::limits;
+use crate::triage::Lane;
 
 /// Messages to publish, and what they stand for.
 pub(crate) struct Job {
@@ -92,13 +93,14 @@ pub(crate) struct Publisher {
 
 impl Publisher {
     /// `inherited`: up to this seq an earlier leader may have published.
-    pub(crate) fn spawn(context: Arc<Context>, inherited: Seq) -> Self {
+    pub(crate) fn spawn(context: Arc<Context>, inherited: Seq, lane: Lane) -> Self {
         let (jobs, jobs_in) = mpsc::channel(limits::JOBS_OUT_MAX);
         let (reports_out, reports) = mpsc::channel(limits::JOBS_OUT_MAX);
         let halt = CancellationToken::new();
         let worker = Worker {
             rng: context.random(RANDOM_SALT),
             context,
+            lane,
             halt: halt.clone(),
             generation: 0,
             unsure: inherited,
@@ -198,6 +200,7 @@ const RANDOM_SALT: u64 = u64::MAX;
 /// The task's side.
 struct Worker {
     context: Arc<Context>,
+    lane: Lane,
     halt: CancellationToken,
     generation: u64,
     /// Up to this seq messages may be stored without anybody having heard of it: since an earlier leader, or an
@@ -232,15 +235,30 @@ impl Worker {
             return report;
         };
         let unreadable = unreadable::take_out(&mut batch.messages, batch.ordered);
+        let started = Instant::now();
         while !batch.messages.is_empty() && report.verdict == Verdict::Clean {
             report.verdict = match self.publish(&batch).await {
                 Ok((answer, began)) => self.take(&mut batch, answer, began, &mut report),
                 Err(verdict) => verdict,
             };
+            let has_more = report.verdict == Verdict::Clean && !batch.messages.is_empty();
+            if has_more && self.gives_way(&report, started) {
+                report.verdict = Verdict::Broken;
+            }
         }
         report.unsent = batch.messages;
         unreadable::refuse(unreadable, &mut report);
         report
+    }
+
+    /// Returns whether the rest of a turn is left to a later one. Its rows stay in the store.
+    fn gives_way(&self, report: &Report, started: Instant) -> bool {
+        match self.lane {
+            Lane::Pages => false,
+            Lane::Turns => report.is_begun() && started.elapsed() >= limits::PUBLISH_PATIENCE,
+            // Only one lane at a time may wait out an outage, or search for its cause.
+            Lane::Overlapping => true,
+        }
     }
 
     /// One call of the broker, after the backoff of an outage. Also returns when the call began.
@@ -263,11 +281,12 @@ impl Worker {
         let size = batch.messages.len();
         let span = tracing::debug_span!("publish", destination = %context.name, messages = size);
         let began = Instant::now();
+        let publish = context.broker.publish_in(batch, self.lane);
         // Dropping `publish` leaves it unknown what was accepted. That is safe: the session ends
         // without having settled the messages, and the next one reads them again.
         tokio::select! {
             biased;
-            answer = context.broker.publish(batch).instrument(span) => Ok((answer, began)),
+            answer = publish.instrument(span) => Ok((answer, began)),
             () = context.deadline.over() => Err(Verdict::LeaseOver),
             () = context.abandon.cancelled() => Err(Verdict::Broken),
         }

@@ -13,7 +13,9 @@ use super::{Ended, Engine, bounded};
 impl Engine {
     /// Whether requests may wait whose time has come: the log was read since the last ones.
     pub(super) fn requests_are_wanted(&self) -> bool {
-        self.streak == 0 && self.requests_at.is_some_and(|at| at <= Instant::now())
+        // Turns go first, so that a large resend writes rows no faster than they are sent.
+        let is_free = !self.requests_owe_a_poll && !self.turns.is_out() && !self.turn_is_due();
+        is_free && self.requests_at.is_some_and(|at| at <= Instant::now())
     }
 
     /// Applies the next requests that wait.
@@ -41,7 +43,7 @@ impl Engine {
         // Written before the next are read, or the same ones come again.
         self.settle().await?;
         self.requests_at = Some(Instant::now() + pause);
-        self.streak += 1;
+        self.requests_owe_a_poll = true;
         self.pace.now();
         Ok(())
     }

@@ -50,6 +50,17 @@ struct State {
     isolation: Isolation,
 }
 
+/// Where a batch comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lane {
+    /// New messages.
+    Pages,
+    /// Messages with a delivery record, while no page is published.
+    Turns,
+    /// The same, while pages continue. See [`Broker::can_overlap`].
+    Overlapping,
+}
+
 /// The result of one call of the adapter.
 struct Call {
     answer: Answer,
@@ -96,22 +107,63 @@ impl Triage {
         self.state().isolation.is_unreachable()
     }
 
+    /// Returns whether a batch may use [`Lane::Overlapping`].
+    pub(crate) fn has_overlapping_lane(&self) -> bool {
+        self.broker.can_overlap()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         // Plain data: a panic elsewhere leaves nothing half-done in it.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Like [`Broker::publish`], for a batch of `lane`.
+    pub(crate) async fn publish_in(&self, batch: &Batch, lane: Lane) -> Answer {
+        let picked = {
+            let mut state = self.state();
+            let mut picked = state.topics.admit(batch, lane, Instant::now());
+            state.isolation.narrow(batch, &mut picked);
+            state.window.cut(&batch.messages, &mut picked);
+            picked
+        };
+        if picked.len() == batch.messages.len() {
+            return self.publish_part(batch, lane, true).await;
+        }
+        let mut answer = Answer {
+            outcomes: vec![Outcome::Untried; batch.messages.len()],
+            stopped: None,
+        };
+        if !picked.is_empty() {
+            let part = Batch {
+                messages: picked.iter().map(|n| batch.messages[*n].clone()).collect(),
+                fence: batch.fence.clone(),
+                ..*batch
+            };
+            let answered = self.publish_part(&part, lane, false).await;
+            answer.stopped = answered.stopped;
+            for (n, outcome) in picked.iter().zip(answered.outcomes) {
+                answer.outcomes[*n] = outcome;
+            }
+        }
+        if answer.stopped.is_none() {
+            self.state()
+                .topics
+                .hold_rest(batch, lane, &mut answer.outcomes);
+        }
+        answer
+    }
+
     /// Publishes `part`, and classifies its failures.
-    async fn publish_part(&self, part: &Batch, is_whole: bool) -> Answer {
+    async fn publish_part(&self, part: &Batch, lane: Lane, is_whole: bool) -> Answer {
         let is_trial = self.state().isolation.is_trial(&part.messages);
         let was_reachable = is_trial && self.is_reachable().await;
         let Call {
             mut answer,
             timed_out,
-        } = self.call(part).await;
+        } = self.call(part, lane).await;
         {
             let mut state = self.state();
-            state.topics.judge(part, &mut answer, Instant::now());
+            state.topics.judge(part, lane, &mut answer, Instant::now());
             state
                 .isolation
                 .record(&part.messages, &answer, is_whole, Instant::now());
@@ -154,7 +206,7 @@ impl Triage {
     }
 
     /// Calls the adapter once, with a deadline.
-    async fn call(&self, batch: &Batch) -> Call {
+    async fn call(&self, batch: &Batch, lane: Lane) -> Call {
         let bytes = batch.messages.iter().map(Pending::size).sum();
         let deadline = self.state().window.deadline(bytes);
         let outage = |text, timed_out| Call {
@@ -162,8 +214,12 @@ impl Triage {
             timed_out,
         };
         let (size, began) = (batch.messages.len(), Instant::now());
+        let publish = match lane {
+            Lane::Pages | Lane::Turns => self.broker.publish(batch),
+            Lane::Overlapping => self.broker.publish_overlapping(batch),
+        };
         // A dropped `publish` leaves unknown what was stored. The same messages are tried again.
-        let Ok(answer) = timeout(deadline, self.broker.publish(batch)).await else {
+        let Ok(answer) = timeout(deadline, publish).await else {
             self.state().window.timed_out(size, bytes);
             return outage(format!("no response within {deadline:.1?}"), true);
         };
@@ -197,36 +253,7 @@ impl Broker for Triage {
     }
 
     async fn publish(&self, batch: &Batch) -> Answer {
-        let picked = {
-            let mut state = self.state();
-            let mut picked = state.topics.admit(batch, Instant::now());
-            state.isolation.narrow(batch, &mut picked);
-            state.window.cut(&batch.messages, &mut picked);
-            picked
-        };
-        if picked.len() == batch.messages.len() {
-            return self.publish_part(batch, true).await;
-        }
-        let mut answer = Answer {
-            outcomes: vec![Outcome::Untried; batch.messages.len()],
-            stopped: None,
-        };
-        if !picked.is_empty() {
-            let part = Batch {
-                messages: picked.iter().map(|n| batch.messages[*n].clone()).collect(),
-                fence: batch.fence.clone(),
-                ..*batch
-            };
-            let answered = self.publish_part(&part, false).await;
-            answer.stopped = answered.stopped;
-            for (n, outcome) in picked.iter().zip(answered.outcomes) {
-                answer.outcomes[*n] = outcome;
-            }
-        }
-        if answer.stopped.is_none() {
-            self.state().topics.hold_rest(batch, &mut answer.outcomes);
-        }
-        answer
+        self.publish_in(batch, Lane::Pages).await
     }
 }
 

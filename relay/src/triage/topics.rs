@@ -1,7 +1,8 @@
 //! Failures of unknown cause ([`Class::Transient`]), judged by topic.
 //!
 //! A topic that fails everything opens a circuit breaker: a few messages probe it, and the others
-//! are held without a request.
+//! are held without a request. Pages are held only once their own messages fail too, so the retries
+//! of bad messages never hold a new one.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
@@ -11,8 +12,15 @@ use outbox_core::{Answer, Batch, Class, Failure, Outcome, Pending};
 use tokio::time::Instant;
 
 use super::evidence::Evidence;
-use super::{heads, is_sent};
+use super::{Lane, heads, is_sent};
 use crate::limits;
+
+/// Held messages of pages that earn one further probe. The probes of a burst of bad messages then
+/// reach the first good one after it, and an outage still gets few requests.
+const HELD_PER_PROBE: usize = 100;
+
+/// Most probes that can be saved up in that way.
+const EARNED_PROBES_MAX: usize = 32;
 
 /// The topics of one destination that have suspects.
 #[derive(Debug, Default)]
@@ -27,8 +35,14 @@ pub(super) struct Topics {
 struct Topic {
     evidence: Evidence,
     last_error: String,
-    /// When a message last failed for the first time.
-    new_failed: Option<Instant>,
+    /// Messages of pages that have failed since the last pass.
+    page_failures: usize,
+    /// Messages of pages that were held, and have not paid for a probe yet.
+    page_held: usize,
+    /// When a message of a page last failed for the first time.
+    page_failed: Option<Instant>,
+    /// The same for a message of a turn, which was held before.
+    held_failed: Option<Instant>,
     /// When a suspect last failed again. Suspects have their own probes, so that retries of bad
     /// messages cannot starve new ones.
     suspect_failed: Option<Instant>,
@@ -36,7 +50,7 @@ struct Topic {
 
 impl Topics {
     /// Returns the indexes of the messages that may be published now, in order.
-    pub(super) fn admit(&mut self, batch: &Batch, now: Instant) -> Vec<usize> {
+    pub(super) fn admit(&mut self, batch: &Batch, lane: Lane, now: Instant) -> Vec<usize> {
         self.prune(now);
         let all = 0..batch.messages.len();
         if self.topics.is_empty() {
@@ -44,26 +58,29 @@ impl Topics {
         }
         let topic_of = |n: usize| &*batch.messages[n].topic;
         let mut candidates: HashMap<&str, Vec<usize>> = HashMap::new();
-        for n in heads(batch).filter(|n| self.down(topic_of(*n)).is_some()) {
+        for n in heads(batch).filter(|n| self.holds(topic_of(*n), lane)) {
             candidates.entry(topic_of(n)).or_default().push(n);
         }
         let probes: HashSet<usize> = candidates
             .iter()
-            .flat_map(|(name, heads)| self.topics[*name].probes(batch, heads, now))
+            .flat_map(|(name, heads)| self.topics[*name].probes(batch, lane, heads, now))
             .collect();
         all.filter(|n| !candidates.contains_key(topic_of(*n)) || probes.contains(n))
             .collect()
     }
 
     /// Holds the untried messages of topics whose breaker is open.
-    pub(super) fn hold_rest(&self, batch: &Batch, outcomes: &mut [Outcome]) {
+    pub(super) fn hold_rest(&mut self, batch: &Batch, lane: Lane, outcomes: &mut [Outcome]) {
         if self.topics.is_empty() {
             return;
         }
         for n in heads(batch) {
-            if let (Some(topic), Outcome::Untried) =
-                (self.down(&batch.messages[n].topic), &outcomes[n])
+            if let Some(topic) = self.topics.get_mut(&batch.messages[n].topic)
+                && topic.holds(lane)
+                && outcomes[n] == Outcome::Untried
             {
+                let held = topic.page_held + usize::from(lane == Lane::Pages);
+                topic.page_held = held.min(HELD_PER_PROBE * EARNED_PROBES_MAX);
                 outcomes[n] = Outcome::Failed(Failure {
                     class: Class::Outage,
                     text: format!(
@@ -76,7 +93,7 @@ impl Topics {
     }
 
     /// Records `answer`, and turns each failure without evidence into an outage.
-    pub(super) fn judge(&mut self, batch: &Batch, answer: &mut Answer, now: Instant) {
+    pub(super) fn judge(&mut self, batch: &Batch, lane: Lane, answer: &mut Answer, now: Instant) {
         for (message, outcome) in batch.messages.iter().zip(&answer.outcomes) {
             if is_unexplained(outcome) {
                 self.topics.entry(message.topic.clone()).or_default();
@@ -97,7 +114,7 @@ impl Topics {
         }
         for (name, indexes) in by_topic {
             if let Some(topic) = self.topics.get_mut(name) {
-                topic.judge(batch, &indexes, answer, now);
+                topic.judge(batch, lane, &indexes, answer, now);
                 if topic.evidence.is_empty() {
                     self.topics.remove(name);
                 }
@@ -116,9 +133,8 @@ impl Topics {
         self.rejecting_since
     }
 
-    fn down(&self, name: &str) -> Option<&Topic> {
-        let topic = self.topics.get(name)?;
-        topic.evidence.down_since().map(|_| topic)
+    fn holds(&self, name: &str, lane: Lane) -> bool {
+        self.topics.get(name).is_some_and(|topic| topic.holds(lane))
     }
 
     fn prune(&mut self, now: Instant) {
@@ -133,23 +149,51 @@ impl Topics {
 }
 
 impl Topic {
+    /// Returns whether the breaker is open for `lane`.
+    fn holds(&self, lane: Lane) -> bool {
+        self.evidence.down_since().is_some()
+            && (lane != Lane::Pages || self.page_failures >= limits::BREAKER_FAILURES)
+    }
+
     /// Picks probes: the newest untried messages, which are the farthest from a run of bad ones,
     /// and the suspects that have waited longest.
-    fn probes(&self, batch: &Batch, heads: &[usize], now: Instant) -> Vec<usize> {
+    fn probes(&self, batch: &Batch, lane: Lane, heads: &[usize], now: Instant) -> Vec<usize> {
         let failed = |n: &usize| self.evidence.last_failure(&batch.messages[*n]);
         let (mut suspects, mut new): (Vec<usize>, Vec<usize>) =
             heads.iter().partition(|n| failed(n).is_some());
         suspects.sort_by_cached_key(failed);
         new.sort_by_key(|n| Reverse(*n));
-        [(new, self.new_failed), (suspects, self.suspect_failed)]
+        let new_failed = match lane {
+            Lane::Pages if self.page_held >= HELD_PER_PROBE * limits::PROBES => None,
+            Lane::Pages => self.page_failed,
+            Lane::Turns | Lane::Overlapping => self.held_failed,
+        };
+        [(new, new_failed), (suspects, self.suspect_failed)]
             .into_iter()
             .filter(|(_, last)| last.is_none_or(|at| now - at >= limits::PROBE_INTERVAL))
             .flat_map(|(candidates, _)| candidates.into_iter().take(limits::PROBES))
             .collect()
     }
 
+    fn new_message_failed(&mut self, lane: Lane, still_works: bool, now: Instant) {
+        if lane != Lane::Pages {
+            self.held_failed = Some(now);
+            return;
+        }
+        self.page_failed = Some(now);
+        self.page_failures += usize::from(!still_works);
+        self.page_held = self.page_held.saturating_sub(HELD_PER_PROBE);
+    }
+
     /// Judges the messages at `indexes`, which are this topic's.
-    fn judge(&mut self, batch: &Batch, indexes: &[usize], answer: &mut Answer, now: Instant) {
+    fn judge(
+        &mut self,
+        batch: &Batch,
+        lane: Lane,
+        indexes: &[usize],
+        answer: &mut Answer,
+        now: Instant,
+    ) {
         let with = |test: fn(&Outcome) -> bool| -> Vec<usize> {
             let matching = indexes.iter().filter(|n| test(&answer.outcomes[**n]));
             matching.copied().collect()
@@ -158,6 +202,7 @@ impl Topic {
         let before = self.evidence.passes();
         for n in &sent {
             self.evidence.passed(&batch.messages[*n]);
+            self.page_failures = 0;
         }
         let last_sent = sent.last().copied();
         let trailing = &failed[failed.partition_point(|n| Some(*n) < last_sent)..];
@@ -179,7 +224,7 @@ impl Topic {
             match self.evidence.last_failure(message) {
                 Some(_) => self.suspect_failed = Some(now),
                 None => {
-                    self.new_failed = Some(now);
+                    self.new_message_failed(lane, still_works, now);
                     if still_works && trailing == [*n] {
                         deferred = Some(*n);
                     }

@@ -6,6 +6,7 @@ mod brokers;
 mod crowds;
 mod damage;
 mod delivery;
+mod failing_keys;
 mod http;
 mod isolation;
 mod leases;

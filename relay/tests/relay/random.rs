@@ -35,7 +35,7 @@ struct Run {
 }
 
 impl Run {
-    fn new(seed: u64, capabilities: Capabilities) -> Self {
+    fn new(seed: u64, broker: ScriptedBroker) -> Self {
         let mut rng = StdRng::seed_from_u64(seed);
         let mut config = destination("d");
         config.on_dead = match rng.random_bool(0.5) {
@@ -47,7 +47,7 @@ impl Run {
             max_attempts: Some(rng.random_range(2..5)),
             ..RetryPolicy::default()
         };
-        let mut bed = Bed::with(ScriptedBroker::with(capabilities), &[config]);
+        let mut bed = Bed::with(broker, &[config]);
         bed.seed = seed;
         let mut fates = StdRng::seed_from_u64(seed ^ 0xfeed);
         bed.broker
@@ -242,8 +242,8 @@ impl Run {
     }
 }
 
-async fn run(seed: u64, capabilities: Capabilities) -> Run {
-    let mut run = Run::new(seed, capabilities);
+async fn run(seed: u64, broker: ScriptedBroker) -> Run {
+    let mut run = Run::new(seed, broker);
     run.restart().await;
     for _ in 0..1_500 {
         run.step().await;
@@ -269,8 +269,22 @@ fn seeds() -> impl Iterator<Item = u64> {
 #[tokio::test(start_paused = true)]
 async fn nothing_is_lost_or_reordered_at_a_plain_broker() {
     for seed in seeds() {
-        run(seed, Capabilities::default()).await;
+        run(seed, ScriptedBroker::plain()).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn nothing_is_lost_or_reordered_while_turns_overlap_with_pages() {
+    for seed in seeds() {
+        run(seed, overlapping(seed)).await;
+    }
+}
+
+/// Returns a broker at which turns take up to 300 ms longer than pages.
+fn overlapping(seed: u64) -> ScriptedBroker {
+    let broker = ScriptedBroker::overlapping();
+    broker.state().overlapping_latency = Duration::from_millis(seed % 4 * 100);
+    broker
 }
 
 #[tokio::test(start_paused = true)]
@@ -278,10 +292,10 @@ async fn at_a_broker_that_drops_duplicates_each_is_stored_once_and_none_is_unexp
     for seed in seeds() {
         let run = run(
             seed,
-            Capabilities {
+            ScriptedBroker::with(Capabilities {
                 fences: true,
                 drops_duplicates: true,
-            },
+            }),
         )
         .await;
         let mut first = HashSet::new();
@@ -300,13 +314,14 @@ async fn at_a_broker_that_drops_duplicates_each_is_stored_once_and_none_is_unexp
 #[tokio::test(start_paused = true)]
 async fn whatever_commits_while_a_marked_key_drains_is_sent_once_and_in_order() {
     for seed in seeds() {
-        drain(seed).await;
+        drain(seed, ScriptedBroker::plain()).await;
+        drain(seed, overlapping(seed)).await;
     }
 }
 
-async fn drain(seed: u64) {
+async fn drain(seed: u64, broker: ScriptedBroker) {
     let mut rng = StdRng::seed_from_u64(seed);
-    let mut bed = Bed::new(ScriptedBroker::plain());
+    let mut bed = Bed::new(broker);
     bed.seed = seed;
     bed.broker.script(|m| match m.seq {
         1 => Fate::Permanent,

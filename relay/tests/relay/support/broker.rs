@@ -51,6 +51,9 @@ pub struct State {
     /// It says of every message that it has it already.
     pub swallows: bool,
     pub latency: Duration,
+    /// Added to an overlapping call.
+    pub overlapping_latency: Duration,
+    pub overlapping_calls: u64,
     /// How long each message takes, one after the other.
     pub pace: Duration,
     /// Bytes per second of its link. Each message is stored as it arrives.
@@ -71,12 +74,21 @@ type Place = (Arc<str>, Arc<str>, Seq, u32);
 pub struct ScriptedBroker {
     state: Arc<Mutex<State>>,
     capabilities: Capabilities,
+    can_overlap: bool,
 }
 
 impl ScriptedBroker {
     /// One that neither fences nor drops duplicates.
     pub fn plain() -> Self {
         Self::with(Capabilities::default())
+    }
+
+    /// A plain one that takes retries while a page is in flight.
+    pub fn overlapping() -> Self {
+        Self {
+            can_overlap: true,
+            ..Self::plain()
+        }
     }
 
     pub fn with(capabilities: Capabilities) -> Self {
@@ -89,6 +101,8 @@ impl ScriptedBroker {
             fenced: false,
             swallows: false,
             latency: Duration::ZERO,
+            overlapping_latency: Duration::ZERO,
+            overlapping_calls: 0,
             pace: Duration::ZERO,
             link: None,
             tried: 0,
@@ -99,6 +113,7 @@ impl ScriptedBroker {
         Self {
             state: Arc::new(Mutex::new(state)),
             capabilities,
+            can_overlap: false,
         }
     }
 
@@ -257,6 +272,17 @@ impl Broker for ScriptedBroker {
             true => Err(CheckError::Unavailable("connection refused".into())),
             false => Ok(()),
         }
+    }
+
+    fn can_overlap(&self) -> bool {
+        self.can_overlap
+    }
+
+    async fn publish_overlapping(&self, batch: &Batch) -> Answer {
+        self.state().overlapping_calls += 1;
+        let latency = self.state().overlapping_latency;
+        tokio::time::sleep(latency).await;
+        self.publish(batch).await
     }
 
     async fn publish(&self, batch: &Batch) -> Answer {
