@@ -54,6 +54,7 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask fuzz [TARGET] [--seconds N]
                                          hostile bytes for each fuzz target, 60 s unless told
        cargo xtask bench NAME [--json]   drain, latency, write-cost, held-xmin, gaps, idle,
+                                         failing-keys, backlog,
                                          flights, reconcile or consume [--messages N], adapters
                                          or broker (and which of their rows)
        cargo xtask bench debezium [ROW]... [--ours] [--binary FILE] [--runs N]

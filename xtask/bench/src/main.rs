@@ -3,16 +3,18 @@
 //! Each benchmark sets up what it needs (its own PostgreSQL with fsync on, its own folders),
 //! measures what it is compared with in the same run, and prints one JSON object last.
 //! `--quick` is a tenth of the size, for trying a change; its figures are not for quoting.
-//! `--messages N` sets the size of `reconcile` and `consume` instead.
+//! `--messages N` sets the size of `reconcile`, `consume` and `failing-keys` instead.
 //! `--warm` fills the page cache before: see `warm`.
 #![allow(clippy::print_stdout)]
 
 mod adapters;
+mod backlog;
 mod broker;
 mod consume;
 mod debezium;
 mod destinations;
 mod drain;
+mod failing_keys;
 mod flights;
 mod gaps;
 mod held_xmin;
@@ -21,6 +23,7 @@ mod latency;
 mod load;
 mod probe;
 mod reconcile;
+mod relay_process;
 mod rig;
 mod stats;
 mod warm;
@@ -29,7 +32,8 @@ mod write_cost;
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-const NAMES: &str = "debezium destinations drain latency write-cost held-xmin gaps idle flights reconcile consume adapters broker";
+const NAMES: &str = "debezium destinations drain latency write-cost held-xmin gaps idle flights \
+     reconcile consume adapters broker failing-keys backlog";
 
 /// How a benchmark is run.
 #[derive(Clone, Copy, Debug)]
@@ -102,7 +106,8 @@ async fn main() -> anyhow::Result<()> {
         "{name} has no rows to choose from"
     );
     ensure!(
-        run.messages.is_none() || ["reconcile", "consume", "debezium"].contains(&name.as_str()),
+        run.messages.is_none()
+            || ["reconcile", "consume", "debezium", "failing-keys"].contains(&name.as_str()),
         "{name} takes no --messages: try --quick"
     );
     let _held_to_the_end = warm.then(warm::fill).transpose()?;
@@ -117,6 +122,8 @@ async fn main() -> anyhow::Result<()> {
         "latency" => latency::run(run).await?,
         "write-cost" => write_cost::run(run).await?,
         "held-xmin" => held_xmin::run(run).await?,
+        "failing-keys" => failing_keys::run(run).await?,
+        "backlog" => backlog::run(run).await?,
         "gaps" => gaps::run(run).await?,
         "idle" => idle::run(run).await?,
         "flights" => flights::run(run).await?,

@@ -1,0 +1,68 @@
+//! `outbox relay` as a process of its own, with default settings and one destination.
+
+use std::process::Command;
+
+use anyhow::{Context, Result, ensure};
+use outbox_tests::servers::{Server, kafka};
+
+use crate::probe::memory_mib;
+use crate::rig::{Rig, outbox};
+
+/// A running relay. It is killed when this is dropped.
+pub struct RelayProcess {
+    server: Server,
+    destination: String,
+}
+
+impl RelayProcess {
+    /// Starts a relay that sends every topic to `broker`.
+    pub fn start(rig: &Rig, destination: &str, broker: &str) -> Result<Self> {
+        // The relay does not listen, so the greeting is unused.
+        let server = Server::empty("relay", kafka::GREETING)?;
+        let config = format!(
+            "[store]\nurl = \"{}\"\n\
+             [[destination]]\nname = \"{destination}\"\ntopics = [\"*\"]\nbroker = \"{broker}\"\n",
+            rig.url
+        );
+        std::fs::write(server.folder().join("outbox.toml"), config)?;
+        let destination = destination.to_owned();
+        let mut relay = Self {
+            server,
+            destination,
+        };
+        relay.launch()?;
+        Ok(relay)
+    }
+
+    /// Starts it again after [`Self::stop`].
+    pub fn launch(&mut self) -> Result<()> {
+        let mut command = Command::new(outbox()?);
+        command.arg("relay");
+        self.server.launch(command)
+    }
+
+    /// Stops it gracefully.
+    pub fn stop(&mut self) -> Result<()> {
+        let stopped = tokio::task::block_in_place(|| self.server.stop())?;
+        ensure!(stopped, "the relay failed:\n{}", self.log_tail());
+        Ok(())
+    }
+
+    /// Returns the destination's settled cursor.
+    pub async fn cursor(&self, rig: &Rig) -> Result<i64> {
+        let sql = "select coalesce(max(cursor), 0) from outbox.progress where destination = $1";
+        let query = sqlx::query_scalar(sql).bind(&self.destination);
+        Ok(query.fetch_one(&rig.pool).await?)
+    }
+
+    /// Returns its peak resident memory.
+    pub fn peak_mib(&self) -> Result<f64> {
+        let peak = self.server.pid().and_then(|pid| memory_mib(pid, "VmHWM"));
+        peak.with_context(|| format!("the relay has exited:\n{}", self.log_tail()))
+    }
+
+    /// Returns the end of its log output.
+    pub fn log_tail(&self) -> String {
+        self.server.log_tail()
+    }
+}
