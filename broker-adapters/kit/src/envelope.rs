@@ -20,20 +20,17 @@ use std::borrow::Cow;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
-use chrono::{DateTime, SecondsFormat, Utc};
+use chrono::{DateTime, Utc};
 use outbox_core::{Headers, Pending, RESERVED_HEADERS};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
 use uuid::Uuid;
 
+use crate::attributes::{Header, OWN_PREFIX, SOURCE, attribute_of, attributes};
 use crate::{Address, AddressError, OptionHelp};
 
-/// How a message's own headers name attributes.
-const OWN_PREFIX: &str = "ce_";
 const STRUCTURED: &str = "application/cloudevents+json";
-/// Value of `source` unless a message brings its own.
-const SOURCE: &str = "outbox";
 
 /// The two CloudEvents formats. [`MessageFormat`](crate::MessageFormat) adds the raw format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -88,17 +85,19 @@ impl<'a> Envelope<'a> {
         let plain = own.filter(|(name, _)| {
             attribute_of(name).is_none() && !RESERVED_HEADERS.contains(&name.as_str())
         });
-        let mut headers: Vec<(Cow<'a, str>, Cow<'a, str>)> = plain
-            .map(|(name, value)| (name.as_str().into(), value.as_str().into()))
-            .collect();
-        let attributes = attributes(message);
+        let plain = plain.map(|(name, value)| -> Header<'a> { (name.into(), value.into()) });
         match format {
             Format::Binary => {
-                // A header of the message's own that would pass for an attribute gives way to it.
-                let prefixed = attributes.map(|(name, value)| (format!("{prefix}{name}"), value));
-                for (name, value) in prefixed {
-                    headers.retain(|(own, _)| !own.eq_ignore_ascii_case(&name));
-                    headers.push((name.into(), value));
+                let mut headers = attributes(message, prefix);
+                if message.headers.is_some() {
+                    // An own header with the name of an attribute gives way to that attribute.
+                    let is_free = |(own, _): &Header<'_>| {
+                        !headers
+                            .iter()
+                            .any(|(name, _)| own.eq_ignore_ascii_case(name))
+                    };
+                    let plain: Vec<_> = plain.filter(is_free).collect();
+                    headers.splice(..0, plain);
                 }
                 Self {
                     content_type: &message.content_type,
@@ -108,41 +107,11 @@ impl<'a> Envelope<'a> {
             }
             Format::Structured => Self {
                 content_type: STRUCTURED,
-                headers,
-                payload: document(message, attributes),
+                headers: plain.collect(),
+                payload: document(message),
             },
         }
     }
-}
-
-/// What a message's own headers have no say in: consumers go by it.
-const OURS: [&str; 6] = [
-    "specversion",
-    "id",
-    "time",
-    "expirytime",
-    "topic",
-    "partitionkey",
-];
-
-/// The attribute that a message's own header is, if it is one: `ce_subject` is `subject`. What a JSON document
-/// says beside the attributes is none: a name must not stand there twice.
-fn attribute_of(header: &str) -> Option<&str> {
-    let name = header.strip_prefix(OWN_PREFIX)?;
-    let legal = |b: u8| b.is_ascii_lowercase() || b.is_ascii_digit();
-    let is_member = matches!(name, "data" | "datacontenttype");
-    let is_own = !is_member && !OURS.contains(&name);
-    (!name.is_empty() && name.bytes().all(legal) && is_own).then_some(name)
-}
-
-/// Returns whether a message's header is an empty value for an attribute that CloudEvents requires
-/// to be non-empty. Such a header counts as not set.
-pub fn is_empty_attribute(header: &str, value: &str) -> bool {
-    value.is_empty()
-        && matches!(
-            header,
-            "ce_type" | "ce_source" | "ce_subject" | "ce_dataschema"
-        )
 }
 
 /// Returns whether `header` is a W3C trace header. Its value has its own percent-encoding, so a
@@ -152,39 +121,11 @@ pub fn is_trace_header(header: &str) -> bool {
     names.iter().any(|name| header.eq_ignore_ascii_case(name))
 }
 
-fn attributes<'a>(message: &'a Pending) -> impl Iterator<Item = (&'a str, Cow<'a, str>)> {
-    let time = |at: DateTime<Utc>| at.to_rfc3339_opts(SecondsFormat::Micros, true).into();
-    let own = message.headers.as_deref();
-    let has = move |name: &str| {
-        let header = |own: &'a Headers| own.get(&format!("{OWN_PREFIX}{name}"));
-        let is_set = |own| header(own).is_some_and(|value| !value.is_empty());
-        !OURS.contains(&name) && own.is_some_and(is_set)
-    };
-    let ours: [(&str, Option<Cow<'a, str>>); 8] = [
-        ("specversion", Some("1.0".into())),
-        ("id", Some(message.id.to_string().into())),
-        ("type", Some((&*message.topic).into())),
-        ("source", Some(SOURCE.into())),
-        ("time", Some(time(message.created_at))),
-        ("expirytime", message.expires_at.map(time)),
-        ("topic", Some((&*message.topic).into())),
-        ("partitionkey", message.key.as_deref().map(Into::into)),
-    ];
-    let ours = ours.into_iter().filter(move |(name, _)| !has(name));
-    let ours = ours.filter_map(|(name, value)| Some((name, value?)));
-    let own = own.into_iter().flatten();
-    let own = own.filter(|(name, value)| !is_empty_attribute(name, value));
-    ours.chain(own.filter_map(|(name, value)| Some((attribute_of(name)?, value.as_str().into()))))
-}
-
 /// The event as JSON. A payload that is JSON already stands in it as it is.
-fn document<'a>(
-    message: &Pending,
-    attributes: impl Iterator<Item = (&'a str, Cow<'a, str>)>,
-) -> Bytes {
+fn document(message: &Pending) -> Bytes {
     let text = |text: &str| serde_json::Value::from(text).to_string();
     let mut json = format!("{{\"datacontenttype\":{}", text(&message.content_type));
-    for (name, value) in attributes {
+    for (name, value) in attributes(message, "") {
         json.push_str(&format!(",\"{name}\":{}", text(&value)));
     }
     let payload = std::str::from_utf8(&message.payload).ok();

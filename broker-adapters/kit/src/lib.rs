@@ -20,6 +20,7 @@
 
 mod adapter;
 mod address;
+mod attributes;
 #[cfg(feature = "testing")]
 pub mod conformance;
 pub mod deadline;
@@ -42,7 +43,8 @@ mod weak_inbox;
 
 pub use adapter::{Adapter, ConnectError, Endpoint, OptionHelp, Promises};
 pub use address::{Address, AddressError, Host, Login};
-pub use envelope::{Envelope, Format, Opened, is_empty_attribute, is_trace_header};
+pub use attributes::is_empty_attribute;
+pub use envelope::{Envelope, Format, Opened, is_trace_header};
 pub use format::MessageFormat;
 pub use lanes::{grouped_lanes, lanes, lanes_with_window};
 pub use naming::Naming;
