@@ -5,7 +5,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
 use outbox_broker_kit::deadline::for_bytes;
-use outbox_core::{Class, Failure, KeyRef, Stopped};
+use outbox_core::{Class, Failure, Stopped};
 use rdkafka::producer::PurgeConfig;
 use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::time::Instant;
@@ -14,7 +14,7 @@ use crate::check::responds;
 use crate::classify::{Verdict, classify, failure, topic_problem};
 use crate::memory::{ALONE, BATCH_BYTES, Memory};
 use crate::options::Options;
-use crate::producer::{News, Producer, Report};
+use crate::producer::{KeyHash, News, Producer, Report};
 use crate::traffic::REPORTED_EVERY;
 use crate::window::Window;
 use crate::work::Work;
@@ -81,7 +81,7 @@ pub(crate) struct Delivery<'a, 'b> {
     /// A server takes any batch as the first one of a producer that is new to a partition. librdkafka may
     /// have the next batch on its way when one is refused: so nothing of a key may be in the next one before
     /// the server knows the producer there. Of keys that the producer remembers it does.
-    waiting: HashMap<KeyRef, Option<Vec<usize>>>,
+    waiting: HashMap<KeyHash, Option<Vec<usize>>>,
     /// When nothing was heard for too long.
     patient_until: Instant,
     /// When the round began or a message was last acknowledged, and the dropped connections by then.
@@ -163,31 +163,17 @@ impl<'a, 'b> Delivery<'a, 'b> {
         }
         let mut left = VecDeque::from(left);
         loop {
-            while self.may_begin(until)
-                && let Some(&number) = left.front()
-                && self.under_way.fits(self.work.message(number))
-            {
-                left.pop_front();
-                self.begin_in_turn(number)?;
-            }
+            self.fill(&mut left, until)?;
             if self.under_way.is_empty() {
                 return Ok(());
             }
             match self.producer.news(self.patient_until).await {
-                News::Report(report)
-                    if self.under_way.remove(report.number, report.result.is_ok()) =>
-                {
-                    self.settle(report.number, report.result)?;
-                    if report.result.is_err() && (self.is_transaction || self.producer.is_over()) {
-                        self.is_doomed = true;
+                News::Report(first) => {
+                    self.take_reports(first, &mut left)?;
+                    if self.is_doomed {
                         return Ok(());
                     }
-                    for next in self.behind(report).into_iter().rev() {
-                        left.push_front(next);
-                    }
                 }
-                // Of something else than a message.
-                News::Report(_) => {}
                 News::Trouble(trouble) if trouble.is_refused => {
                     return Err(Stopped::Outage(trouble.text));
                 }
@@ -210,14 +196,58 @@ impl<'a, 'b> Delivery<'a, 'b> {
         }
     }
 
-    fn may_begin(&self, until: Instant) -> bool {
-        self.begun < self.begun_max && !self.producer.is_over() && Instant::now() < until
+    /// Begins messages until the window is full. That takes milliseconds, so the clock is read once.
+    fn fill(&mut self, left: &mut VecDeque<usize>, until: Instant) -> Result<(), Stopped> {
+        if left.is_empty() || self.producer.is_over() || Instant::now() >= until {
+            return Ok(());
+        }
+        let limit = self.under_way.limit();
+        while self.begun < self.begun_max
+            && let Some(&number) = left.front()
+            && self.under_way.fits(self.work.message(number), limit)
+        {
+            left.pop_front();
+            self.begin_in_turn(number)?;
+        }
+        Ok(())
+    }
+
+    /// Takes `first` and every report that is ready. A response acknowledges many messages at once.
+    fn take_reports(&mut self, first: Report, left: &mut VecDeque<usize>) -> Result<(), Stopped> {
+        let (mut next, sent) = (Some(first), self.sent.len());
+        while let Some(report) = next {
+            // A report may also be about a record that is no message.
+            if self.under_way.remove(report.number, report.result.is_ok()) {
+                self.settle(report.number, report.result)?;
+                if report.result.is_err() && (self.is_transaction || self.producer.is_over()) {
+                    self.is_doomed = true;
+                    return Ok(());
+                }
+                for behind in self.behind(report).into_iter().rev() {
+                    left.push_front(behind);
+                }
+            }
+            next = self.producer.ready_report();
+        }
+        if self.sent.len() > sent {
+            self.progress = (Instant::now(), self.producer.traffic().disconnects);
+            self.patient_until = self.progress.0 + SILENCE;
+        }
+        Ok(())
+    }
+
+    /// Returns what keeps a message in order with others.
+    fn key(&self, number: usize) -> Option<KeyHash> {
+        let message = self.work.is_ordered().then(|| self.work.message(number));
+        self.producer.key_hash(message?)
     }
 
     /// Begins a message, unless it has to wait for the first one of its key.
     fn begin_in_turn(&mut self, number: usize) -> Result<(), Stopped> {
-        let key = self.work.key(number);
-        if let Some(key) = key.filter(|key| !self.producer.is_known_to(key)) {
+        if let Some(key) = self
+            .key(number)
+            .filter(|key| !self.producer.is_known_to(key))
+        {
             match self.waiting.entry(key) {
                 Entry::Vacant(first) => drop(first.insert(Some(Vec::new()))),
                 Entry::Occupied(mut first) => {
@@ -233,17 +263,20 @@ impl<'a, 'b> Delivery<'a, 'b> {
 
     /// What has waited for the message of `report`, if that was sent.
     fn behind(&mut self, report: Report) -> Vec<usize> {
-        let key = self.work.key(report.number);
-        let Some(key) = key.filter(|_| report.result.is_ok()) else {
+        let may_release = report.result.is_ok() && !self.waiting.is_empty();
+        let Some(key) = may_release.then(|| self.key(report.number)).flatten() else {
             return Vec::new();
         };
-        let first = self.waiting.get_mut(&key);
-        let waiting = first.and_then(Option::take).unwrap_or_default();
-        // After a transaction that was taken back the server may begin anew with it.
-        if !self.is_transaction {
-            self.producer.was_taken(key);
+        // After an aborted transaction the server may treat the producer as new again.
+        if self.is_transaction {
+            let waiting = self.waiting.get_mut(&key).and_then(Option::take);
+            return waiting.unwrap_or_default();
         }
-        waiting
+        let Some(waiting) = self.waiting.remove(&key) else {
+            return Vec::new();
+        };
+        self.producer.was_taken(key);
+        waiting.unwrap_or_default()
     }
 
     fn begin(&mut self, number: usize) -> Result<(), Stopped> {
@@ -270,8 +303,6 @@ impl<'a, 'b> Delivery<'a, 'b> {
 
     fn settle(&mut self, number: usize, result: Result<(), Code>) -> Result<(), Stopped> {
         let Err(code) = result else {
-            self.progress = (Instant::now(), self.producer.traffic().disconnects);
-            self.patient_until = self.progress.0 + SILENCE;
             self.memory.places.takes(self.work.topic(number));
             self.work.sent(number, false);
             self.sent.push(number);

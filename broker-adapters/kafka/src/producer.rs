@@ -5,10 +5,11 @@
 
 use std::collections::HashSet;
 use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use outbox_core::KeyRef;
+use outbox_core::Pending;
 use rdkafka::client::{ClientContext, OAuthToken};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
@@ -39,8 +40,13 @@ pub(crate) struct Producer {
     /// Messages were taken back: the numbers of what follows would have a gap.
     is_spent: bool,
     /// Keys of which the server has taken a message from this producer.
-    known: HashSet<KeyRef>,
+    known: HashSet<KeyHash>,
+    hasher: RandomState,
 }
+
+/// A topic and key, hashed with a random seed. Comparing the texts would cost a cache miss for each
+/// message.
+pub(crate) type KeyHash = u64;
 
 /// What became of one message.
 #[derive(Clone, Copy, Debug)]
@@ -88,16 +94,25 @@ impl Producer {
             traffic,
             is_spent: false,
             known: HashSet::new(),
+            hasher: RandomState::new(),
         })
     }
 
+    /// Returns the hash of the message's topic and key, if it has a key.
+    pub fn key_hash(&self, message: &Pending) -> Option<KeyHash> {
+        Some(
+            self.hasher
+                .hash_one((&message.topic, message.key.as_ref()?)),
+        )
+    }
+
     /// Whether the server is known to know this producer where messages of `key` go.
-    pub fn is_known_to(&self, key: &KeyRef) -> bool {
+    pub fn is_known_to(&self, key: &KeyHash) -> bool {
         self.known.contains(key)
     }
 
     /// The server has taken a message of `key`.
-    pub fn was_taken(&mut self, key: KeyRef) {
+    pub fn was_taken(&mut self, key: KeyHash) {
         if self.known.len() >= KNOWN_MAX {
             self.known.clear();
         }
@@ -151,6 +166,11 @@ impl Producer {
             let throttled = self.traffic().throttled_until;
             until = throttled.map_or(until, |end| until.max(end + within));
         }
+    }
+
+    /// Returns the next report if one is ready.
+    pub fn ready_report(&mut self) -> Option<Report> {
+        self.reports.try_recv().ok()
     }
 
     /// Whether a report is ready.

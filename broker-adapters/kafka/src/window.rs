@@ -1,6 +1,5 @@
 //! The messages in flight, limited to about what the link carries in two seconds.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use outbox_broker_kit::deadline::SLOWEST_LINK;
@@ -24,7 +23,9 @@ pub(crate) type Earned = (usize, Instant);
 
 /// The messages of one round that have no delivery report yet, by their number in the batch.
 pub(crate) struct Window {
-    sizes: HashMap<usize, usize>,
+    /// The size of each message in flight, and 0 for the others.
+    sizes: Vec<usize>,
+    count: usize,
     bytes: usize,
     initial: usize,
     acknowledged: usize,
@@ -35,7 +36,8 @@ impl Window {
     pub fn new(earned: Option<Earned>) -> Self {
         let earned = earned.filter(|(_, at)| at.elapsed() < MEASURED_FOR);
         Self {
-            sizes: HashMap::new(),
+            sizes: Vec::new(),
+            count: 0,
             bytes: 0,
             initial: earned.map_or(0, |(bytes, _)| bytes),
             acknowledged: 0,
@@ -49,30 +51,40 @@ impl Window {
         ((self.acknowledged as f64 * factor) as usize, Instant::now())
     }
 
-    /// Any message fits into an empty window.
-    pub fn fits(&self, message: &Pending) -> bool {
+    /// Returns how many bytes may be in flight now.
+    pub fn limit(&self) -> usize {
         let limit = self.earned().0.max(self.initial);
-        let limit = limit.clamp(BYTES_MIN, BYTES_MAX);
-        self.is_empty() || (self.sizes.len() < MESSAGES_MAX && self.bytes + size(message) <= limit)
+        limit.clamp(BYTES_MIN, BYTES_MAX)
+    }
+
+    /// Any message fits into an empty window.
+    pub fn fits(&self, message: &Pending, limit: usize) -> bool {
+        self.is_empty() || (self.count < MESSAGES_MAX && self.bytes + size(message) <= limit)
     }
 
     pub fn insert(&mut self, number: usize, message: &Pending) {
-        self.bytes += size(message);
-        self.sizes.insert(number, size(message));
+        if self.sizes.len() <= number {
+            self.sizes.resize(number + 1, 0);
+        }
+        self.sizes[number] = size(message);
+        self.bytes += self.sizes[number];
+        self.count += 1;
     }
 
     /// Returns whether the message was in flight.
     pub fn remove(&mut self, number: usize, is_acknowledged: bool) -> bool {
-        let Some(size) = self.sizes.remove(&number) else {
+        let size = self.sizes.get_mut(number).map_or(0, std::mem::take);
+        if size == 0 {
             return false;
-        };
+        }
+        self.count -= 1;
         self.bytes -= size;
         self.acknowledged += if is_acknowledged { size } else { 0 };
         true
     }
 
     pub fn is_empty(&self) -> bool {
-        self.sizes.is_empty()
+        self.count == 0
     }
 
     pub fn bytes(&self) -> usize {
@@ -81,12 +93,12 @@ impl Window {
 
     /// The size of the largest message.
     pub fn largest(&self) -> usize {
-        self.sizes.values().copied().max().unwrap_or_default()
+        self.sizes.iter().copied().max().unwrap_or_default()
     }
 
     /// The number of the earliest message.
     pub fn first(&self) -> Option<usize> {
-        self.sizes.keys().copied().min()
+        self.sizes.iter().position(|size| *size > 0)
     }
 }
 

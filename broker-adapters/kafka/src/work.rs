@@ -111,8 +111,13 @@ impl<'a> Work<'a> {
         }
     }
 
+    /// Whether messages of one key must stay in order.
+    pub fn is_ordered(&self) -> bool {
+        self.batch.ordered
+    }
+
     /// What keeps a message in order with others.
-    pub fn key(&self, number: usize) -> Option<KeyRef> {
+    fn key(&self, number: usize) -> Option<KeyRef> {
         let key = self.message(number).key_ref();
         key.filter(|_| self.batch.ordered)
     }
