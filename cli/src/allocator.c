@@ -1,3 +1,7 @@
 /* jemalloc reads this symbol at startup: a background thread returns unused memory after 1 s.
  * It is written in C because exporting a symbol from Rust is unsafe code. */
-const char *_rjem_malloc_conf = "background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0";
+#if defined(__APPLE__) || defined(__ANDROID__) || defined(__DragonFly__)
+/* jemalloc does not replace malloc there, and its symbols have a prefix. */
+#define malloc_conf _rjem_malloc_conf
+#endif
+const char *malloc_conf = "background_thread:true,dirty_decay_ms:1000,muzzy_decay_ms:0";

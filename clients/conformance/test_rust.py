@@ -121,7 +121,8 @@ def new_service(shell, directory):
 
 def check_binary(binary):
     """The binary has the allocator's settings and both brokers."""
-    printed = run("sh", "-c", '"$0" --version 2>&1', binary, _RJEM_MALLOC_CONF="confirm_conf:true")
+    confirm = dict.fromkeys(["MALLOC_CONF", "_RJEM_MALLOC_CONF"], "confirm_conf:true")
+    printed = run("sh", "-c", '"$0" --version 2>&1', binary, **confirm)
     assert 'global variable malloc_conf): "background_thread:true' in printed
     for scheme in ("kafka", "amqp"):
         (binary.parent / "outbox.toml").write_text(

@@ -24,7 +24,7 @@ fn it_says_which_version_it_is() {
 /// With `confirm_conf`, jemalloc prints the settings from each of its sources.
 #[test]
 fn allocator_settings_are_linked_into_the_binary() {
-    let variables = [("_RJEM_MALLOC_CONF", "confirm_conf:true")];
+    let variables = ["MALLOC_CONF", "_RJEM_MALLOC_CONF"].map(|name| (name, "confirm_conf:true"));
     let ran = Place::new().run_with(&variables, &["--version"]);
     let linked = "global variable malloc_conf): \"background_thread:true,dirty_decay_ms:1000,";
     assert!(ran.ended_with(0).stderr.contains(linked), "{ran:?}");
