@@ -2,7 +2,7 @@
 
 use outbox_core::{Headers, InvalidMessage, Message, StoreError, limits};
 use outbox_postgres::Outbox;
-use sqlx::{Connection, PgConnection, PgPool, Row};
+use sqlx::{Connection, Executor, PgConnection, PgPool, Row};
 use uuid::Uuid;
 
 use crate::stage::Stage;
@@ -66,6 +66,15 @@ async fn the_server_refuses_what_the_library_refuses_in_the_same_words() {
         with_headers(headers(16, limits::HEADERS_BYTES_MAX / 16)),
         valid().header("a b", "x"),
         valid().header("", "x"),
+        Message::bytes(".", ""),
+        Message::bytes("..", ""),
+        // The most headers in the fewest bytes.
+        with_headers(
+            ('#'..='d')
+                .filter(|&name| name != '\\')
+                .map(|name| (name.into(), of(0)))
+                .collect(),
+        ),
     ];
     for message in broken {
         let said = refusal(stage.pool(), &message).await;
@@ -99,6 +108,39 @@ async fn a_message_at_every_limit_is_accepted() {
         .content_type(of(limits::CONTENT_TYPE_BYTES_MAX))
     };
     stage.enqueue(vec![message]).await;
+    assert_eq!(stage.number("select count(*) from outbox.message").await, 1);
+}
+
+/// `enqueue` has its own copy of the quick check, and headers are first matched as text.
+#[tokio::test]
+async fn enqueue_rejects_what_only_resembles_a_valid_message() {
+    let stage = Stage::new().await;
+    for (arguments, problem) in [
+        ("null, '1'", "topic is null"),
+        ("'', '1'", "topic is empty"),
+        ("'..', '1'", "name of a folder"),
+        ("repeat('t', 250), '1'", "topic is 250 bytes long"),
+        ("'t', null", "payload is null"),
+        ("'t', to_jsonb(repeat('x', 1048575))", "1048577 bytes"),
+        ("'t', '1', ''", "key is empty"),
+        ("'t', '1', repeat('k', 513)", "key is 513 bytes long"),
+        ("'t', '1', headers => 'null'", "is a JSON null"),
+        ("'t', '1', headers => '[]'", "is a JSON array"),
+        (r#"'t', '1', headers => '{"a": 1}'"#, "JSON number"),
+        (r#"'t', '1', headers => '{"a": {"b": ""}}'"#, "JSON object"),
+        (r#"'t', '1', headers => '{"a\n": ""}'"#, "printable ASCII"),
+        (r#"'t', '1', headers => '{"a\": \"": ""}'"#, "printable"),
+        ("'t', '1', deliver_after => '-infinity'", "year 10000"),
+        ("'t', '1', expires_at => 'infinity'", "year 10000"),
+        ("'t', '1', null, null, now(), '10001-01-01'", "year 10000"),
+    ] {
+        let call = sqlx::AssertSqlSafe(format!("select outbox.enqueue({arguments})"));
+        let error = sqlx::raw_sql(call).execute(stage.pool()).await;
+        let error = error.expect_err(arguments).to_string();
+        assert!(error.contains(problem), "{arguments}: {error}");
+    }
+    let valid = r#"select outbox.enqueue('...', '1', repeat('k', 512), '{"\"": "\\"}', now())"#;
+    stage.run(valid).await;
     assert_eq!(stage.number("select count(*) from outbox.message").await, 1);
 }
 
@@ -325,6 +367,47 @@ async fn a_strict_topic_orders_the_writers_of_a_key_and_no_others() {
     tx.commit().await.expect("commit");
     let enqueued = enqueue_alone(&mut second, Message::bytes("strict", "2").key("k")).await;
     enqueued.expect("free");
+}
+
+#[tokio::test]
+async fn the_functions_take_no_seq_before_they_hold_a_strict_key() {
+    let stage = Stage::new().await;
+    stage
+        .run("insert into outbox.topic (name, strict) values ('strict', true), ('lax', false)")
+        .await;
+    let mut holder = stage.pool().begin().await.expect("begin");
+    let hold = "select outbox.enqueue(t, '1', 'k') from unnest(array['strict', 'lax']) t";
+    holder.execute(hold).await.expect("enqueue");
+    let mut writer = connect(&stage).await;
+    for mode in [
+        "set plan_cache_mode = force_custom_plan",
+        "set plan_cache_mode = force_generic_plan",
+    ] {
+        writer.execute(mode).await.expect("set");
+        for call in [
+            "select outbox.enqueue($1, '1', $2)",
+            "select outbox.enqueue_bytes($1, 'x', null, $2)",
+        ] {
+            let enqueue =
+                |topic, key: Option<&'static str>| sqlx::query(call).bind(topic).bind(key);
+            let held = writer.execute(enqueue("strict", Some("k"))).await;
+            let held = held.expect_err("it waits").to_string();
+            assert!(held.contains("lock timeout"), "{held}");
+            for (topic, key) in [("strict", Some("l")), ("strict", None), ("lax", Some("k"))] {
+                let free = writer.execute(enqueue(topic, key)).await;
+                free.expect("nothing to wait for");
+            }
+        }
+    }
+    holder.commit().await.expect("commit");
+    assert_eq!(
+        stage.number("select count(*) from outbox.message").await,
+        14
+    );
+    assert_eq!(
+        stage.number("select max(seq) from outbox.message").await,
+        14
+    );
 }
 
 /// Two batches with the same keys in opposite order: unsorted locks would deadlock.

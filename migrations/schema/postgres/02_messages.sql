@@ -73,6 +73,10 @@ create table {schema}.topic (
     strict boolean not null default false
 );
 
+-- Every enqueue with a key reads this table, which is too small for autovacuum to analyze. Without
+-- statistics the planner assumes ten pages, and an index scan costs more to start than reading one.
+analyze (skip_locked) {schema}.topic;
+
 -- Keys of strict topics that were locked: by hash, so that two keys that collide wait for each
 -- other, and nothing worse. A row says nothing but that it can be locked; it may go whenever nobody
 -- holds it.

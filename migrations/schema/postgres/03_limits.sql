@@ -39,8 +39,8 @@ begin
 end
 $$;
 
--- The first thing wrong with this message, or NULL. Slow and thorough: called only for a message
--- that failed the one-expression check of the enqueue functions, to say why.
+-- Returns the first problem with this message, or NULL. The enqueue functions call it for every
+-- message that has headers or times, or that fails their own quick check.
 create function {schema}.message_problem(
     topic text, key text, payload bytea, content_type text, headers jsonb,
     deliver_after timestamptz, expires_at timestamptz
@@ -51,6 +51,23 @@ as $$
 declare
     at int;
 begin
+    -- One expression accepts most valid messages, at a fraction of the cost of the steps below. The
+    -- pattern matches an object of ASCII strings without escapes. 512 bytes of it cannot hold more
+    -- than 64 headers.
+    if topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$' and octet_length(topic) <= 249
+       and (key is null or key collate "C" <> '' and octet_length(key) <= 512)
+       and octet_length(payload) <= 1048576
+       and (content_type is null
+            or content_type collate "C" <> '' and octet_length(content_type) <= 127)
+       and (headers is null
+            or octet_length(headers::text) <= 512 and headers::text collate "C"
+               ~ '^[{](?:"[]!#-[^-~]+": "[] !#-[^-~]*"(?:, )?)*[}]$')
+       and (isfinite(least(deliver_after, expires_at))
+            and greatest(deliver_after, expires_at) < timestamptz '10000-01-01 00:00+00'
+            and expires_at > deliver_after) is not false
+    then
+        return null;
+    end if;
     if topic is null then
         return 'topic is null: give one';
     elsif topic = '' then

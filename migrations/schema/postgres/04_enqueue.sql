@@ -3,6 +3,11 @@
 -- session.
 
 -- Enqueues one message with a JSON payload.
+--
+-- PostgreSQL initializes every expression again in each transaction, and checks the privilege for
+-- each function and operator in it. That costs more than evaluating them. So the usual message
+-- passes few operators, the rest is in branches that it does not enter, and nothing is delegated to
+-- enqueue_bytes or uuid_v7.
 create function {schema}.enqueue(
     topic text, payload jsonb, key text default null,
     headers jsonb default '{}', deliver_after timestamptz default null,
@@ -13,37 +18,40 @@ set search_path = pg_catalog, pg_temp
 as $$
 declare
     body bytea := convert_to(payload::text, 'UTF8');
+    problem text;
 begin
-    -- The same as enqueue_bytes, written out: a nested call costs as much as the insert.
-    if headers = '{}' then
-        headers := null;
-    end if;
-    if (octet_length(topic) between 1 and 249 and topic collate "C" !~ '[^A-Za-z0-9._-]|^[.][.]?$'
-        and (key is null or octet_length(key) between 1 and 512)
+    headers := nullif(headers, '{}');
+    -- Stricter than the limits: message_problem decides about the rest.
+    if (topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$'
+        and (key is null or key collate "C" <> '')
+        and greatest(octet_length(topic), octet_length(key)) <= 249
         and octet_length(body) <= 1048576
         and headers is null and deliver_after is null and expires_at is null) is not true
-       and {schema}.message_problem(topic, key, body, null, headers, deliver_after, expires_at)
-           is not null
     then
-        perform {schema}.refuse({schema}.message_problem(topic, key, body, null, headers,
-                                                         deliver_after, expires_at));
+        problem := {schema}.message_problem(topic, key, body, null, headers, deliver_after,
+                                            expires_at);
+        if problem is not null then
+            perform {schema}.refuse(problem);
+        end if;
     end if;
-    if key is not null
-       and exists (select from {schema}.topic t where t.name = enqueue.topic and t.strict)
-    then
-        perform {schema}.lock_hash({schema}.key_lock(topic, key));
-    end if;
-    -- {schema}.uuid_v7() written out: a call of it costs more than the rest of this line.
     id := coalesce(id, encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
-        placing substring(int8send((extract(epoch from clock_timestamp()) * 1000)::bigint) from 3)
+        placing substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
         from 1 for 6), 52, 1), 53, 1), 'hex')::uuid);
+    if key is null then
+        insert into {schema}.message (id, topic, payload, headers, deliver_after, expires_at)
+        values (id, topic, body, headers, deliver_after, expires_at);
+        return id;
+    end if;
+    -- The condition is evaluated before the row, so a strict key is locked before the seq is taken.
     insert into {schema}.message (id, topic, key, payload, headers, deliver_after, expires_at)
-    values (id, topic, key, body, headers, deliver_after, expires_at);
+    select id, topic, key, body, headers, deliver_after, expires_at
+     where (select {schema}.lock_outgoing(topic, key) from {schema}.topic t
+             where t.name = enqueue.topic and t.strict) is not false;
     return id;
 end
 $$;
 
--- Enqueues one message with any payload.
+-- Enqueues one message with any payload. It has the same steps as enqueue.
 create function {schema}.enqueue_bytes(
     topic text, payload bytea, content_type text, key text default null,
     headers jsonb default '{}', deliver_after timestamptz default null,
@@ -52,36 +60,40 @@ create function {schema}.enqueue_bytes(
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
+declare
+    problem text;
 begin
-    if headers = '{}' then
-        headers := null;
-    end if;
-    if (octet_length(topic) between 1 and 249 and topic collate "C" !~ '[^A-Za-z0-9._-]|^[.][.]?$'
-        and (key is null or octet_length(key) between 1 and 512)
+    headers := nullif(headers, '{}');
+    if (topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$'
+        and (key is null or key collate "C" <> '')
+        and (content_type is null or content_type collate "C" <> '')
+        and greatest(octet_length(topic), octet_length(key), octet_length(content_type)) <= 127
         and octet_length(payload) <= 1048576
-        and (content_type is null or octet_length(content_type) between 1 and 127)
         and headers is null and deliver_after is null and expires_at is null) is not true
-       and {schema}.message_problem(topic, key, payload, content_type, headers, deliver_after, expires_at)
-           is not null
     then
-        perform {schema}.refuse({schema}.message_problem(topic, key, payload, content_type, headers,
-                                                         deliver_after, expires_at));
+        problem := {schema}.message_problem(topic, key, payload, content_type, headers,
+                                            deliver_after, expires_at);
+        if problem is not null then
+            perform {schema}.refuse(problem);
+        end if;
     end if;
-    -- Before the seq is taken: the lock is what orders the seqs of a strict key.
-    if key is not null
-       and exists (select from {schema}.topic t where t.name = enqueue_bytes.topic and t.strict)
-    then
-        perform {schema}.lock_hash({schema}.key_lock(topic, key));
-    end if;
-    -- {schema}.uuid_v7() written out: a call of it costs more than the rest of this line.
     id := coalesce(id, encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
-        placing substring(int8send((extract(epoch from clock_timestamp()) * 1000)::bigint) from 3)
+        placing substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
         from 1 for 6), 52, 1), 53, 1), 'hex')::uuid);
+    if key is null then
+        insert into {schema}.message
+            (id, topic, payload, content_type, headers, deliver_after, expires_at)
+        values
+            (id, topic, payload, nullif(content_type, 'application/json'), headers,
+             deliver_after, expires_at);
+        return id;
+    end if;
     insert into {schema}.message
         (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
-    values
-        (id, topic, key, payload, nullif(content_type, 'application/json'), headers,
-         deliver_after, expires_at);
+    select id, topic, key, payload, nullif(content_type, 'application/json'), headers,
+           deliver_after, expires_at
+     where (select {schema}.lock_outgoing(topic, key) from {schema}.topic t
+             where t.name = enqueue_bytes.topic and t.strict) is not false;
     return id;
 end
 $$;
