@@ -151,7 +151,7 @@ fn check_transaction<C: Connection>(conn: &mut C) -> Result<(), Error> {
 type Query = BoxedSqlQuery<'static, Pg, SqlQuery>;
 
 pub(crate) fn enqueue_query(schema: &Schema, batch: Batch) -> (Query, Vec<Uuid>) {
-    let query = sql_query(statements::enqueue(schema)).into_boxed();
+    let query = sql_query(statements::enqueue(schema, &batch)).into_boxed();
     let mut query = query.bind::<Array<Binary>, _>(batch.payloads);
     for column in batch.texts {
         query = query.bind::<Array<Nullable<Text>>, _>(column);

@@ -12,7 +12,15 @@ use crate::schema::Schema;
 pub(crate) const CHECK_NOT_ABORTED: &str = "select 1";
 
 /// Takes [`Batch::payloads`], then [`Batch::texts`].
-pub(crate) fn enqueue(schema: &Schema) -> String {
+pub(crate) fn enqueue(schema: &Schema, batch: &Batch) -> String {
+    // For one message, the function for arrays costs the server almost twice as much.
+    if batch.ids.len() == 1 {
+        return format!(
+            "select {schema}.enqueue_bytes(($2::text[])[1], ($1::bytea[])[1], ($3::text[])[1],
+                        ($4::text[])[1], ($5::text[])[1]::jsonb, ($6::text[])[1]::timestamptz,
+                        ($7::text[])[1]::timestamptz, ($8::text[])[1]::uuid)"
+        );
+    }
     format!(
         "select {schema}.enqueue_many_bytes($2::text[], $1::bytea[], $3::text[], $4::text[],
                     $5::text[]::jsonb[], $6::text[]::timestamptz[], $7::text[]::timestamptz[],

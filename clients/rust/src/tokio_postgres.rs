@@ -49,7 +49,7 @@ impl Outbox {
         for column in &batch.texts {
             parameters.push((column, Type::TEXT_ARRAY));
         }
-        let sql = statements::enqueue(&self.schema);
+        let sql = statements::enqueue(&self.schema, &batch);
         let sent = tx.query_typed(&sql, &parameters).await;
         sent.map_err(|error| with_hint(error, GRANT_WRITER))?;
         Ok(batch.ids)
