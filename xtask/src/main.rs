@@ -56,7 +56,7 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask bench NAME [--json]   drain, latency, write-cost, held-xmin, gaps, idle,
                                          failing-keys, backlog,
                                          flights, reconcile or consume [--messages N], adapters
-                                         or broker (and which of their rows)
+                                         or broker (and which rows of the last three)
        cargo xtask bench debezium [ROW]... [--ours] [--binary FILE] [--runs N]
                                          beside Debezium: drain, exactly-once, latency, write, idle
        cargo xtask bench destinations [ROW]...

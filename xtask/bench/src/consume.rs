@@ -25,10 +25,15 @@ use crate::load::TOPIC;
 use crate::rig::{Metered, Rig};
 use crate::stats::{median, round};
 
+/// The parts that can be run alone.
+const ROWS: [&str; 4] = ["batches", "singles", "slow-key", "large-inbox"];
+
 /// Ids in the large inbox; a tenth of them in the small one.
 const MESSAGES: u64 = 10_000_000;
 const PAYLOAD: usize = 200;
 const ROUNDS: usize = 3;
+/// Spare messages for each round: a consumer continues for a moment after it was asked to stop.
+const OVERRUN: u64 = (2 * WORKERS * QUEUE_RECORDS_MAX) as u64;
 /// Workers where they wait for each message by itself.
 const MANY_WORKERS: usize = 16;
 
@@ -46,28 +51,44 @@ const EFFECT: &str = "insert into effect (message_id, payload) values ($1, $2)";
 const EFFECTS: &str =
     "insert into effect (message_id, payload) select * from unnest($1::uuid[], $2::bytea[])";
 
-/// Runs the benchmark.
-pub async fn run(run: Run) -> anyhow::Result<Value> {
+/// Runs `rows` of the benchmark, or all of them.
+pub async fn run(run: Run, rows: &[String]) -> anyhow::Result<Value> {
+    if let Some(unknown) = rows.iter().find(|row| !ROWS.contains(&row.as_str())) {
+        bail!("no row {unknown:?}: there are {}", ROWS.join(" "));
+    }
+    let [batches, singles, slow_key, large_inbox] =
+        ROWS.map(|row| rows.is_empty() || rows.iter().any(|asked| asked == row));
     let messages = run.messages(MESSAGES);
-    let (small, stretch) = (messages / 10, messages / 20);
-    let stage = Stage::set(stretch).await?;
+    let (small, round_size) = (messages / 10, messages / 20);
+    // The large inbox continues with the consumer of the batches, and is compared with it.
+    let rounds = ROUNDS as u64 * (1 + u64::from(large_inbox));
+    let stage = Stage::set(rounds * (round_size + OVERRUN)).await?;
     stage.fill_inbox(small).await?;
-    let batches = stage.pairs(run, WORKERS, BATCH_RECORDS, stretch).await?;
-    let singles = stage.pairs(run, MANY_WORKERS, 1, stretch / 10).await?;
-    let slow = stage.slow_key(run).await?;
-    run.say(format!("filling the inbox up to {messages} ids"));
-    stage.fill_inbox(messages - small).await?;
-    let large = stage.pairs(run, WORKERS, BATCH_RECORDS, stretch).await?;
-    Ok(json!({
-        "bench": "consume", "inbox": small, "large_inbox": messages,
-        "msgs_per_s": batches.once.round(), "msgs_per_s_bare": batches.bare.round(),
-        "ratio": round(batches.once / batches.bare),
-        "tps": singles.once.round(), "tps_bare": singles.bare.round(),
-        "ratio_one_a_transaction": round(singles.once / singles.bare),
-        "ratio_large_inbox": round(large.once / batches.once),
-        "ratio_large_inbox_bare": round(large.bare / batches.bare),
-        "ratio_beside_a_slow_key": round(slow),
-    }))
+    let mut result = json!({ "bench": "consume", "inbox": small });
+    if singles {
+        let pair = stage.pairs(run, MANY_WORKERS, 1, round_size / 10).await?;
+        result["tps"] = json!(pair.once.round());
+        result["tps_bare"] = json!(pair.bare.round());
+        result["ratio_one_a_transaction"] = json!(round(pair.once / pair.bare));
+    }
+    if slow_key {
+        result["ratio_beside_a_slow_key"] = json!(round(stage.slow_key(run).await?));
+    }
+    if batches || large_inbox {
+        let pair = stage.pairs(run, WORKERS, BATCH_RECORDS, round_size).await?;
+        result["msgs_per_s"] = json!(pair.once.round());
+        result["msgs_per_s_bare"] = json!(pair.bare.round());
+        result["ratio"] = json!(round(pair.once / pair.bare));
+        if large_inbox {
+            run.say(format!("filling the inbox up to {messages} ids"));
+            stage.fill_inbox(messages - small).await?;
+            let large = stage.pairs(run, WORKERS, BATCH_RECORDS, round_size).await?;
+            result["large_inbox"] = json!(messages);
+            result["ratio_large_inbox"] = json!(round(large.once / pair.once));
+            result["ratio_large_inbox_bare"] = json!(round(large.bare / pair.bare));
+        }
+    }
+    Ok(result)
 }
 
 /// Messages a second, each the median of all rounds.
@@ -89,12 +110,10 @@ struct Stage {
 }
 
 impl Stage {
-    /// The log has enough for all rounds of `stretch` messages.
-    async fn set(stretch: u64) -> anyhow::Result<Self> {
+    /// Puts at least `count` messages into the log.
+    async fn set(count: u64) -> anyhow::Result<Self> {
         let (rig, folder) = (Rig::start().await?, tempfile::tempdir()?);
-        // A consumer goes on for a moment after it was told to stop.
-        let over = (2 * WORKERS * BATCH_RECORDS) as u64;
-        let count = (2 * ROUNDS as u64 * (stretch + over)).max(BESIDE * 2);
+        let count = count.max(BESIDE * 2);
         rig.pour(count, PAYLOAD).await?;
         rig.declare("consumed", Start::Beginning).await?;
         let log = Log::open(LogOptions::new(folder.path().join("log")))?;

@@ -35,6 +35,16 @@ use serde_json::Value;
 const NAMES: &str = "debezium destinations drain latency write-cost held-xmin gaps idle flights \
      reconcile consume adapters broker failing-keys backlog";
 
+/// Benchmarks that take the names of rows.
+const WITH_ROWS: [&str; 6] = [
+    "adapters",
+    "broker",
+    "consume",
+    "debezium",
+    "destinations",
+    "null-broker",
+];
+
 /// How a benchmark is run.
 #[derive(Clone, Copy, Debug)]
 pub struct Run {
@@ -94,15 +104,7 @@ async fn main() -> anyhow::Result<()> {
         .split_first()
         .with_context(|| format!("which benchmark? {NAMES}"))?;
     ensure!(
-        rows.is_empty()
-            || [
-                "adapters",
-                "broker",
-                "debezium",
-                "destinations",
-                "null-broker"
-            ]
-            .contains(&name.as_str()),
+        rows.is_empty() || WITH_ROWS.contains(&name.as_str()),
         "{name} has no rows to choose from"
     );
     ensure!(
@@ -128,7 +130,7 @@ async fn main() -> anyhow::Result<()> {
         "idle" => idle::run(run).await?,
         "flights" => flights::run(run).await?,
         "reconcile" => reconcile::run(run).await?,
-        "consume" => consume::run(run).await?,
+        "consume" => consume::run(run, rows).await?,
         other => bail!("no benchmark {other:?}: there are {NAMES}"),
     };
     println!("{result}");
