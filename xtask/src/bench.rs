@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use anyhow::Result;
+use outbox_test_servers::isolation::isolate;
 
 use crate::cargo::{build, root, step};
 use crate::setup;
@@ -32,6 +33,6 @@ pub fn run(name: &str, rest: &[&str]) -> Result<bool> {
     let mut bench = Command::new(built.program("outbox-bench")?);
     step(
         &format!("bench {name}"),
-        bench.arg(name).args(rest).current_dir(root()),
+        isolate(&mut bench).arg(name).args(rest).current_dir(root()),
     )
 }

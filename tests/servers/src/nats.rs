@@ -1,6 +1,5 @@
 //! NATS with JetStream, built from its published sources: one server, or three.
 
-use std::path::PathBuf;
 use std::process::Command;
 
 use anyhow::{Context, Result};
@@ -34,6 +33,17 @@ pub fn start() -> Result<Server> {
 pub fn start_with(settings: &str) -> Result<Server> {
     let mut server = prepare(settings)?;
     server.spawn(command()?)?;
+    Ok(server)
+}
+
+/// Like [`start_with`], but compiled with optimization, as a release is. For benchmarks.
+///
+/// # Errors
+/// As [`start`].
+pub fn start_optimized(settings: &str) -> Result<Server> {
+    let mut server = prepare(settings)?;
+    // The last flag that matches a package applies.
+    server.spawn(built("nats-optimized", &["-gcflags=all=-dwarf=false"])?)?;
     Ok(server)
 }
 
@@ -125,16 +135,17 @@ fn configure(server: &Server, settings: &str) -> Result<()> {
 }
 
 fn command() -> Result<Command> {
-    let mut command = Command::new(program()?);
-    command.args(["-c", "nats.conf"]);
-    Ok(command)
+    built("nats", &[])
 }
 
-fn program() -> Result<PathBuf> {
-    let folder = keep("nats", versions::NATS, |folder| {
+/// Returns the server's command. It is built once into the directory `name`, with `flags` for Go.
+fn built(name: &str, flags: &[&str]) -> Result<Command> {
+    let folder = keep(name, versions::NATS, |folder| {
         let mut go = go("install")?;
-        go.arg(versions::NATS).env("GOBIN", folder);
+        go.args(flags).arg(versions::NATS).env("GOBIN", folder);
         run(&mut go, "build the NATS server", "install Go 1.26 or newer")
     });
-    Ok(folder.context("NATS cannot be had")?.join("nats-server"))
+    let mut command = Command::new(folder.context("NATS cannot be had")?.join("nats-server"));
+    command.args(["-c", "nats.conf"]);
+    Ok(command)
 }

@@ -1,213 +1,107 @@
-//! Each adapter at its real server, beside a bare loop of the client that it uses.
+//! The relay's drain from PostgreSQL into each broker, beside a bare loop of the adapter's client.
 //!
-//! A relay is limited by the slower of two: what its client can do, and what it reads itself, which a drain into
-//! the bundled log shows. All figures of a row are taken in turn, three times, and are medians.
-//! `cargo xtask bench adapters [NAME]…` measures some rows only.
+//! The sides alternate, and each figure is the median of three runs. Everything runs on one
+//! machine, so PostgreSQL competes for the CPU on the relay's side only. The columns that end in
+//! `_us` are CPU microseconds per message. The HTTP receiver runs in this process, so it counts as
+//! part of the client and of the relay.
+//!
+//! `cargo xtask bench adapters [ROW]… [details]` selects rows by the start of their names.
+//! `details` adds the adapter without a relay, the relay into the bundled log, a textbook relay,
+//! and latency.
 
 mod bare;
+mod meter;
 mod rows;
+mod stand;
 mod textbook;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use outbox_broker_adapters::connect;
-use outbox_broker_kit::testing::{batch, pending};
-use outbox_core::{Broker, Outcome, Pending};
 use serde_json::{Map, Value, json};
-use tokio::task::block_in_place;
 
 use crate::Run;
-use crate::drain::drain_into;
-use crate::latency::{Load, measure_into};
-use crate::load::{KEYS, Zipf, message};
 use crate::rig::Rig;
 use crate::stats::{median, round};
-use bare::Client;
-use rows::{Place, ROWS, Row};
+use rows::{ROWS, Row};
+use stand::{Stand, Step};
 
-const PAYLOAD: usize = 512;
 const ROUNDS: usize = 3;
-/// Messages of a full page of the relay.
-const PAGE: usize = 8_192;
-/// The textbook's relay is so much slower that it gets less to do.
-const TEXTBOOK_PART: u64 = 50;
-const LATENCY: Load = Load {
-    seconds: 10.0,
-    rate: 500.0,
-    payload: PAYLOAD,
-    rollback: 0.0,
-};
-const HEAD: &str = "\
-adapter           bare loop    adapter      relay   into log  of bare  of log  textbook   times  p50 ms  p99 ms  limit";
+const DETAILS: [Step; 4] = [Step::Adapter, Step::Log, Step::Textbook, Step::Latency];
+/// The figures of the table, with their decimal places. The JSON object also has the details.
+const COLUMNS: [(&str, usize); 8] = [
+    ("bare", 0),
+    ("relay", 0),
+    ("of_bare", 2),
+    ("bare_client_us", 1),
+    ("bare_broker_us", 1),
+    ("relay_us", 1),
+    ("broker_us", 1),
+    ("postgres_us", 1),
+];
 
-/// Runs the rows whose names begin as one of `named`, or all.
-pub async fn run(run: Run, named: &[String]) -> Result<Value> {
-    let is_named =
-        |row: &&Row| named.is_empty() || named.iter().any(|n| row.name.starts_with(&**n));
-    let rows: Vec<&Row> = ROWS.iter().filter(is_named).collect();
-    ensure!(
-        !rows.is_empty(),
-        "no row {named:?}: there are {:?}",
-        ROWS.iter().map(|row| row.name).collect::<Vec<_>>()
-    );
+/// The values of each figure, in the order of the rounds.
+type Rounds = BTreeMap<&'static str, Vec<f64>>;
+type Figures = BTreeMap<&'static str, f64>;
+
+/// Runs the rows that `words` select, or the default rows.
+pub async fn run(run: Run, words: &[String]) -> Result<Value> {
+    let (details, named): (Vec<_>, Vec<_>) = words.iter().partition(|word| *word == "details");
+    let rows = selected(&named)?;
+    let mut steps = vec![Step::Bare, Step::Relay];
+    if !details.is_empty() {
+        steps.extend(DETAILS);
+    }
     let rig = Rig::start().await?;
     let most = rows.iter().map(|row| row.messages).max();
-    rig.fill(run.size(most.unwrap_or_default()), PAYLOAD, 1)
-        .await?;
-    run.say(HEAD);
+    stand::fill(&rig, run.size(most.unwrap_or_default())).await?;
+    run.say(line("adapter", |name, _| name.to_owned()));
     let mut result = Map::new();
     result.insert("bench".to_owned(), json!("adapters"));
     for row in rows {
-        let figures = measured(run, &rig, row).await;
-        let figures = figures.with_context(|| format!("row {}", row.name))?;
-        run.say(line(row.name, &figures));
-        result.insert(row.name.replace('-', "_"), json!(figures));
+        let rounds = measured(run, &rig, row, steps.clone()).await;
+        let rounds = rounds.with_context(|| format!("row {}", row.name))?;
+        let figures = medians(&rounds);
+        run.say(line(row.name, |name, digits| {
+            format!("{:.digits$}", figures[name])
+        }));
+        let mut figures = json!(figures);
+        for side in ["bare", "relay"] {
+            figures[format!("runs_{side}")] = rounds[side].iter().map(|r| r.round()).collect();
+        }
+        result.insert(row.name.replace('-', "_"), figures);
     }
     Ok(Value::Object(result))
 }
 
-type Figures = BTreeMap<&'static str, f64>;
-
-/// What is measured in each round.
-#[derive(Clone, Copy, Debug)]
-enum Step {
-    Bare,
-    Adapter,
-    Relay,
-    Log,
-    Textbook,
-    Latency,
+fn selected(named: &[&String]) -> Result<Vec<&'static Row>> {
+    let is_selected = |row: &&Row| match named {
+        [] => row.is_default,
+        _ => named.iter().any(|name| row.name.starts_with(*name)),
+    };
+    let rows: Vec<_> = ROWS.iter().filter(is_selected).collect();
+    let names: Vec<_> = ROWS.iter().map(|row| row.name).collect();
+    ensure!(!rows.is_empty(), "no row {named:?}: there are {names:?}");
+    Ok(rows)
 }
 
-async fn measured(run: Run, rig: &Rig, row: &Row) -> Result<Figures> {
-    let place = block_in_place(row.start)?;
-    let client = match row.client {
-        Some(connect) => Some(connect(place.address.clone()).await?),
-        None => None,
-    };
-    let stand = Stand {
-        run,
-        rig,
-        row,
-        place,
-        client,
-    };
-    let mut steps = [
-        Step::Bare,
-        Step::Adapter,
-        Step::Relay,
-        Step::Log,
-        Step::Textbook,
-        Step::Latency,
-    ];
-    let mut rounds = BTreeMap::<_, Vec<f64>>::new();
-    for number in 0..ROUNDS {
-        for step in steps {
-            rig.settle_down().await?;
-            for (name, value) in stand.figures(step, number).await? {
+async fn measured(run: Run, rig: &Rig, row: &Row, mut steps: Vec<Step>) -> Result<Rounds> {
+    let stand = Stand::start(run, rig, row).await?;
+    let mut rounds = Rounds::new();
+    for _ in 0..ROUNDS {
+        for step in &steps {
+            for (name, value) in stand.figures(*step).await? {
                 rounds.entry(name).or_default().push(value);
             }
         }
-        // So that none always follows the same one.
+        // So that no step always follows the same one.
         steps.reverse();
     }
-    rig.forget_logs()?;
-    Ok(medians(&rounds))
+    Ok(rounds)
 }
 
-/// One row's server, and whoever is measured there.
-struct Stand<'a> {
-    run: Run,
-    rig: &'a Rig,
-    row: &'a Row,
-    place: Place,
-    client: Option<Box<dyn Client>>,
-}
-
-impl Stand<'_> {
-    async fn figures(&self, step: Step, round: usize) -> Result<Vec<(&'static str, f64)>> {
-        let count = self.run.size(self.row.messages);
-        let name = format!("{}-{step:?}-{round}", self.row.name).to_lowercase();
-        if let Some(client) = &self.client {
-            client.clear().await?;
-        }
-        Ok(match (step, &self.client) {
-            (Step::Bare, Some(client)) => {
-                vec![("bare", bare::rate(&**client, &messages(count)).await?)]
-            }
-            (Step::Adapter, _) => vec![("adapter", alone(self.broker().await?, count).await?)],
-            (Step::Relay, _) => {
-                let rate = drain_into(self.rig, &name, self.broker().await?, count);
-                vec![("relay", rate.await?)]
-            }
-            (Step::Log, _) => {
-                let rate = drain_into(self.rig, &name, self.rig.log()?, count);
-                vec![("log", rate.await?)]
-            }
-            (Step::Textbook, Some(client)) if self.row.textbook => {
-                let rate = textbook::rate(self.rig, &**client, count / TEXTBOOK_PART);
-                vec![("textbook", rate.await?)]
-            }
-            (Step::Latency, _) => {
-                let load = Load {
-                    seconds: LATENCY.seconds / if self.run.quick { 5.0 } else { 1.0 },
-                    ..LATENCY
-                };
-                let ready = async || Ok(());
-                let watched = measure_into(self.rig, &name, self.broker().await?, load, ready);
-                let (latency, ()) = watched.await?;
-                vec![("p50_ms", latency.p50), ("p99_ms", latency.p99)]
-            }
-            (Step::Bare | Step::Textbook, _) => Vec::new(),
-        })
-    }
-
-    async fn broker(&self) -> Result<Arc<dyn Broker>> {
-        Ok(connect(&self.place.address).await?)
-    }
-}
-
-/// Messages that no server has seen before.
-fn messages(count: u64) -> Vec<Pending> {
-    let mut zipf = Zipf::new(KEYS, 1);
-    let numbered = (1..=count as i64).map(|seq| {
-        let message = message(&mut zipf, PAYLOAD);
-        Pending {
-            payload: message.payload,
-            content_type: message.content_type.as_str().into(),
-            ..pending(seq, &message.topic, message.key.as_deref())
-        }
-    });
-    numbered.collect()
-}
-
-/// Messages a second of an adapter that always has the next page at hand.
-async fn alone(broker: Arc<dyn Broker>, count: u64) -> Result<f64> {
-    let messages = messages(count);
-    let pages = messages.chunks(PAGE);
-    let pages: Vec<_> = pages.map(|page| batch("alone", 1, page.to_vec())).collect();
-    let began = Instant::now();
-    for page in &pages {
-        let answer = broker.publish(page).await;
-        let unsent = answer.outcomes.iter();
-        let unsent = unsent.filter(|outcome| !matches!(outcome, Outcome::Sent { .. }));
-        let unsent: Vec<_> = unsent.collect();
-        ensure!(
-            unsent.is_empty(),
-            "{} messages were not sent: {:?}, {:?}",
-            unsent.len(),
-            unsent[0],
-            answer.stopped
-        );
-    }
-    Ok(count as f64 / began.elapsed().as_secs_f64())
-}
-
-/// The median of each figure, and of what the relay reaches in each round of what it is compared with.
-fn medians(rounds: &BTreeMap<&'static str, Vec<f64>>) -> Figures {
+/// Returns the median of each figure, and the relay's median relative to the others.
+fn medians(rounds: &Rounds) -> Figures {
     let mut figures: Figures = rounds
         .iter()
         .map(|(name, values)| (*name, round(median(values))))
@@ -217,41 +111,18 @@ fn medians(rounds: &BTreeMap<&'static str, Vec<f64>>) -> Figures {
         ("of_log", "log"),
         ("times_textbook", "textbook"),
     ] {
-        if let (Some(relay), Some(others)) = (rounds.get("relay"), rounds.get(other)) {
-            let ratios: Vec<f64> = relay.iter().zip(others).map(|(a, b)| a / b).collect();
-            figures.insert(name, round(median(&ratios)));
+        if let Some(other) = figures.get(other) {
+            figures.insert(name, round(figures["relay"] / other));
         }
     }
     figures
 }
 
-fn line(name: &str, figures: &Figures) -> String {
-    let shown = |name: &str, width: usize, digits: usize| match figures.get(name) {
-        Some(value) => format!("{value:width$.digits$}"),
-        None => format!("{:>width$}", "-"),
-    };
-    [
-        format!("{name:16}"),
-        shown("bare", 10, 0),
-        shown("adapter", 10, 0),
-        shown("relay", 10, 0),
-        shown("log", 10, 0),
-        shown("of_bare", 8, 2),
-        shown("of_log", 7, 2),
-        shown("textbook", 9, 0),
-        shown("times_textbook", 7, 1),
-        shown("p50_ms", 7, 1),
-        shown("p99_ms", 7, 1),
-        format!(" {}", limit(figures)),
-    ]
-    .join(" ")
-}
-
-/// Who would keep a perfect adapter from going faster.
-fn limit(figures: &Figures) -> &'static str {
-    match (figures.get("bare"), figures.get("log")) {
-        (Some(bare), Some(log)) if bare > log => "relay",
-        (Some(_), _) => "client",
-        (None, _) => "-",
-    }
+/// Returns a line of the table. `cell` gets each column's name and decimal places.
+fn line(label: &str, cell: impl Fn(&str, usize) -> String) -> String {
+    let cells = COLUMNS.map(|(name, digits)| {
+        let width = name.len().max(7);
+        format!("{:>width$}", cell(name, digits))
+    });
+    format!("{label:16} {}", cells.join("  "))
 }

@@ -4,10 +4,10 @@ use std::any::Any;
 
 use anyhow::Result;
 use futures_util::future::BoxFuture;
-use outbox_tests::servers::{Server, kafka, mosquitto, nats, rabbitmq, redis};
+use outbox_tests::servers::{Server, elasticmq, kafka, mosquitto, nats, rabbitmq, redis};
 use tokio::task::JoinSet;
 
-use super::bare::{Client, Http, Kafka, Mqtt, Nats, Rabbit, Redis};
+use super::bare::{Client, Http, Kafka, Mqtt, Nats, Rabbit, Redis, Sqs};
 
 /// An adapter, its server, and what it is compared with.
 pub struct Row {
@@ -15,11 +15,13 @@ pub struct Row {
     pub name: &'static str,
     /// Starts the server. It blocks.
     pub start: fn() -> Result<Place>,
-    /// Messages of one round: some seconds' worth.
+    /// The adapter's client by itself, which also creates the queue, stream or topic.
+    pub client: Connect,
+    /// Messages of one run: a few seconds' worth.
     pub messages: u64,
-    /// The adapter's client by itself, which also makes the place where the messages go.
-    pub client: Option<Connect>,
-    /// Whether the textbook's relay is measured too.
+    /// Whether it runs when no row is named.
+    pub is_default: bool,
+    /// Whether the details include the textbook's relay.
     pub textbook: bool,
 }
 
@@ -27,57 +29,89 @@ pub struct Row {
 pub struct Place {
     /// What a destination would say.
     pub address: String,
+    /// The server's process, unless it runs in this one.
+    pub pid: Option<u32>,
     _server: Box<dyn Any + Send>,
 }
 
 /// From a server's address to its client.
 pub type Connect = fn(String) -> BoxFuture<'static, Result<Box<dyn Client>>>;
 
-/// A row without comparisons. It is enough where a server makes queues or topics by itself.
-const fn row(name: &'static str, start: fn() -> Result<Place>) -> Row {
-    Row {
-        name,
-        start,
-        messages: 100_000,
-        client: None,
-        textbook: false,
-    }
-}
-
 /// All rows, in the order of the table.
 pub const ROWS: &[Row] = &[
     Row {
+        name: "kafka",
+        start: start_kafka,
+        client: |url| Box::pin(Kafka::connect(url)),
         messages: 300_000,
-        client: Some(|url| Box::pin(Kafka::connect(url))),
+        is_default: false,
         textbook: true,
-        ..row("kafka", start_kafka)
     },
     Row {
-        client: Some(|url| Box::pin(Rabbit::connect(url, "classic"))),
-        ..row("rabbitmq-classic", || place(rabbitmq::start(), ""))
+        name: "rabbitmq-classic",
+        start: || place(rabbitmq::start(), ""),
+        client: |url| Box::pin(Rabbit::connect(url, "classic")),
+        messages: 50_000,
+        is_default: false,
+        textbook: false,
     },
     Row {
-        client: Some(|url| Box::pin(Rabbit::connect(url, "quorum"))),
-        ..row("rabbitmq-quorum", || place(rabbitmq::start(), ""))
+        name: "rabbitmq-quorum",
+        start: || place(rabbitmq::start(), ""),
+        client: |url| Box::pin(Rabbit::connect(url, "quorum")),
+        messages: 50_000,
+        is_default: true,
+        textbook: false,
     },
     Row {
-        client: Some(|url| Box::pin(Nats::connect(url))),
+        name: "nats-fsync",
+        start: || start_nats("always"),
+        client: |url| Box::pin(Nats::connect(url)),
+        messages: 6_000,
+        is_default: true,
         textbook: true,
-        ..row("nats", start_nats)
+    },
+    // With its default the server is much faster, which leaves the relay less room.
+    Row {
+        name: "nats-default",
+        start: || start_nats("2m"),
+        client: |url| Box::pin(Nats::connect(url)),
+        messages: 120_000,
+        is_default: true,
+        textbook: false,
     },
     Row {
-        client: Some(|url| Box::pin(Redis::connect(url))),
-        ..row("redis", || place(redis::start(), ""))
+        name: "redis",
+        start: || place(redis::start(), ""),
+        client: |url| Box::pin(Redis::connect(url)),
+        messages: 100_000,
+        is_default: true,
+        textbook: false,
     },
     Row {
-        client: Some(|url| Box::pin(Mqtt::connect(url))),
+        name: "sqs-emulator",
+        start: start_elasticmq,
+        client: |url| Box::pin(Sqs::connect(url)),
+        messages: 2_000,
+        is_default: true,
+        textbook: false,
+    },
+    Row {
+        name: "mqtt",
         // Nobody subscribes: the server only reads.
-        ..row("mqtt", || place(mosquitto::start(), "?no_subscriber=drop"))
+        start: || place(mosquitto::start(), "?no_subscriber=drop"),
+        client: |url| Box::pin(Mqtt::connect(url)),
+        messages: 100_000,
+        is_default: false,
+        textbook: false,
     },
     Row {
-        client: Some(|url| Box::pin(Http::connect(url))),
-        messages: 30_000,
-        ..row("http", start_receiver)
+        name: "http",
+        start: start_receiver,
+        client: |url| Box::pin(Http::connect(url)),
+        messages: 70_000,
+        is_default: true,
+        textbook: false,
     },
 ];
 
@@ -85,6 +119,7 @@ fn place(server: Result<Server>, options: &str) -> Result<Place> {
     let server = server?;
     Ok(Place {
         address: format!("{}{options}", server.url()),
+        pid: server.pid(),
         _server: Box::new(server),
     })
 }
@@ -96,10 +131,20 @@ fn start_kafka() -> Result<Place> {
     place(kafka::start_on(1, &settings), "")
 }
 
-/// It answers when a message is on the disk.
-fn start_nats() -> Result<Place> {
-    let settings = "jetstream { store_dir: data, max_file: 16G, sync_interval: always }\n";
-    place(nats::start_with(settings), "")
+/// With `always` it acknowledges a message when that is on the disk.
+fn start_nats(sync_interval: &str) -> Result<Place> {
+    let settings = format!(
+        "jetstream {{ store_dir: data, max_file: 16G, sync_interval: \"{sync_interval}\" }}\n"
+    );
+    place(nats::start_optimized(&settings), "")
+}
+
+/// ElasticMQ emulates SQS and accepts any credentials. Its rate says nothing about Amazon's.
+fn start_elasticmq() -> Result<Place> {
+    let mut place = place(elasticmq::start(), "")?;
+    let endpoint = place.address;
+    place.address = format!("sqs://KEY:secret@eu-central-1/bench.fifo?endpoint={endpoint}");
+    Ok(place)
 }
 
 /// A receiver in this process that takes everything.
@@ -113,6 +158,7 @@ fn start_receiver() -> Result<Place> {
     server.spawn(async { axum::serve(listener, taken).await });
     Ok(Place {
         address: format!("http://{address}/{{topic}}?allow_private=true&concurrency=100"),
+        pid: None,
         _server: Box::new(server),
     })
 }

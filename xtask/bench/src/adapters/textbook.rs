@@ -52,7 +52,7 @@ async fn batch(connection: &mut PgConnection, client: &dyn Client) -> Result<u64
             ..pending(row.get("id"), TOPIC, row.get("key"))
         };
         let envelope = Envelope::of(&message, Format::Binary, client.prefix());
-        client.send(&message, &envelope).await?;
+        client.send(&[(&message, envelope)]).await?;
         ids.push(message.seq);
     }
     sqlx::query("update textbook set sent = true where id = any($1)")

@@ -4,14 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use async_trait::async_trait;
-use outbox_broker_kit::Envelope;
-use outbox_core::Pending;
 use rdkafka::ClientConfig;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{FutureProducer, FutureRecord};
 
-use super::Client;
+use super::{Client, Wrapped};
 use crate::load::TOPIC;
 
 /// Partitions of the topic.
@@ -48,11 +46,8 @@ impl Client for Kafka {
         10_000
     }
 
-    fn keeps_order(&self) -> bool {
-        true
-    }
-
-    async fn send(&self, message: &Pending, envelope: &Envelope<'_>) -> Result<()> {
+    async fn send(&self, messages: &[Wrapped<'_>]) -> Result<()> {
+        let (message, envelope) = &messages[0];
         let mut headers = OwnedHeaders::new_with_capacity(envelope.headers.len() + 1);
         let named = envelope.headers.iter();
         let named = named.map(|(name, value)| (name.as_ref(), value.as_ref()));

@@ -1,5 +1,7 @@
-//! The clients that the adapters use, by themselves: as many messages under way as each of them likes best,
-//! with the adapters' headers, the same acknowledgements and the same order: those of a key one after the other.
+//! The adapters' clients by themselves, with the same headers and acknowledgements.
+//!
+//! A bare loop has every advantage: its messages and their attributes are in memory before the
+//! clock starts, its window never drains, and it does not track the order of keys.
 
 mod http;
 mod kafka;
@@ -7,16 +9,14 @@ mod mqtt;
 mod nats;
 mod rabbitmq;
 mod redis;
-
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::time::Instant;
+mod sqs;
 
 use anyhow::Result;
 use async_trait::async_trait;
-use futures_util::future::try_join_all;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use outbox_broker_kit::{Envelope, Format};
 use outbox_core::Pending;
+use tokio::task::coop::unconstrained;
 
 pub use http::Http;
 pub use kafka::Kafka;
@@ -24,6 +24,12 @@ pub use mqtt::Mqtt;
 pub use nats::Nats;
 pub use rabbitmq::Rabbit;
 pub use redis::Redis;
+pub use sqs::Sqs;
+
+use super::meter::{Meter, Usage};
+
+/// A message with its headers.
+pub type Wrapped<'a> = (&'a Pending, Envelope<'a>);
 
 /// A client that somebody uses without an adapter.
 #[async_trait]
@@ -31,49 +37,38 @@ pub trait Client: Send + Sync {
     /// What the adapter puts before the names of attributes.
     fn prefix(&self) -> &'static str;
 
-    /// Messages under way: more make it no faster.
+    /// Requests in flight: more make it no faster.
     fn width(&self) -> usize;
 
-    /// Whether messages of a key that are under way together stay in order.
-    fn keeps_order(&self) -> bool {
-        false
+    /// Messages per request.
+    fn group(&self) -> usize {
+        1
     }
 
-    /// Sends a message, and waits until it is stored.
-    async fn send(&self, message: &Pending, envelope: &Envelope<'_>) -> Result<()>;
+    /// Sends one request, and waits until its messages are stored.
+    async fn send(&self, messages: &[Wrapped<'_>]) -> Result<()>;
 
-    /// Forgets what was sent before, where the server is slower for it.
+    /// Deletes what was sent before, so that each run finds the same server.
     async fn clear(&self) -> Result<()> {
         Ok(())
     }
 }
 
-/// Messages a second. What goes into them is made before the clock runs.
-pub async fn rate(client: &dyn Client, messages: &[Pending]) -> Result<f64> {
-    let envelope = |message| Envelope::of(message, Format::Binary, client.prefix());
-    let envelopes: Vec<_> = messages.iter().map(envelope).collect();
-    let all = messages.iter().zip(&envelopes);
-    let send = |(message, envelope)| client.send(message, envelope);
-    let began = Instant::now();
-    if client.keeps_order() {
-        let sending = stream::iter(all).map(send);
-        let sent = sending.buffer_unordered(client.width());
-        sent.try_collect::<()>().await?;
-    } else {
-        let mut lanes = vec![Vec::new(); client.width()];
-        for (message, envelope) in all {
-            let mut hasher = DefaultHasher::new();
-            message.key.hash(&mut hasher);
-            let lane = hasher.finish() % lanes.len() as u64;
-            lanes[lane as usize].push((message, envelope));
-        }
-        let sending = lanes.into_iter().map(async |lane| {
-            for next in lane {
-                send(next).await?;
-            }
-            anyhow::Ok(())
-        });
-        try_join_all(sending).await?;
+/// Sends `messages` as fast as `client` can.
+pub async fn run(client: &dyn Client, messages: &[Pending], meter: &Meter) -> Result<Usage> {
+    let wrap = |message| {
+        (
+            message,
+            Envelope::of(message, Format::Binary, client.prefix()),
+        )
+    };
+    let wrapped: Vec<_> = messages.iter().map(wrap).collect();
+    let requests = stream::iter(wrapped.chunks(client.group())).map(|request| client.send(request));
+    let mut responses = requests.buffer_unordered(client.width());
+    let start = meter.read();
+    // Tokio's task budget would have the whole window polled in vain, again and again.
+    while let Some(response) = unconstrained(responses.next()).await {
+        response?;
     }
-    Ok(messages.len() as f64 / began.elapsed().as_secs_f64())
+    Ok(meter.usage_since(&start, messages.len() as u64))
 }

@@ -2,14 +2,13 @@
 
 use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
-use outbox_broker_kit::{Address, Envelope};
-use outbox_core::Pending;
+use outbox_broker_kit::Address;
 use rumqttc::{
     AsyncClient, MqttOptions, PubAckReason, PublishOptions, PublishProperties, PublishResult, QoS,
 };
 use tokio::task::JoinSet;
 
-use super::Client;
+use super::{Client, Wrapped};
 use crate::load::TOPIC;
 
 const WIDTH: u16 = 1_000;
@@ -52,7 +51,8 @@ impl Client for Mqtt {
         WIDTH.into()
     }
 
-    async fn send(&self, _: &Pending, envelope: &Envelope<'_>) -> Result<()> {
+    async fn send(&self, messages: &[Wrapped<'_>]) -> Result<()> {
+        let (_, envelope) = &messages[0];
         let headers = envelope.headers.iter();
         let headers = headers.map(|(name, value)| (name.to_string(), value.to_string()));
         let properties = PublishProperties {

@@ -2,20 +2,18 @@
 
 use anyhow::{Context as _, Result};
 use async_nats::ConnectOptions;
-use async_nats::jetstream::stream::{Config, Stream};
+use async_nats::jetstream::stream::Config;
 use async_nats::jetstream::{self, Context};
 use async_trait::async_trait;
-use outbox_broker_kit::{Address, Envelope};
-use outbox_core::Pending;
+use outbox_broker_kit::Address;
 
-use super::Client;
+use super::{Client, Wrapped};
 use crate::load::TOPIC;
 
+const STREAM: &str = "bench";
+
 /// async-nats, at JetStream.
-pub struct Nats {
-    context: Context,
-    stream: Stream,
-}
+pub struct Nats(Context);
 
 impl Nats {
     pub async fn connect(url: String) -> Result<Box<dyn Client>> {
@@ -25,13 +23,19 @@ impl Nats {
         let options = ConnectOptions::with_user_and_password(login.user.clone(), password);
         let host = address.hosts().first().context("a server")?;
         let context = jetstream::new(options.connect(host.with_port(4222)).await?);
+        let nats = Self(context);
+        nats.create().await?;
+        Ok(Box::new(nats))
+    }
+
+    async fn create(&self) -> Result<()> {
         let config = Config {
-            name: "bench".to_owned(),
+            name: STREAM.to_owned(),
             subjects: vec![TOPIC.to_owned()],
             ..Config::default()
         };
-        let stream = context.create_stream(config).await?;
-        Ok(Box::new(Self { context, stream }))
+        self.0.create_stream(config).await?;
+        Ok(())
     }
 }
 
@@ -42,24 +46,27 @@ impl Client for Nats {
     }
 
     fn width(&self) -> usize {
-        1_000
+        3_000
     }
 
-    async fn send(&self, message: &Pending, envelope: &Envelope<'_>) -> Result<()> {
+    async fn send(&self, messages: &[Wrapped<'_>]) -> Result<()> {
+        let (message, envelope) = &messages[0];
         let mut headers = async_nats::HeaderMap::new();
         for (name, value) in &envelope.headers {
             headers.insert(name.as_ref(), value.as_ref());
         }
         headers.insert("content-type", envelope.content_type);
-        headers.insert("Nats-Msg-Id", &*message.id.to_string());
+        let id = format!("{}:{}:relay-00:{TOPIC}", message.id, message.seq);
+        headers.insert("Nats-Msg-Id", id);
         let payload = envelope.payload.clone();
-        let sent = self.context.publish_with_headers(TOPIC, headers, payload);
+        let sent = self.0.publish_with_headers(TOPIC, headers, payload);
         sent.await?.await?;
         Ok(())
     }
 
     async fn clear(&self) -> Result<()> {
-        self.stream.purge().await?;
-        Ok(())
+        // A purge would keep the IDs by which the stream drops duplicates.
+        self.0.delete_stream(STREAM).await?;
+        self.create().await
     }
 }

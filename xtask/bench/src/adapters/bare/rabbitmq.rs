@@ -6,11 +6,9 @@ use lapin::options::{
     BasicPublishOptions, ConfirmSelectOptions, QueueDeclareOptions, QueuePurgeOptions,
 };
 use lapin::types::{AMQPValue, FieldTable};
-use lapin::{BasicProperties, Channel, Connection, ConnectionProperties};
-use outbox_broker_kit::Envelope;
-use outbox_core::Pending;
+use lapin::{BasicProperties, Channel, Confirmation, Connection, ConnectionProperties};
 
-use super::Client;
+use super::{Client, Wrapped};
 use crate::load::TOPIC;
 
 /// lapin, with confirmations.
@@ -50,7 +48,8 @@ impl Client for Rabbit {
         1_000
     }
 
-    async fn send(&self, message: &Pending, envelope: &Envelope<'_>) -> Result<()> {
+    async fn send(&self, messages: &[Wrapped<'_>]) -> Result<()> {
+        let (message, envelope) = &messages[0];
         let mut headers = FieldTable::default();
         for (name, value) in &envelope.headers {
             let value = AMQPValue::LongString(value.as_ref().into());
@@ -60,6 +59,7 @@ impl Client for Rabbit {
             .with_content_type(envelope.content_type.into())
             .with_message_id(message.id.to_string().into())
             .with_type(TOPIC.into())
+            .with_timestamp(message.created_at.timestamp().try_into()?)
             .with_delivery_mode(2)
             .with_headers(headers);
         let mandatory = BasicPublishOptions {
@@ -71,7 +71,10 @@ impl Client for Rabbit {
             self.channel
                 .basic_publish("".into(), TOPIC.into(), mandatory, payload, properties);
         let confirmation = sent.await?.await?;
-        ensure!(confirmation.is_ack(), "not stored: {confirmation:?}");
+        ensure!(
+            matches!(confirmation, Confirmation::Ack(None)),
+            "not stored: {confirmation:?}"
+        );
         Ok(())
     }
 

@@ -2,15 +2,13 @@
 
 use anyhow::Result;
 use async_trait::async_trait;
-use outbox_broker_kit::Envelope;
-use outbox_core::Pending;
 use redis::AsyncConnectionConfig;
 use redis::aio::MultiplexedConnection;
 
-use super::Client;
+use super::{Client, Wrapped};
 use crate::load::TOPIC;
 
-/// redis, over one connection.
+/// redis, with pipelines over one connection.
 pub struct Redis(MultiplexedConnection);
 
 impl Redis {
@@ -31,18 +29,26 @@ impl Client for Redis {
     }
 
     fn width(&self) -> usize {
-        1_000
+        4
     }
 
-    async fn send(&self, _: &Pending, envelope: &Envelope<'_>) -> Result<()> {
-        let mut add = redis::cmd("XADD");
-        add.arg(TOPIC).arg("*");
-        add.arg("payload").arg(&envelope.payload[..]);
-        add.arg("content-type").arg(envelope.content_type);
-        for (name, value) in &envelope.headers {
-            add.arg(name.as_ref()).arg(value.as_ref());
+    fn group(&self) -> usize {
+        500
+    }
+
+    async fn send(&self, messages: &[Wrapped<'_>]) -> Result<()> {
+        let mut pipeline = redis::Pipeline::with_capacity(messages.len());
+        for (_, envelope) in messages {
+            let mut add = redis::Cmd::with_capacity(24, envelope.payload.len() + 256);
+            add.arg("XADD").arg(TOPIC).arg("*");
+            add.arg("payload").arg(&envelope.payload[..]);
+            add.arg("content-type").arg(envelope.content_type);
+            for (name, value) in &envelope.headers {
+                add.arg(name.as_ref()).arg(value.as_ref());
+            }
+            pipeline.add_command(add);
         }
-        Ok(add.query_async(&mut self.0.clone()).await?)
+        Ok(pipeline.exec_async(&mut self.0.clone()).await?)
     }
 
     async fn clear(&self) -> Result<()> {
