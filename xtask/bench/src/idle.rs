@@ -85,7 +85,7 @@ async fn floor(run: Run, rig: &Rig) -> anyhow::Result<Idle> {
 
 /// What is used for a while.
 pub async fn watch(run: Run, rig: &Rig, what: &str) -> anyhow::Result<Idle> {
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    tokio::time::sleep(Duration::from_secs(4)).await;
     let before = reading(rig).await?;
     tokio::time::sleep(Duration::from_secs(run.size(60))).await;
     let after = reading(rig).await?;
