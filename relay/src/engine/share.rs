@@ -123,6 +123,10 @@ impl Share {
             self.per_row = spent.time / rows as u32;
             self.rows_max = rows * GROWTH_MAX;
         }
+        // Turns stay that small until the unit has caught up.
+        if rows <= ROWS_MIN && self.unit < Some(spent.time) {
+            self.rows_max = ROWS_MIN;
+        }
         self.is_failing = spent.failed > spent.sent;
         let pause = (spent.time * PAUSE_FACTOR).min(match spent.overlapped {
             true => OVERLAPPING_PAUSE_MAX,
