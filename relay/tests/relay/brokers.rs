@@ -72,7 +72,10 @@ async fn while_one_partition_is_away_for_an_hour_the_others_go_at_full_speed_and
         true => Fate::Held,
         false => Fate::Accept,
     });
-    let relay = bed.start("a");
+    // The traffic never stops, and an hour at the default interval has millions of polls.
+    let mut options = bed.options("a");
+    options.poll_busy = options.poll_idle;
+    let relay = bed.start_with(options);
     let mut others = 0;
     // 30 a second, for an hour.
     for second in 0..3_600 {
