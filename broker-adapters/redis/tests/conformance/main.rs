@@ -4,6 +4,9 @@ mod stand;
 #[path = "../support/mod.rs"]
 mod support;
 
+use outbox_broker_kit::conformance::{Stand, cases, consuming};
+use tokio_util::sync::CancellationToken;
+
 outbox_broker_kit::conformance! {
     stand::RedisStand {
         bytes_headers_and_id_arrive_unchanged,
@@ -39,6 +42,20 @@ outbox_broker_kit::conformance! {
         a_repeated_message_is_stored_once: "a stream does not know a message again",
         an_older_epoch_is_shut_out: "a stream does not know who publishes",
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_process_keeps_the_order() {
+    const COUNT: usize = 3_000;
+    let stand = stand::RedisStand::start().await;
+    let topic = cases::created(&stand, "ordered").await;
+    consuming::publish(&stand, &topic, 1..=COUNT).await;
+    let (inbox, stop) = (consuming::Inbox::new(), CancellationToken::new());
+    let consumer = consuming::consume(&stand, &topic, &inbox, &stop).await;
+    consuming::applied(&inbox, COUNT).await;
+    stop.cancel();
+    consumer.await.expect("no panic").expect("it stops");
+    consuming::expect_order(&inbox);
 }
 
 #[test]

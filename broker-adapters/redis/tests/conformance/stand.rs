@@ -21,6 +21,9 @@ pub struct RedisStand {
 
 #[async_trait]
 impl Stand for RedisStand {
+    /// The processes of a group read at the same time. `one_process_keeps_the_order` covers one.
+    const CONSUMED_IN_ORDER: bool = false;
+
     async fn start() -> Self {
         let server = tokio::task::spawn_blocking(redis_server::start).await;
         let server = server.expect("no panic").expect("Redis starts");
