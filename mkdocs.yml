@@ -56,6 +56,7 @@ nav:
       - operations/backups.md
       - operations/retention.md
       - operations/reconcile.md
+      - operations/sizing.md
   - Brokers:
       - brokers/README.md
       - brokers/kafka.md
@@ -83,6 +84,7 @@ nav:
       - reference/telemetry.md
       - reference/files.md
       - reference/glossary.md
+      - benchmarks.md
   - Internals:
       - internals/delivery.md
       - internals/gaps.md

@@ -53,10 +53,9 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
                                          real servers to try the relay against, until Ctrl-C
        cargo xtask fuzz [TARGET] [--seconds N]
                                          hostile bytes for each fuzz target, 60 s unless told
-       cargo xtask bench NAME [--json]   drain, latency, write-cost, held-xmin, gaps, idle,
-                                         failing-keys, backlog,
-                                         flights, reconcile or consume [--messages N], adapters
-                                         or broker (and which rows of the last three)
+       cargo xtask bench NAME [--json]   drain, latency, write-cost, held-xmin, gaps, idle, flights,
+                                         failing-keys, backlog, reconcile, or consume, adapters or
+                                         broker with the rows to run
        cargo xtask bench debezium [ROW]... [--ours] [--binary FILE] [--runs N]
                                          beside Debezium: drain, exactly-once, latency, write, idle
        cargo xtask bench destinations [ROW]...
