@@ -71,7 +71,7 @@ impl<I: Inbox> Applier<I> {
             }
         };
         let ids: Vec<Uuid> = items.iter().map(|item| item.id).collect();
-        let accepting = self.inbox.accept_at_start(&mut tx, &self.consumer, &ids);
+        let accepting = self.inbox.accept_many(&mut tx, &self.consumer, &ids);
         let accepted = self.in_time("accept", accepting).await?;
         if accepted.len() != ids.len() {
             // A record without an answer is not a duplicate: it would be skipped.

@@ -231,17 +231,6 @@ pub trait Inbox: Send + Sync + 'static {
         Ok(accepted)
     }
 
-    /// [`Inbox::accept_many`] for a transaction in which nothing has been done yet. The inbox may
-    /// roll it back and begin it again, so it can try a faster way that fails on a duplicate.
-    async fn accept_at_start(
-        &self,
-        tx: &mut Self::Tx,
-        consumer: &str,
-        ids: &[Uuid],
-    ) -> Result<Vec<bool>, InboxError> {
-        self.accept_many(tx, consumer, ids).await
-    }
-
     /// Keeps a record that no handler could apply, with the reason, for an operator.
     async fn dead_letter(
         &self,

@@ -3,8 +3,7 @@
 //! Everything happens in the consumer's transaction, which is READ COMMITTED: an `accept` that
 //! meets a concurrent transaction with the same id waits for it, and then sees what it did.
 
-mod batch;
-
+use std::collections::HashSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -17,7 +16,6 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row, SqlSafeStr, SqlStr, Transaction};
 use uuid::Uuid;
 
-use self::batch::{ACCEPT_MANY, INSERT_MANY, Streak};
 use crate::charset::{Charset, truncated};
 use crate::inbox_pool::{self, OwnTx};
 use crate::lock_wait::{LockWait, is_lock_timeout};
@@ -29,6 +27,13 @@ const PRUNE_ROWS: i64 = 10_000;
 
 /// How often [`PostgresInbox::migrate`] starts again because others make the same tables.
 const RACES_MAX: u32 = 50;
+
+/// Ids in a fixed order, so that two transactions with the same ids wait for each other instead of
+/// deadlocking. The conflict of an id that stands there twice is with the row just inserted.
+const ACCEPT_MANY: &str = "insert into {schema}.inbox (consumer, message_id)
+     select $1, id from unnest($2::uuid[]) as ids (id) order by id
+     on conflict on constraint inbox_pkey do nothing
+     returning message_id";
 
 /// How long [`PostgresInbox::migrate`] retries its locks.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -87,7 +92,6 @@ pub struct PostgresInbox {
     store: Option<Pool>,
     /// The database was unavailable since the pool's idle connections were last tested.
     suspect: Arc<AtomicBool>,
-    streak: Arc<Streak>,
 }
 
 /// The statements, with the schema's name in them.
@@ -96,7 +100,6 @@ struct Statements {
     schema: String,
     accept: SqlStr,
     accept_many: SqlStr,
-    insert_many: SqlStr,
     dead_letter: SqlStr,
     prune: SqlStr,
 }
@@ -117,7 +120,6 @@ impl PostgresInbox {
             schema: schema.to_owned(),
             accept: sql(ACCEPT),
             accept_many: sql(ACCEPT_MANY),
-            insert_many: sql(INSERT_MANY),
             dead_letter: sql(DEAD_LETTER),
             prune: sql(PRUNE),
         });
@@ -127,7 +129,6 @@ impl PostgresInbox {
             stateless: Arc::default(),
             store: None,
             suspect: Arc::default(),
-            streak: Arc::default(),
         }
     }
 
@@ -318,19 +319,21 @@ impl Inbox for PostgresInbox {
         consumer: &str,
         ids: &[Uuid],
     ) -> Result<Vec<bool>, InboxError> {
-        match ids {
-            [id] => Ok(vec![self.accept(tx, consumer, *id).await?]),
-            _ => self.insert_new(tx, consumer, ids).await,
+        if let [id] = ids {
+            return Ok(vec![self.accept(tx, consumer, *id).await?]);
         }
-    }
-
-    async fn accept_at_start(
-        &self,
-        tx: &mut Self::Tx,
-        consumer: &str,
-        ids: &[Uuid],
-    ) -> Result<Vec<bool>, InboxError> {
-        self.accept_optimistically(tx, consumer, ids).await
+        self.detect_pooler(tx).await?;
+        let rows = self
+            .query(&self.sql.accept_many)
+            .bind(consumer)
+            .bind(ids)
+            .fetch_all(&mut **tx)
+            .await
+            .map_err(|error| self.noted(error))?;
+        let accepted: Result<HashSet<Uuid>, _> = rows.iter().map(|row| row.try_get(0)).collect();
+        let mut accepted = accepted.map_err(failed)?;
+        // Taken out at its first place, an id that stands there twice is not found again.
+        Ok(ids.iter().map(|id| accepted.remove(id)).collect())
     }
 
     async fn dead_letter(

@@ -147,65 +147,6 @@ async fn accept_all(inbox: PostgresInbox, ids: Vec<Uuid>) -> usize {
     accepted.into_iter().filter(|&yes| yes).count()
 }
 
-fn new_ids(count: usize) -> Vec<Uuid> {
-    (0..count).map(|_| Uuid::now_v7()).collect()
-}
-
-/// Accepts so many new ids that the next batch is tried with a plain `INSERT`.
-async fn accept_a_streak(inbox: &PostgresInbox) {
-    let (mut tx, ids) = (inbox.begin().await.expect("begun"), new_ids(10_000));
-    let accepted = inbox.accept_at_start(&mut tx, "streak", &ids).await;
-    assert!(!accepted.expect("accepted").contains(&false));
-    inbox.commit(tx).await.expect("committed");
-}
-
-/// Accepts and commits `ids`. Returns the positions of the duplicates, and whether the transaction
-/// was restarted.
-async fn duplicates_in(inbox: PostgresInbox, ids: Vec<Uuid>) -> (Vec<usize>, bool) {
-    let mut tx = inbox.begin().await.expect("begun");
-    let mark = "set local application_name = 'first'";
-    tx.execute(mark).await.expect("set");
-    let accepted = inbox.accept_at_start(&mut tx, "billing", &ids).await;
-    let accepted = accepted.expect("accepted");
-    let mark = tx.fetch_one("show application_name").await.expect("shown");
-    let wrote = "select pg_current_xact_id_if_assigned() is not null";
-    let wrote: bool = tx.fetch_one(wrote).await.expect("asked").get(0);
-    assert!(wrote, "the ids are part of the open transaction");
-    inbox.commit(tx).await.expect("committed");
-    let duplicates = (0..ids.len()).filter(|&at| !accepted[at]).collect();
-    (duplicates, mark.get::<&str, _>(0) != "first")
-}
-
-#[tokio::test]
-async fn a_duplicate_after_many_new_ids_restarts_one_transaction() {
-    let (db, inbox) = fresh().await;
-    let accept = |ids: &[Uuid]| duplicates_in(inbox.clone(), ids.to_vec());
-    let ids = new_ids(300);
-    accept_a_streak(&inbox).await;
-    assert_eq!(accept(&ids[..100]).await, (vec![], false));
-    assert_eq!(accept(&ids[98..150]).await, (vec![0, 1], true));
-    assert_eq!(accept(&ids[149..200]).await, (vec![0], false));
-    accept_a_streak(&inbox).await;
-    let repeated = [&ids[200..], &ids[200..201]].concat();
-    assert_eq!(accept(&repeated).await, (vec![100], true));
-    let count = "select count(*) from outbox.inbox where consumer = 'billing'";
-    assert_eq!(number(db.pool(), count).await, 300);
-}
-
-#[tokio::test]
-async fn a_batch_after_many_new_ids_waits_for_a_concurrent_duplicate() {
-    let (db, inbox) = fresh().await;
-    accept_a_streak(&inbox).await;
-    let ids = new_ids(100);
-    let mut first = inbox.begin().await.expect("begun");
-    let accepted = inbox.accept(&mut first, "billing", ids[7]).await;
-    assert!(accepted.expect("accepted"));
-    let second = tokio::spawn(duplicates_in(inbox.clone(), ids));
-    someone_waits(db.pool()).await;
-    inbox.commit(first).await.expect("committed");
-    assert_eq!(second.await.expect("no panic"), (vec![7], true));
-}
-
 #[tokio::test]
 async fn a_transaction_with_a_swallowed_error_is_not_reported_as_committed() {
     let (db, inbox) = fresh().await;
