@@ -258,7 +258,7 @@ impl Pace {
         self.poll_within(Duration::ZERO);
     }
 
-    /// Somebody says that there is something.
+    /// Handles a wake-up notification: a message may have been committed.
     pub(crate) fn rung(&self) {
         self.polls.reschedule(Schedule::restart);
     }
