@@ -1,25 +1,24 @@
-//! The report as one page that needs nothing else: to be kept, or handed to somebody.
+//! The report as one self-contained HTML page, without scripts or external assets.
 
-use std::fmt::Write as _;
+mod chart;
+#[cfg(test)]
+mod tests;
+
 use std::path::Path;
 
-use outbox_reconcile::{LedgerReport, Report, Slice, Verdict};
+use outbox_reconcile::{LedgerReport, Report, Verdict};
 
 use super::told::time;
 use super::verdict;
 use crate::exit::{Exit, Problem};
-use crate::output::thousands;
+use crate::output::{line, thousands};
 
-/// The plot, in its own units.
-const WIDTH: f64 = 900.0;
-const HEIGHT: f64 = 160.0;
+const STYLE: &str = include_str!("html/style.css");
 
-const STYLE: &str = "body{font:15px/1.5 system-ui,sans-serif;max-width:60rem;margin:2rem auto;padding:0 1rem}\
-     table{border-collapse:collapse}th,td{padding:.25rem .8rem;text-align:right;border-bottom:1px solid #ccc}\
-     th:first-child,td:first-child{text-align:left}code{font-size:90%}svg{width:100%;height:auto}\
-     .well{color:#176639}.ill{color:#a11}";
+/// Counts that make the verdict `failed` when they are above 0.
+const PROBLEMS: [&str; 3] = ["missing", "unexpected", "dead"];
 
-/// Writes the page, in place of whatever was there.
+/// Writes the page, replacing an existing file.
 pub(super) fn write(path: &Path, report: &Report, strict: bool) -> Result<(), Problem> {
     std::fs::write(path, page(report, strict)).map_err(|error| {
         let text = format!("write the report to {}: {error}", path.display());
@@ -28,157 +27,169 @@ pub(super) fn write(path: &Path, report: &Report, strict: bool) -> Result<(), Pr
 }
 
 fn page(report: &Report, strict: bool) -> String {
-    let destination = escaped(&report.destination);
-    let (since, until) = (time(report.since), time(report.until));
-    let class = match verdict::of(report, strict) {
-        Verdict::Well => "well",
-        Verdict::Ill | Verdict::Unknown => "ill",
-    };
-    let verdict = escaped(&verdict::text(report, strict));
-    let outbox = report.outbox.counts();
+    let title = format!("Reconciliation of {}", escaped(&report.destination));
+    let word = verdict::word(verdict::of(report, strict));
     let mut page = format!(
-        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\"><title>Reconciliation of \
-         {destination}</title><style>{STYLE}</style><h1>Reconciliation of \
-         {destination}</h1><p>Messages created from {since} to {until}. Messages sent after {} \
-         may still be under way.</p><p \
-         class=\"{class}\"><strong>{verdict}</strong></p><h2>Committed</h2><table>{}{}</table>",
+        "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">\
+         <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\
+         <meta http-equiv=\"Content-Security-Policy\" \
+         content=\"default-src 'none'; style-src 'unsafe-inline'\">\
+         <title>{title}: {word}</title><style>{STYLE}</style><main><h1>{title}</h1>\
+         <p class=\"muted\">Messages created from {} to {}. Messages sent after {} may still be \
+         under way.</p>",
+        time(report.since),
+        time(report.until),
         time(report.settled_until),
-        counts_head(&outbox),
-        row("outbox", &outbox),
     );
-    page.push_str("<h2>Arrived</h2><table>");
-    page.push_str(&counts_head(&LedgerReport::default().counts()));
-    for ledger in &report.ledgers {
-        page.push_str(&row(&ledger.name, &ledger.counts()));
+    page += &banner(report, strict);
+    page += &totals(report);
+    for note in &report.notes {
+        page += &format!("<p class=\"note\">Note: {}</p>", escaped(note));
     }
-    page.push_str("</table>");
-    page.extend(
-        report
-            .notes
-            .iter()
-            .map(|note| format!("<p>{}</p>", escaped(note))),
+    page += "<h2>Over time</h2>";
+    page += &chart::charts(report);
+    page += &counts(report);
+    page.extend(report.ledgers.iter().map(findings));
+    page + "</main></html>\n"
+}
+
+/// The verdict with its numbers, and what to do next.
+fn banner(report: &Report, strict: bool) -> String {
+    let found = verdict::of(report, strict);
+    let (text, numbers) = (
+        verdict::text(report, strict),
+        verdict::numbers(report, strict),
     );
-    page.push_str("<h2>Over time</h2>");
-    page.push_str(&plot(&report.slices));
-    page.extend(report.ledgers.iter().map(found));
-    page.push_str("</html>\n");
-    page
-}
-
-fn head(columns: &[&str]) -> String {
-    let cells: String = columns.iter().map(|name| format!("<th>{name}")).collect();
-    format!("<tr>{cells}")
-}
-
-/// Over counts, the names that they have.
-fn counts_head(counts: &[(&str, u64)]) -> String {
-    let names = counts.iter().map(|(name, _)| *name);
-    head(&std::iter::once("").chain(names).collect::<Vec<_>>())
-}
-
-fn row(name: &str, counts: &[(&str, u64)]) -> String {
-    let cells = counts
-        .iter()
-        .map(|(_, count)| format!("<td>{}", thousands(*count)));
-    format!("<tr><td>{}{}", escaped(name), cells.collect::<String>())
-}
-
-fn found(ledger: &LedgerReport) -> String {
-    if ledger.examples.is_empty() {
-        return String::new();
-    }
-    let mut text = format!("<h2>{}</h2><table>", escaped(&ledger.name));
-    text.push_str(&head(&["finding", "message", "topic", "created"]));
-    for example in &ledger.examples {
-        let topic = escaped(example.topic.as_deref().unwrap_or_default());
-        let at = example.at.map(time).unwrap_or_default();
-        // Writing to a string cannot fail.
-        let _ = write!(
-            text,
-            "<tr><td>{}<td><code>{}</code><td>{topic}<td>{at}",
-            example.finding.as_str(),
-            example.id
-        );
-    }
-    text + "</table>"
-}
-
-/// Bars of what was committed and, in them, of what is missing; a line for how long messages took.
-fn plot(slices: &[Slice]) -> String {
-    let most = slices.iter().map(|s| s.committed).max().unwrap_or(0).max(1);
-    let slowest = slices.iter().map(|s| s.lag_seconds).fold(0.0, f64::max);
-    let width = WIDTH / slices.len().max(1) as f64;
-    let (mut bars, mut line) = (String::new(), String::new());
-    for (at, slice) in slices.iter().enumerate() {
-        let x = at as f64 * width;
-        for (count, colour) in [(slice.committed, "#9bbbd4"), (slice.missing, "#c22")] {
-            if count > 0 {
-                // What is missing is seen however little it is.
-                let height = (count as f64 / most as f64 * HEIGHT).max(2.0);
-                let _ = write!(
-                    bars,
-                    "<rect x=\"{x:.1}\" y=\"{:.1}\" width=\"{:.1}\" height=\"{height:.1}\" fill=\"{colour}\"/>",
-                    HEIGHT - height,
-                    width * 0.85
-                );
-            }
-        }
-        if slowest > 0.0 {
-            let y = HEIGHT - slice.lag_seconds / slowest * HEIGHT;
-            let _ = write!(line, "{:.1},{y:.1} ", x + width / 2.0);
-        }
-    }
+    let meaning = text.strip_prefix(&format!("{numbers}; ")).unwrap_or(&text);
     format!(
-        "<svg viewBox=\"0 0 {WIDTH} {HEIGHT}\" role=\"img\"><title>Messages over \
-         time</title>{bars}<polyline points=\"{line}\" fill=\"none\" \
-         stroke=\"#555\"/></svg><p>Blue: committed, at most {} in a bar. Red: missing. Line: \
-         maximum latency to a consumer, at most {slowest:.1} s.</p>",
-        thousands(most)
+        "<section class=\"verdict {}\"><h2>{}</h2><p>Result: {}.</p></section>",
+        verdict::word(found),
+        headline(report, found),
+        escaped(meaning)
     )
 }
 
-/// Names come from outside.
-fn escaped(text: &str) -> String {
-    let text = text.replace('&', "&amp;").replace('<', "&lt;");
-    text.replace('>', "&gt;").replace('"', "&quot;")
+fn headline(report: &Report, found: Verdict) -> String {
+    // The slices count a message once, however many ledgers lack it.
+    let missing: u64 = report.slices.iter().map(|slice| slice.missing).sum();
+    let word = match found {
+        Verdict::Well => "OK",
+        Verdict::Ill => "Failed",
+        Verdict::Unknown => "Unknown",
+    };
+    let mut text = format!(
+        "{word}: {} of {} committed messages missing",
+        thousands(missing),
+        thousands(report.outbox.committed)
+    );
+    for (name, count) in sums(report) {
+        if count > 0 && ["unexpected", "dead", "unknown", "pending"].contains(&name) {
+            text += &format!(", {} {name}", thousands(count));
+        }
+    }
+    text
 }
 
-#[cfg(test)]
-mod tests {
-    use chrono::{DateTime, Utc};
-    use outbox_reconcile::OutboxReport;
+/// The numbers of the terminal's verdict line.
+fn sums(report: &Report) -> [(&'static str, u64); 7] {
+    let sum = |count: fn(&LedgerReport) -> u64| report.ledgers.iter().map(count).sum::<u64>();
+    [
+        ("committed", report.outbox.committed),
+        ("arrived", sum(|ledger| ledger.arrived)),
+        ("missing", sum(|ledger| ledger.missing)),
+        ("unexpected", sum(|ledger| ledger.unexpected)),
+        ("dead", sum(|ledger| ledger.dead) + report.outbox.dead),
+        ("unknown", sum(|ledger| ledger.unknown)),
+        (
+            "pending",
+            sum(|ledger| ledger.under_way) + report.outbox.waiting,
+        ),
+    ]
+}
 
-    use super::*;
+fn totals(report: &Report) -> String {
+    let tiles = sums(report).map(|(name, count)| {
+        let class = problem_class(name, count);
+        format!("<div><dt>{name}<dd{class}>{}</div>", thousands(count))
+    });
+    let scope = match report.ledgers.len() {
+        0 | 1 => String::new(),
+        ledgers => format!(
+            "<p class=\"muted\">These totals are summed over {ledgers} ledgers, so a message can \
+             count once for each.</p>"
+        ),
+    };
+    format!("<dl>{}</dl>{scope}", tiles.concat())
+}
 
-    #[test]
-    fn a_page_shows_losses_and_runs_nothing_that_a_name_says() {
-        let report = Report {
-            destination: "orders".to_owned(),
-            since: DateTime::UNIX_EPOCH,
-            until: Utc::now(),
-            settled_until: Utc::now(),
-            outbox: OutboxReport::default(),
-            ledgers: vec![LedgerReport {
-                name: "file <script>.csv".to_owned(),
-                missing: 1_234,
-                ..LedgerReport::default()
-            }],
-            notes: Vec::new(),
-            slices: vec![Slice {
-                committed: 5_000,
-                missing: 1,
-                lag_seconds: 0.5,
-            }],
-        };
-        let page = page(&report, false);
-        assert!(
-            page.contains("<td>1,234") && page.contains("problems were found"),
-            "{page}"
-        );
-        assert!(
-            page.contains("height=\"2.0\" fill=\"#c22\""),
-            "one loss among thousands is seen"
-        );
-        assert!(!page.contains("<script"), "{page}");
+fn problem_class(name: &str, count: u64) -> &'static str {
+    match count > 0 && PROBLEMS.contains(&name) {
+        true => " class=\"problem\"",
+        false => "",
     }
+}
+
+/// What the outbox and each ledger counted.
+fn counts(report: &Report) -> String {
+    let outbox = report.outbox.counts();
+    let ledgers = report.ledgers.iter();
+    let ledgers = ledgers.map(|ledger| counts_row(&ledger.name, &ledger.counts()));
+    format!(
+        "<h2>Committed</h2>{}<h2>Arrived</h2>{}",
+        counts_table(&outbox, [counts_row("outbox", &outbox)]),
+        counts_table(&LedgerReport::default().counts(), ledgers)
+    )
+}
+
+fn counts_table(counts: &[(&str, u64)], rows: impl IntoIterator<Item = String>) -> String {
+    let names = counts.iter().map(|(name, _)| *name);
+    let columns: Vec<_> = std::iter::once("ledger").chain(names).collect();
+    table("numbers", &columns, rows)
+}
+
+fn counts_row(name: &str, counts: &[(&str, u64)]) -> String {
+    let cells = counts
+        .iter()
+        .map(|(name, count)| format!("<td{}>{}", problem_class(name, *count), thousands(*count)));
+    format!("<td>{}{}", escaped(name), cells.collect::<String>())
+}
+
+/// One ledger's missing messages by topic, and its examples.
+fn findings(ledger: &LedgerReport) -> String {
+    if ledger.examples.is_empty() {
+        return String::new();
+    }
+    let mut text = format!("<h2>Findings in {}</h2>", escaped(&ledger.name));
+    if !ledger.topics.is_empty() {
+        let topics = ledger.topics.iter();
+        let rows = topics.map(|t| counts_row(&t.topic, &[("missing", t.missing)]));
+        text += &table("numbers narrow", &["topic", "missing"], rows);
+    }
+    let rows = ledger.examples.iter().map(|example| {
+        format!(
+            "<td>{}<td><code>{}</code><td>{}<td>{}",
+            example.finding.as_str(),
+            example.id,
+            escaped(example.topic.as_deref().unwrap_or_default()),
+            example.at.map(time).unwrap_or_default()
+        )
+    });
+    text += "<h3>Examples</h3>";
+    text + &table("text", &["finding", "message", "topic", "created"], rows)
+}
+
+/// A table that scrolls sideways on a narrow screen. `rows` holds each row's cells as HTML.
+fn table(class: &str, columns: &[&str], rows: impl IntoIterator<Item = String>) -> String {
+    let head: String = columns.iter().map(|name| format!("<th>{name}")).collect();
+    let rows: String = rows.into_iter().map(|row| format!("<tr>{row}")).collect();
+    format!(
+        "<div class=\"scroll\" tabindex=\"0\"><table class=\"{class}\"><thead><tr>{head}\
+         <tbody>{rows}</table></div>"
+    )
+}
+
+/// Names come from users, so markup and control characters in them must stay text.
+fn escaped(text: &str) -> String {
+    let text = line(text).replace('&', "&amp;").replace('<', "&lt;");
+    text.replace('>', "&gt;").replace('"', "&quot;")
 }
