@@ -14,9 +14,9 @@ RUN --mount=type=cache,target=/usr/local/cargo/registry \
 RUN mkdir -p /outbox/outbox-data \
     && printf '[relay]\nlisten = "127.0.0.1:9187"\n\n[broker]\nhttp_listen = "127.0.0.1:9187"\n' > /outbox/outbox.toml
 
-# `docker build --target archive --output . .` writes the archive.
+# `docker build --target archive --output . .` writes the archive and the Debian package.
 FROM scratch AS archive
-COPY --from=build /archive/*.tar.gz /archive/SHA256SUMS /
+COPY --from=build /archive/*.tar.gz /archive/*.deb /archive/SHA256SUMS /
 
 FROM gcr.io/distroless/cc-debian12:nonroot
 COPY --from=build /archive/*/LICENSE* /usr/share/doc/outbox/
@@ -26,6 +26,8 @@ COPY --from=build --chown=65532:65532 /outbox /outbox
 USER 65532:65532
 WORKDIR /outbox
 VOLUME /outbox/outbox-data
+# Probes and metrics, and the dashboard. Both stay on loopback unless configured otherwise.
+EXPOSE 9187 9188
 HEALTHCHECK --interval=10s --timeout=6s --start-period=20s CMD ["outbox", "health"]
 ENTRYPOINT ["outbox"]
 CMD ["relay"]

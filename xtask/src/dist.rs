@@ -12,7 +12,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use outbox_test_servers::downloads::target_folder;
+use outbox_test_servers::downloads::{installed, target_folder};
 
 use crate::cargo::{program, root, step};
 
@@ -23,13 +23,18 @@ const BYTES_MAX: u64 = 60 * 1024 * 1024;
 const LIBRARIES: [&str; 4] = ["libc.so.6", "libm.so.6", "libgcc_s.so.1", "ld-linux"];
 
 /// What lies beside the program in the archive.
-const FILES: [&str; 5] = [
+const FILES: [&str; 7] = [
     "LICENSE-APACHE",
     "LICENSE-MIT",
     "packaging/outbox.toml",
     "packaging/outbox-relay.service",
     "packaging/outbox-broker.service",
+    "packaging/monitoring/prometheus-alerts.yaml",
+    "packaging/monitoring/grafana-dashboard.json",
 ];
+
+/// The file in the archive that holds the licences of the linked crates.
+const OTHER_LICENCES: &str = "LICENSES-OF-OTHERS.txt";
 
 /// Shells, and how each wants its script to be called.
 const COMPLETIONS: [(&str, &str); 3] = [
@@ -38,7 +43,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
     ("zsh", "_outbox"),
 ];
 
-/// Builds the program, looks at it, and packs it into `target/archive`.
+/// Builds the program, looks at it, and writes the archive and the Debian package to `target/archive`.
 ///
 /// # Errors
 /// When it would not run elsewhere, is too large, or names a commit that it was not built from; `false` when it could
@@ -62,9 +67,20 @@ pub fn run() -> Result<bool> {
     let version = version.split_whitespace().nth(1).context("no version")?;
     let name = format!("outbox-{version}-{ARCH}-{OS}");
     let archives = target.join("archive");
-    pack(&program, &archives, &name)?;
-    eprintln!("xtask: {name}.tar.gz is in {}", archives.display());
-    eprintln!("xtask: it runs where {glibc} or newer is");
+    let mut files = vec![pack(&program, &archives, &name)?];
+    files.extend(debian_package(&archives.join(name), &archives)?);
+    let sums = said(
+        Command::new("sha256sum")
+            .args(&files)
+            .current_dir(&archives),
+    )?;
+    fs::write(archives.join("SHA256SUMS"), sums)?;
+    eprintln!(
+        "xtask: wrote {} to {}",
+        files.join(" and "),
+        archives.display()
+    );
+    eprintln!("xtask: the binary needs {glibc} or newer");
     Ok(true)
 }
 
@@ -118,8 +134,8 @@ fn numbers(version: &str) -> Vec<u32> {
     parts.map(Result::unwrap_or_default).collect()
 }
 
-/// Lays everything into a folder `name`, and that into an archive with its check sum.
-fn pack(program: &Path, archives: &Path, name: &str) -> Result<()> {
+/// Fills the directory `name`, packs it into an archive, and returns the archive's file name.
+fn pack(program: &Path, archives: &Path, name: &str) -> Result<String> {
     if archives.exists() {
         fs::remove_dir_all(archives)?;
     }
@@ -135,7 +151,7 @@ fn pack(program: &Path, archives: &Path, name: &str) -> Result<()> {
         let script = said(Command::new(program).args(["completions", shell]))?;
         fs::write(completions.join(file), script)?;
     }
-    fs::write(folder.join("LICENSES-OF-OTHERS.txt"), licences::collect()?)?;
+    fs::write(folder.join(OTHER_LICENCES), licences::collect()?)?;
     let archive = format!("{name}.tar.gz");
     let owner = ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"];
     let mut tar = Command::new("tar");
@@ -144,13 +160,25 @@ fn pack(program: &Path, archives: &Path, name: &str) -> Result<()> {
             .args(["-czf", &archive, name])
             .current_dir(archives),
     )?;
-    let sums = said(
-        Command::new("sha256sum")
-            .arg(&archive)
-            .current_dir(archives),
+    Ok(archive)
+}
+
+/// Builds the Debian package from the archive's `contents`, and returns its file name.
+///
+/// Returns `None` on other systems, because the package's dependencies come from dpkg's database.
+fn debian_package(contents: &Path, archives: &Path) -> Result<Option<String>> {
+    if !Path::new("/etc/debian_version").exists()
+        || installed("dpkg-shlibdeps", "dpkg-dev").is_err()
+    {
+        eprintln!("xtask: skipped the Debian package: it needs Debian or Ubuntu with dpkg-dev");
+        return Ok(None);
+    }
+    let name = said(
+        Command::new(root().join("packaging/debian/build"))
+            .args([contents.join("outbox"), contents.join(OTHER_LICENCES)])
+            .arg(archives),
     )?;
-    fs::write(archives.join("SHA256SUMS"), sums)?;
-    Ok(())
+    Ok(Some(name.trim_end().to_owned()))
 }
 
 /// What a tool prints.

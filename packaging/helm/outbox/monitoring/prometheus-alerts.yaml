@@ -1,0 +1,393 @@
+# Prometheus alert rules for the outbox. Setup: docs/operations/monitoring.md.
+#
+# The names of the jobs that scrape relays and the bundled broker must contain "outbox". Give the
+# relays of each store a job of their own, and scrape them at least every 30 s.
+#
+# Only a destination's leader measures its gauges, so the rules take the maximum over the relays.
+# max_over_time() covers the seconds in which a destination moves from one relay to another.
+
+groups:
+  # The Helm chart installs this first group.
+  - name: outbox-relay
+    rules:
+      - alert: OutboxDown
+        expr: max by (cluster, namespace, job) (up{job=~".*outbox.*"}) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Every process of an outbox job is down
+          description: >-
+            No target of job {{ $labels.job }} responds. Without a relay, messages wait in the
+            store.
+          runbook_url: docs/operations/runbooks.md#relays-are-down
+
+      - alert: OutboxInstanceDown
+        expr: |
+          up{job=~".*outbox.*"} == 0
+          and on (cluster, namespace, job) up{job=~".*outbox.*"} == 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: An outbox process is down
+          description: >-
+            {{ $labels.instance }} does not respond. Other targets of job {{ $labels.job }} do.
+          runbook_url: docs/operations/runbooks.md#relays-are-down
+
+      - alert: OutboxTargetsAbsent
+        expr: absent(up{job=~".*outbox.*"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus has no outbox target
+          description: >-
+            No relay is running, or Prometheus does not scrape it. The other alerts cannot fire.
+          runbook_url: docs/operations/runbooks.md#relays-are-down
+
+      - alert: OutboxStoreUnavailable
+        expr: |
+          sum by (cluster, namespace, job) (rate(outbox_relay_beat_failures_total{job=~".*outbox.*"}[2m])) > 0
+          and sum by (cluster, namespace, job) (rate(outbox_relay_beats_total{job=~".*outbox.*"}[2m])) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No relay can reach the store
+          description: >-
+            All heartbeats of job {{ $labels.job }} fail. No messages are sent.
+          runbook_url: docs/operations/runbooks.md#the-store-is-unavailable
+
+      - alert: OutboxHeartbeatsFailing
+        expr: |
+          rate(outbox_relay_beat_failures_total{job=~".*outbox.*"}[5m])
+            > 0.1 * rate(outbox_relay_beats_total{job=~".*outbox.*"}[5m])
+          and on (cluster, namespace, job) rate(outbox_relay_beats_total{job=~".*outbox.*"}[2m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: A relay has trouble reaching the store
+          description: >-
+            {{ $labels.instance }} fails more than one heartbeat for every ten that succeed, so it
+            may lose its destinations.
+          runbook_url: docs/operations/runbooks.md#the-store-is-unavailable
+
+      - alert: OutboxBrokerUnavailable
+        expr: |
+          max by (cluster, namespace, job, destination) (
+            max_over_time(outbox_relay_outage{job=~".*outbox.*"}[1m])
+          ) == 1
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: A destination's broker is unavailable
+          description: >-
+            The broker of destination {{ $labels.destination }} accepts no messages. They wait in
+            the store.
+          runbook_url: docs/operations/runbooks.md#the-broker-is-unavailable
+
+      # The destination is stopped, paused or without a leader. An outage has its own alert.
+      - alert: OutboxDestinationStalled
+        expr: |
+          (
+            max by (cluster, namespace, job, destination) (
+              max_over_time(outbox_relay_oldest_pending_seconds{job=~".*outbox.*"}[2m])
+            ) > 300
+            or max by (cluster, namespace, job, destination) (
+              max_over_time(outbox_relay_lag_seconds{job=~".*outbox.*"}[2m])
+            ) > 300
+          )
+          unless on (cluster, namespace, job, destination) (
+            rate(outbox_relay_sent_total{job=~".*outbox.*"}[5m]) > 0
+            or max_over_time(outbox_relay_outage{job=~".*outbox.*"}[5m]) == 1
+          )
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: A destination delivers nothing
+          description: >-
+            Destination {{ $labels.destination }} has sent nothing for 5 minutes, and its oldest
+            message has waited for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#a-destination-delivers-nothing
+
+      - alert: OutboxDestinationLagging
+        expr: |
+          (
+            max by (cluster, namespace, job, destination) (
+              max_over_time(outbox_relay_oldest_pending_seconds{job=~".*outbox.*"}[2m])
+            ) > 300
+            or max by (cluster, namespace, job, destination) (
+              max_over_time(outbox_relay_lag_seconds{job=~".*outbox.*"}[2m])
+            ) > 300
+          )
+          and on (cluster, namespace, job, destination)
+            rate(outbox_relay_sent_total{job=~".*outbox.*"}[5m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A destination is lagging
+          description: >-
+            Destination {{ $labels.destination }} delivers messages, but its oldest one has waited
+            for {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#a-destination-is-lagging
+
+      - alert: OutboxDeadMessages
+        expr: |
+          max by (cluster, namespace, job, destination) (
+            max_over_time(outbox_relay_dead_messages{job=~".*outbox.*"}[1m])
+          ) > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Messages are dead
+          description: >-
+            Dead messages of destination {{ $labels.destination }}: {{ $value | printf "%.0f" }}.
+            Later messages with the same keys may be waiting for them.
+          runbook_url: docs/operations/runbooks.md#a-message-is-dead
+
+      - alert: OutboxUnroutedMessages
+        expr: |
+          sum by (cluster, namespace, job) (
+            increase(outbox_relay_unrouted_total{job=~".*outbox.*"}[30m])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Messages match no destination
+          description: >-
+            Job {{ $labels.job }} has read messages whose topic no destination covers. Retention
+            will delete them undelivered.
+          runbook_url: docs/operations/runbooks.md#messages-match-no-destination
+
+      - alert: OutboxUnexpectedDuplicates
+        expr: |
+          sum by (cluster, namespace, job, destination) (
+            increase(outbox_relay_unexpected_duplicates_total{job=~".*outbox.*"}[30m])
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A broker reports unexpected duplicates
+          description: >-
+            The broker of destination {{ $labels.destination }} already had messages that no relay
+            is known to have sent. A copy of the store may be publishing.
+          runbook_url: docs/operations/runbooks.md#the-broker-reports-unexpected-duplicates
+
+      - alert: OutboxGapStuck
+        expr: |
+          max by (cluster, namespace, job) (outbox_relay_gap_age_seconds{job=~".*outbox.*"}) > 60
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A transaction keeps a gap open
+          description: >-
+            A transaction in the store of job {{ $labels.job }} has kept a gap open for
+            {{ $value | humanizeDuration }}. It blocks vacuum and retention.
+          runbook_url: docs/operations/runbooks.md#a-transaction-keeps-a-gap-open
+
+      - alert: OutboxMaintenanceFailing
+        expr: |
+          sum by (cluster, namespace, job) (
+            increase(outbox_relay_maintenance_total{job=~".*outbox.*", result="failed"}[10m])
+          ) > 0
+          unless on (cluster, namespace, job)
+            increase(outbox_relay_maintenance_total{job=~".*outbox.*", result="ok"}[10m]) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Maintenance is failing
+          description: >-
+            Every maintenance round of job {{ $labels.job }} fails. Delivery continues, but the
+            store grows.
+          runbook_url: docs/operations/runbooks.md#maintenance-is-failing
+
+      - alert: OutboxDefaultPartitionRows
+        expr: |
+          max by (cluster, namespace, job) (outbox_relay_default_partition_rows{job=~".*outbox.*"}) > 0
+        for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: Rows are in the default partition
+          description: >-
+            The default partition of job {{ $labels.job }} has {{ $value | printf "%.0f" }} rows,
+            because partitions were not attached in time. No messages are lost.
+          runbook_url: docs/operations/runbooks.md#rows-are-in-the-default-partition
+
+      - alert: OutboxMessagesMissing
+        expr: |
+          max by (cluster, namespace, job, destination) (
+            outbox_relay_reconciled_missing{job=~".*outbox.*"}
+          ) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: Reconciliation found missing messages
+          description: >-
+            {{ $value | printf "%.0f" }} messages of destination {{ $labels.destination }} were
+            sent, but did not arrive. Resend them before their retention ends.
+          runbook_url: docs/operations/runbooks.md#reconciliation-finds-missing-messages
+
+      - alert: OutboxMessagesUnexpected
+        expr: |
+          max by (cluster, namespace, job, destination) (
+            outbox_relay_reconciled_unexpected{job=~".*outbox.*"}
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Reconciliation found unexpected messages
+          description: >-
+            {{ $value | printf "%.0f" }} messages arrived at destination {{ $labels.destination }}
+            that this outbox never committed.
+          runbook_url: docs/operations/runbooks.md#reconciliation-finds-missing-messages
+
+      # For a daily or more frequent schedule. A restarted relay forgets the time of the last run,
+      # so the rule looks back.
+      - alert: OutboxReconciliationOverdue
+        expr: |
+          time() - max by (cluster, namespace, job, destination) (
+            max_over_time(outbox_relay_reconciled_timestamp_seconds{job=~".*outbox.*"}[3d]) > 0
+          ) > 26 * 3600
+        labels:
+          severity: warning
+        annotations:
+          summary: Reconciliation is overdue
+          description: >-
+            Destination {{ $labels.destination }} was last reconciled
+            {{ $value | humanizeDuration }} ago. Lost messages would go unnoticed.
+          runbook_url: docs/operations/runbooks.md#reconciliation-is-overdue
+
+      - alert: OutboxConsumerLagging
+        expr: |
+          max by (cluster, namespace, job, consumer) (
+            outbox_relay_consumer_unapplied_seconds{job=~".*outbox.*"}
+          ) > 1200
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A consumer is lagging or silent
+          description: >-
+            Consumer {{ $labels.consumer }} has not applied a message, or has not reported, for
+            {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#a-consumer-is-lagging-or-silent
+
+      - alert: OutboxPreparedUndecided
+        expr: |
+          max by (cluster, namespace, job, client) (
+            outbox_relay_undecided_age_seconds{job=~".*outbox.*"}
+          ) > 1800
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Prepared messages stay undecided
+          description: >-
+            A message of client {{ $labels.client }} has been undecided for
+            {{ $value | humanizeDuration }}.
+          runbook_url: docs/operations/runbooks.md#prepared-messages-stay-undecided
+
+      - alert: OutboxNotificationsLost
+        expr: |
+          increase(outbox_relay_alert_failures_total{job=~".*outbox.*"}[30m]) > 0
+          or increase(outbox_relay_alerts_dropped_total{job=~".*outbox.*"}[30m]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A relay's own alerts are not delivered
+          description: >-
+            {{ $labels.instance }} discarded notifications that an alert sink did not accept.
+          runbook_url: docs/operations/runbooks.md#alerts-are-not-delivered
+
+      - alert: OutboxRuntimeStalled
+        expr: outbox_runtime_stalled_workers{job=~".*outbox.*"} > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: A runtime thread is blocked
+          description: >-
+            Blocked runtime threads in {{ $labels.instance }}: {{ $value | printf "%.0f" }}.
+          runbook_url: docs/operations/runbooks.md#a-runtime-thread-is-blocked
+
+  # For `outbox broker`.
+  - name: outbox-bundled-broker
+    rules:
+      - alert: OutboxBundledBrokerReadErrors
+        expr: increase(outbox_broker_fetch_errors_total{job=~".*outbox.*"}[15m]) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: The bundled broker cannot read records
+          description: >-
+            Reads on {{ $labels.instance }} fail because of corrupt records or a disk error.
+          runbook_url: docs/operations/runbooks.md#the-bundled-broker-reports-errors
+
+      - alert: OutboxBundledBrokerWriteErrors
+        expr: rate(outbox_broker_produce_errors_total{job=~".*outbox.*"}[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The bundled broker keeps rejecting records
+          description: >-
+            {{ $labels.instance }} does not store some record batches. Its disk may be full.
+          runbook_url: docs/operations/runbooks.md#the-bundled-broker-reports-errors
+
+      - alert: OutboxBundledBrokerRejectsConnections
+        expr: rate(outbox_broker_refused_total{job=~".*outbox.*"}[2m]) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The bundled broker keeps rejecting connections
+          description: >-
+            {{ $labels.instance }} has reached its connection limit, or is flooded with connections.
+          runbook_url: docs/operations/runbooks.md#the-bundled-broker-reports-errors
+
+      - alert: OutboxBundledBrokerFailedLogins
+        expr: increase(outbox_broker_failed_logins_total{job=~".*outbox.*"}[10m]) > 10
+        labels:
+          severity: warning
+        annotations:
+          summary: Logins to the bundled broker fail
+          description: >-
+            {{ $value | printf "%.0f" }} logins to {{ $labels.instance }} failed in 10 minutes.
+          runbook_url: docs/operations/runbooks.md#the-bundled-broker-reports-errors
+
+  # For services that export the metrics of the Rust consumer, under any job name.
+  - name: outbox-consumer
+    rules:
+      - alert: OutboxConsumerDeadLetters
+        expr: |
+          sum by (cluster, namespace, job, consumer) (increase(outbox_consumer_dead_total[30m])) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A consumer has dead-lettered records
+          description: >-
+            Consumer {{ $labels.consumer }} has dead-lettered records in the last 30 minutes.
+          runbook_url: docs/operations/runbooks.md#a-consumer-has-dead-letters
+
+      - alert: OutboxConsumerRecordsLost
+        expr: |
+          sum by (cluster, namespace, job, consumer) (
+            increase(outbox_consumer_offsets_lost_total[30m])
+          ) > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: A broker deleted records before they were applied
+          description: >-
+            The broker's retention deleted records that consumer {{ $labels.consumer }} had not
+            applied.
+          runbook_url: docs/operations/runbooks.md#a-consumer-has-lost-records
