@@ -1,0 +1,91 @@
+{{/* The fields that all pod specs share. */}}
+{{- define "outbox.pod" -}}
+automountServiceAccountToken: false
+# Service links would add OUTBOX_* variables, which the binary reads as settings.
+enableServiceLinks: false
+{{- $fields := pick .Values "imagePullSecrets" "nodeSelector" "tolerations" "affinity" "priorityClassName" }}
+{{- range $field, $value := set $fields "securityContext" .Values.podSecurityContext }}
+{{- if $value }}
+{{ dict $field $value | toYaml }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "outbox.container" -}}
+image: {{ include "outbox.image" . | quote }}
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+{{- range $field, $value := pick .Values "securityContext" "envFrom" }}
+{{- if $value }}
+{{ dict $field $value | toYaml }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* Takes (list ROOT SECTION). The section's secretName and secretKey override those of `store`. */}}
+{{- define "outbox.env" -}}
+{{- $values := (first .).Values -}}
+{{- $secret := required "store.secretName is not set. Hint: create a Secret with the PostgreSQL URL, and set its name" $values.store.secretName -}}
+{{- with $values.env }}
+{{- toYaml . }}
+{{ end -}}
+- name: OUTBOX_CONFIG
+  value: /etc/outbox/config/outbox.toml
+- name: OUTBOX_STORE_URL
+  valueFrom:
+    secretKeyRef:
+      name: {{ (last .).secretName | default $secret | quote }}
+      key: {{ (last .).secretKey | default $values.store.secretKey | quote }}
+{{- if $values.prepared.enabled }}
+{{- /* Only relays listen, but other commands also reject [[prepared.client]] without an address. */}}
+- name: OUTBOX_PREPARED_LISTEN
+  value: 0.0.0.0:9189
+- name: OUTBOX_PREPARED_ALLOW_REMOTE
+  value: "true"
+{{- end }}
+{{- if eq $values.log.format "json" }}
+- name: OUTBOX_LOG_FORMAT
+  value: json
+{{- end }}
+{{- with $values.log.filter }}
+- name: OUTBOX_LOG
+  value: {{ quote . }}
+{{- end }}
+{{- with $values.otlpEndpoint }}
+- name: OTEL_EXPORTER_OTLP_ENDPOINT
+  value: {{ quote . }}
+{{- end }}
+{{- end }}
+
+{{- define "outbox.volumeMounts" -}}
+- name: config
+  mountPath: /etc/outbox/config
+  readOnly: true
+# Reconciliation sorts IDs in temporary files.
+- name: tmp
+  mountPath: /tmp
+{{- with .Values.volumeMounts }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{/* Takes (list ROOT COMPONENT), where the component names the ConfigMap. */}}
+{{- define "outbox.volumes" -}}
+- name: config
+  configMap:
+    name: {{ include "outbox.fullname" (first .) }}-{{ last . }}
+- name: tmp
+  emptyDir: {}
+{{- with (first .).Values.volumes }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{/* Metadata of a Deployment's pods, which restart when the configuration changes. Takes (list ROOT COMPONENT). */}}
+{{- define "outbox.podMetadata" -}}
+{{- $values := (first .).Values -}}
+labels:
+  {{- include "outbox.labels" (append . $values.podLabels) | nindent 2 }}
+annotations:
+  {{- merge (dict "checksum/config" (sha256sum $values.config)) ($values.podAnnotations | default dict) | toYaml | nindent 2 }}
+{{- end }}

@@ -1,0 +1,24 @@
+# `helm test` checks that a relay can use the store and every broker.
+apiVersion: v1
+kind: Pod
+metadata:
+  {{- include "outbox.metadata" (list . "test" .Values.podLabels) | nindent 2 }}
+  annotations:
+    {{- $hook := dict "helm.sh/hook" "test" "helm.sh/hook-delete-policy" "before-hook-creation" }}
+    {{- merge $hook (.Values.migration.podAnnotations | default dict) (.Values.podAnnotations | default dict) | toYaml | nindent 4 }}
+spec:
+  {{- include "outbox.pod" . | nindent 2 }}
+  serviceAccountName: {{ include "outbox.serviceAccountName" . }}
+  restartPolicy: Never
+  containers:
+    - name: test
+      {{- include "outbox.container" . | nindent 6 }}
+      args: [config, check, --connect]
+      env:
+        {{- include "outbox.env" (list . .Values.store) | nindent 8 }}
+      resources:
+        {{- toYaml .Values.migration.resources | nindent 8 }}
+      volumeMounts:
+        {{- include "outbox.volumeMounts" . | nindent 8 }}
+  volumes:
+    {{- include "outbox.volumes" (list . "config") | nindent 4 }}

@@ -1,0 +1,188 @@
+# Manual: docs/operations/kubernetes.md. The chart takes names of Secrets, never their contents.
+
+image:
+  # Required. Build the repository's Dockerfile, and push the image to your registry.
+  repository: ""
+  # Default: the chart's appVersion.
+  tag: ""
+  # Takes precedence over the tag: sha256:…
+  digest: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+
+# The existing Secret that holds the relays' PostgreSQL URL. It overrides store.url in `config`.
+store:
+  # Required.
+  secretName: ""
+  secretKey: DATABASE_URL
+
+# outbox.toml (docs/reference/configuration.md). It is stored in a ConfigMap, so refer to secrets
+# with { env = "NAME" } or { file = "PATH" }. The chart sets the listen addresses.
+config: |
+  [[destination]]
+  name   = "default"
+  topics = ["*"]
+  broker = { env = "BROKER_URL" }
+
+log:
+  # json or text.
+  format: json
+  # Such as info,outbox_relay=debug.
+  filter: ""
+
+# Base URL of an OTLP/HTTP receiver for traces, such as http://collector:4318.
+otlpEndpoint: ""
+
+# These apply to every pod. What they refer to must exist before the migration job starts.
+env: []
+envFrom: []
+volumes: []
+volumeMounts: []
+podLabels: {}
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+affinity: {}
+priorityClassName: ""
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  seccompProfile:
+    type: RuntimeDefault
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+
+# The service account of the relays and the dashboard. It needs no Kubernetes permissions.
+serviceAccount:
+  create: true
+  # Default: the release's full name if `create` is true, otherwise `default`.
+  name: ""
+  # For example, a cloud IAM role.
+  annotations: {}
+
+relay:
+  # One relay leads each destination. The others take over when it stops.
+  replicas: 2
+  # No default memory limit: the peak grows with the destinations and their page size.
+  resources:
+    requests:
+      cpu: 100m
+      memory: 128Mi
+  # A relay finishes its in-flight work within 10 s.
+  terminationGracePeriodSeconds: 20
+  # Default: prefer different nodes.
+  topologySpreadConstraints: []
+  podDisruptionBudget:
+    enabled: true
+    maxUnavailable: 1
+  startupProbe:
+    httpGet: { path: /livez, port: metrics }
+    periodSeconds: 2
+    timeoutSeconds: 2
+    failureThreshold: 90
+  livenessProbe:
+    httpGet: { path: /livez, port: metrics }
+    periodSeconds: 10
+    timeoutSeconds: 5
+    failureThreshold: 3
+  # /readyz fails while any broker is down. That would block rollouts and node drains.
+  readinessProbe:
+    httpGet: { path: /livez, port: metrics }
+    periodSeconds: 5
+    timeoutSeconds: 5
+    failureThreshold: 2
+
+# Runs `outbox migrate` before each install and upgrade.
+migration:
+  enabled: true
+  # The Secret with the URL of the schema's owner. Each default is the value under `store`.
+  secretName: ""
+  secretKey: ""
+  # An existing service account. The chart's own does not exist before the first install.
+  serviceAccountName: ""
+  backoffLimit: 3
+  # Keep this below Helm's --timeout, which is 5 minutes by default.
+  activeDeadlineSeconds: 270
+  # For example, to turn off a service mesh's sidecar, which keeps a job from completing.
+  podAnnotations: {}
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
+
+# The web dashboard (docs/operations/dashboard.md), as a Deployment with one pod.
+ui:
+  enabled: false
+  # Required if enabled: the existing Secret with the file that `outbox ui user add` writes.
+  users:
+    secretName: ""
+    secretKey: users
+  # The Secret with the dashboard's own PostgreSQL URL. Each default is the value under `store`.
+  secretName: ""
+  secretKey: ""
+  # Such as /outbox.
+  pathPrefix: ""
+  # Host names in addition to localhost, the Service's names and the Ingress's host.
+  allowedHosts: []
+  resources:
+    requests:
+      cpu: 50m
+      memory: 64Mi
+  ingress:
+    enabled: false
+    className: ""
+    host: ""
+    # Without it, TLS must end before the Ingress: logins send a password.
+    tlsSecretName: ""
+    annotations: {}
+
+# Serves the API for prepared messages (docs/guides/prepared.md) on port 9189 of the relays'
+# Service. Add its clients to `config`. The port has no TLS.
+prepared:
+  enabled: false
+
+# Needs the Prometheus Operator.
+serviceMonitor:
+  enabled: false
+  # The labels by which your Prometheus selects ServiceMonitors.
+  labels: {}
+  interval: 15s
+  scrapeTimeout: 10s
+  relabelings: []
+  metricRelabelings: []
+
+# The relay's alert rules (docs/operations/monitoring.md), limited to this release.
+prometheusRule:
+  enabled: false
+  # The labels by which your Prometheus selects PrometheusRules.
+  labels: {}
+  # Added to every alert, for routing.
+  alertLabels: {}
+  # The URL at which you serve docs/operations/runbooks.md.
+  runbookUrl: ""
+  # Names of alerts to leave out.
+  disabled: []
+
+# A ConfigMap with the Grafana dashboard, for Grafana's sidecar. Enable it in one release only.
+grafanaDashboard:
+  enabled: false
+  labels:
+    grafana_dashboard: "1"
+  annotations: {}
+
+# Denies incoming connections to the pods, except from these NetworkPolicy peers.
+networkPolicy:
+  enabled: false
+  metricsFrom: []
+  preparedFrom: []
+  uiFrom: []
+
+# Replaces the name that all objects start with.
+fullnameOverride: ""
+# Added to every object.
+commonLabels: {}
