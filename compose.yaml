@@ -1,5 +1,8 @@
-# PostgreSQL, Kafka, a relay, and a shop that places one order per second.
-# See docs/guides/install.md. The passwords are for local use: all ports are bound to loopback.
+# PostgreSQL, Kafka, a relay, its dashboard, and a shop that places one order per second.
+# See docs/guides/install.md. The database passwords are for local use: all ports are bound to
+# loopback. The dashboard has no default login, so create one before the first start:
+#
+#   docker compose run --rm --build --no-deps dashboard ui user add admin --role operator
 
 name: outbox
 
@@ -10,6 +13,8 @@ x-outbox: &outbox
     args:
       OUTBOX_COMMIT: ${OUTBOX_COMMIT:-}
   read_only: true
+  # Reconciliation sorts IDs in temporary files.
+  tmpfs: [/tmp]
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
@@ -81,6 +86,7 @@ services:
       - psql
       - postgres://postgres:local@postgres/shop
       - --command=grant outbox_writer to shop; grant outbox_relay, outbox_operator to relay
+      - --command=grant outbox_operator to dashboard
     depends_on:
       migrate: { condition: service_completed_successfully }
 
@@ -89,12 +95,34 @@ services:
     environment:
       DATABASE_URL: postgres://relay:local@postgres/shop
       BROKER_URL: kafka://kafka:9092
+      # For Prometheus. The port is not published.
+      OUTBOX_RELAY_LISTEN: 0.0.0.0:9187
+      OUTBOX_RELAY_ALLOW_REMOTE: "true"
     volumes:
       - ./packaging/outbox.toml:/outbox/outbox.toml:ro
     restart: unless-stopped
     depends_on:
       rights: { condition: service_completed_successfully }
       topics: { condition: service_completed_successfully }
+
+  # http://localhost:9188
+  dashboard:
+    <<: *outbox
+    command: ["ui"]
+    environment:
+      DATABASE_URL: postgres://dashboard:local@postgres/shop
+      BROKER_URL: kafka://kafka:9092
+      OUTBOX_UI_LISTEN: 0.0.0.0:9188
+      OUTBOX_UI_USERS_FILE: /outbox/outbox-data/users
+    volumes:
+      - ./packaging/outbox.toml:/outbox/outbox.toml:ro
+      - dashboard:/outbox/outbox-data
+    ports: ["127.0.0.1:9188:9188"]
+    healthcheck:
+      test: ["CMD", "outbox", "health", "--listen", "127.0.0.1:9188"]
+    restart: unless-stopped
+    depends_on:
+      rights: { condition: service_completed_successfully }
 
   # Inserts a row and enqueues its message in one transaction. See examples/ for real services.
   shop:
@@ -112,14 +140,64 @@ services:
     depends_on:
       rights: { condition: service_completed_successfully }
 
+  # http://localhost:9090, with `--profile monitoring`
+  prometheus:
+    image: prom/prometheus:v3.5.0
+    profiles: [monitoring]
+    configs:
+      - source: prometheus.yml
+        target: /etc/prometheus/prometheus.yml
+    volumes:
+      - ./packaging/monitoring/prometheus-alerts.yaml:/etc/prometheus/outbox-alerts.yaml:ro
+    ports: ["127.0.0.1:9090:9090"]
+
+  # http://localhost:3000/d/outbox, with `--profile monitoring`. It is read-only and has no users.
+  grafana:
+    image: grafana/grafana:12.1.0
+    profiles: [monitoring]
+    environment:
+      GF_AUTH_ANONYMOUS_ENABLED: "true"
+      GF_AUTH_BASIC_ENABLED: "false"
+      GF_AUTH_DISABLE_LOGIN_FORM: "true"
+      GF_SECURITY_DISABLE_INITIAL_ADMIN_CREATION: "true"
+      GF_ANALYTICS_REPORTING_ENABLED: "false"
+    configs:
+      - source: grafana-datasources.yaml
+        target: /etc/grafana/provisioning/datasources/outbox.yaml
+      - source: grafana-dashboards.yaml
+        target: /etc/grafana/provisioning/dashboards/outbox.yaml
+    volumes:
+      - ./packaging/monitoring/grafana-dashboard.json:/etc/grafana/outbox/outbox.json:ro
+    ports: ["127.0.0.1:3000:3000"]
+    depends_on: [prometheus]
+
 configs:
   shop.sql:
     content: |
       create role shop login password 'local';
       create role relay login password 'local';
+      create role dashboard login password 'local';
       create table orders (id bigint generated always as identity primary key, customer text not null);
       grant select, insert on orders to shop;
+  prometheus.yml:
+    content: |
+      global: { scrape_interval: 15s, evaluation_interval: 15s }
+      rule_files: [outbox-alerts.yaml]
+      scrape_configs:
+        - job_name: outbox-relay
+          static_configs: [{ targets: ["relay:9187"] }]
+  grafana-datasources.yaml:
+    content: |
+      apiVersion: 1
+      datasources:
+        - { name: Prometheus, type: prometheus, access: proxy, url: "http://prometheus:9090" }
+  grafana-dashboards.yaml:
+    content: |
+      apiVersion: 1
+      providers:
+        - { name: outbox, options: { path: /etc/grafana/outbox } }
 
 volumes:
   postgres:
   kafka:
+  dashboard:
