@@ -1,0 +1,183 @@
+"""Checks what the Helm chart renders. test_chart_pods.py runs its pods' commands."""
+
+import json
+
+import kubernetes_validate
+import pytest
+import yaml
+
+from chart import CHART, REQUIRED, container, documented_values, helm_template, pod, render
+from support import GRAFANA, RULES, rules, run
+from tools import tool
+
+PEERS = [{"namespaceSelector": {"matchLabels": {"team": "shop"}}}]
+EVERYTHING = documented_values() | {
+    "imagePullSecrets": [{"name": "registry"}],
+    "log": {"format": "text", "filter": "info,outbox_relay=debug"},
+    "otlpEndpoint": "http://127.0.0.1:4318",
+    "env": [{"name": "PGAPPNAME", "value": "outbox"}],
+    "podLabels": {"tier": "1", "app.kubernetes.io/component": "cannot be overridden"},
+    "podAnnotations": {"mesh": "true"},
+    "commonLabels": {"team": "shop"},
+    "nodeSelector": {"pool": "services"},
+    "tolerations": [{"key": "services", "operator": "Exists"}],
+    "affinity": {"podAntiAffinity": {"preferredDuringSchedulingIgnoredDuringExecution": []}},
+    "priorityClassName": "high",
+    "serviceAccount": {"annotations": {"role": "outbox"}},
+    "relay": {"podDisruptionBudget": {"maxUnavailable": "50%"}},
+    "prepared": {"enabled": True},
+    "networkPolicy": {"enabled": True, "metricsFrom": PEERS},
+}
+
+
+@pytest.fixture(scope="module")
+def minimal():
+    return render({})
+
+
+@pytest.fixture(scope="module")
+def full():
+    return render(EVERYTHING)
+
+
+def selected(objects, labels, of=pod):
+    """The names of the objects that a label selector matches."""
+    candidates = {name: of(item) for name, item in objects.items() if of(item)}
+    return [n for n, c in candidates.items() if labels.items() <= c["metadata"]["labels"].items()]
+
+
+@pytest.mark.parametrize("values", [REQUIRED, EVERYTHING], ids=["minimal", "full"])
+def test_helm_lint_passes(values):
+    run(tool("helm"), "lint", "--strict", CHART, "--values", "-", stdin=yaml.safe_dump(values))
+
+
+def test_packaged_chart_renders_the_same(full, tmp_path):
+    run(tool("helm"), "package", CHART, "--destination", tmp_path)
+    [package] = tmp_path.glob("*.tgz")
+    assert render(EVERYTHING, chart=package) == full
+
+
+def test_defaults_need_no_operator_and_expose_nothing(minimal):
+    assert set(minimal) == {
+        "ConfigMap/config",
+        "ConfigMap/migrate",
+        "Deployment/relay",
+        "Job/migrate",
+        "Pod/test",
+        "PodDisruptionBudget/relay",
+        "Service/relay",
+        "ServiceAccount/shop-outbox",
+    }
+
+
+@pytest.mark.parametrize("version", ["1.27", "1.37"])
+def test_objects_match_the_schemas_of_kubernetes(version, minimal, full):
+    for item in [*minimal.values(), *full.values()]:
+        if not item["apiVersion"].startswith("monitoring.coreos.com/"):
+            kubernetes_validate.validate(item, version, strict=True)
+
+
+def test_selectors_match_only_their_own_pods(full):
+    for component in ["relay", "ui"]:
+        name = f"Deployment/{component}"
+        service = full[f"Service/{component}"]["spec"]
+        policy = full[f"NetworkPolicy/{component}"]["spec"]
+        assert selected(full, full[name]["spec"]["selector"]["matchLabels"]) == [name]
+        assert selected(full, service["selector"]) == [name]
+        assert selected(full, policy["podSelector"]["matchLabels"]) == [name]
+        ports = [port["name"] for port in container(full[name])["ports"]]
+        assert [port["targetPort"] for port in service["ports"]] == ports
+    budget = full["PodDisruptionBudget/relay"]["spec"]["selector"]["matchLabels"]
+    assert selected(full, budget) == ["Deployment/relay"]
+    labels = full["ServiceMonitor/relay"]["spec"]["selector"]["matchLabels"]
+    assert selected(full, labels, lambda o: o["kind"] == "Service" and o) == ["Service/relay"]
+
+
+def test_pods_meet_the_restricted_security_standard(full):
+    workloads = [item for item in full.values() if pod(item)]
+    assert len(workloads) == 4
+    for item in workloads:
+        spec, context = pod(item)["spec"], container(item)["securityContext"]
+        assert spec["securityContext"]["runAsNonRoot"]
+        assert spec["securityContext"]["seccompProfile"] == {"type": "RuntimeDefault"}
+        assert context["allowPrivilegeEscalation"] is False and context["readOnlyRootFilesystem"]
+        assert context["capabilities"] == {"drop": ["ALL"]}
+        assert spec["automountServiceAccountToken"] is False
+        assert spec["enableServiceLinks"] is False
+
+
+def test_migration_uses_only_objects_that_exist_before_the_first_install(minimal):
+    job, copy = minimal["Job/migrate"], minimal["ConfigMap/migrate"]
+    hooks = [item["metadata"]["annotations"] for item in (copy, job)]
+    assert {hook["helm.sh/hook"] for hook in hooks} == {"pre-install,pre-upgrade"}
+    assert int(hooks[0]["helm.sh/hook-weight"]) < int(hooks[1]["helm.sh/hook-weight"])
+    spec = pod(job)["spec"]
+    maps = [volume["configMap"]["name"] for volume in spec["volumes"] if "configMap" in volume]
+    assert maps == [copy["metadata"]["name"]]
+    assert "serviceAccountName" not in spec
+
+
+def test_changed_configuration_restarts_the_relays(minimal):
+    changed = render({"config": "[relay]\npage_rows = 100\n"})
+    assert pod(changed["Deployment/relay"]) != pod(minimal["Deployment/relay"])
+
+
+def test_network_policy_opens_only_ports_that_have_peers(full):
+    opened = [{"from": PEERS, "ports": [{"port": "metrics"}]}]
+    assert full["NetworkPolicy/relay"]["spec"]["ingress"] == opened
+    assert full["NetworkPolicy/ui"]["spec"]["ingress"] == []
+
+
+def test_rules_are_limited_to_the_release_and_link_to_the_runbooks(full, tmp_path):
+    file = tmp_path / "rules.yaml"
+    file.write_text(yaml.safe_dump(full["PrometheusRule/relay"]["spec"]))
+    run(tool("promtool"), "check", "rules", file)
+    options, original = EVERYTHING["prometheusRule"], rules()
+    group = {rule["alert"] for rule in yaml.safe_load(RULES.read_text())["groups"][0]["rules"]}
+    rendered = rules(file.read_text())
+    assert set(rendered) == group - set(options["disabled"])
+    release = f'{{job="{full["Service/relay"]["metadata"]["name"]}", namespace="prod"'
+    for name, rule in rendered.items():
+        assert rule["expr"].count(release) == rule["expr"].count("{") > 0, name
+        assert rule["labels"] == original[name]["labels"] | options["alertLabels"]
+        anchor = original[name]["annotations"]["runbook_url"].split("#")[1]
+        assert rule["annotations"]["runbook_url"] == f"{options['runbookUrl']}#{anchor}"
+
+
+def test_grafana_dashboard_is_unchanged(full):
+    text = full["ConfigMap/grafana"]["data"]["outbox.json"]
+    assert json.loads(text) == json.loads(GRAFANA.read_text())
+
+
+def test_names_of_the_longest_release_are_valid():
+    objects = render(EVERYTHING, release="r" * 53)
+    assert max(len(item["metadata"]["name"]) for item in objects.values()) <= 63
+
+
+def test_digest_replaces_the_tag():
+    digest = "sha256:" + "0" * 64
+    objects = render({"image": {"repository": "outbox", "tag": "1", "digest": digest}})
+    assert container(objects["Job/migrate"])["image"] == f"outbox@{digest}"
+
+
+@pytest.mark.parametrize(
+    ("values", "error"),
+    [
+        ({"image": {"repository": ""}}, "image.repository is not set"),
+        ({"store": {"secretName": ""}}, "store.secretName is not set"),
+        ({"store": {"url": "postgres://"}}, "url"),
+        ({"replicaCount": 3}, "replicaCount"),
+        ({"relay": {"replicas": "two"}}, "replicas"),
+        ({"relay": {"terminationGracePeriodSeconds": 5}}, "terminationGracePeriodSeconds"),
+        ({"config": {"relay": {}}}, "config"),
+        ({"log": {"format": "xml"}}, "format"),
+        ({"ui": {"enabled": True}}, "ui.users.secretName is not set"),
+        ({"ui": {"pathPrefix": "outbox/"}}, "pathPrefix"),
+        ({"ui": EVERYTHING["ui"] | {"ingress": {"enabled": True}}}, "ui.ingress.host is not set"),
+        ({"prometheusRule": {"enabled": True, "disabled": ["Typo"]}}, "unknown alert: Typo"),
+    ],
+)
+def test_invalid_values_are_rejected_by_name(values, error):
+    done = helm_template(REQUIRED | values)
+    assert done.returncode != 0
+    assert error in done.stderr

@@ -1,0 +1,163 @@
+"""Runs the binary with the arguments, variables and files of the chart's pods, and probes it."""
+
+import json
+
+import pytest
+
+from chart import container, documented_values, pod, render
+from servers import Container
+from support import binary, free_address, get, run, unique
+
+PREPARED = """
+[[prepared.client]]
+name = "shop"
+token = {{ env = "SHOP_TOKEN" }}
+topics = ["orders.*"]
+check_url = "http://{address}/{{id}}"
+"""
+
+
+class Release:
+    """Rendered objects, and the Secrets that a user would have created."""
+
+    def __init__(self, directory, values, secrets):
+        self.directory, self.objects, self.secrets = directory, render(values), secrets
+
+    def container(self, name):
+        item = self.objects[name]
+        root = self.directory / unique("pod")
+        return Container(root, container(item)["args"], self.variables(item), self.files(item))
+
+    def variables(self, item):
+        variables = {}
+        for source in container(item).get("envFrom", []):
+            variables |= self.secrets[source["secretRef"]["name"]]
+        for entry in container(item)["env"]:
+            key = entry.get("valueFrom", {}).get("secretKeyRef")
+            variables[entry["name"]] = (
+                self.secrets[key["name"]][key["key"]] if key else entry["value"]
+            )
+        return variables
+
+    def files(self, item):
+        volumes = {volume["name"]: volume for volume in pod(item)["spec"]["volumes"]}
+        return {
+            f"{mount['mountPath']}/{path}": content
+            for mount in container(item)["volumeMounts"]
+            for path, content in self.contents(volumes[mount["name"]]).items()
+        }
+
+    def contents(self, volume):
+        if "configMap" in volume:
+            name = volume["configMap"]["name"].removeprefix("shop-outbox-")
+            return self.objects[f"ConfigMap/{name}"]["data"]
+        if "secret" in volume:
+            data = self.secrets[volume["secret"]["secretName"]]
+            return {item["path"]: data[item["key"]] for item in volume["secret"]["items"]}
+        return {}
+
+    def address(self, name, running, port):
+        ports = {p["name"]: p["containerPort"] for p in container(self.objects[name])["ports"]}
+        return running.ports[ports[port]]
+
+    def pass_probes(self, name, running, process):
+        for kind in ["startupProbe", "livenessProbe", "readinessProbe"]:
+            probe = container(self.objects[name])[kind]["httpGet"]
+            process.until_served(self.address(name, running, probe["port"]), probe["path"])
+
+
+@pytest.fixture
+def install(db, tmp_path):
+    """Runs the migration job as the owner, and grants the relays' login its roles."""
+
+    def install(values, broker, secrets=None):
+        login = db.login_name("relay")
+        db.execute(f"create role {login} login password 'relay'")
+        relay = {"DATABASE_URL": db.url(login, "relay"), "BROKER_URL": f"kafka://{broker}"}
+        secrets = {
+            "outbox": relay | {"SHOP_TOKEN": unique("token")},
+            "outbox-owner": {"DATABASE_URL": db.url()},
+        } | (secrets or {})
+        common = {key: documented_values()[key] for key in ["store", "envFrom", "migration"]}
+        release = Release(tmp_path, common | values, secrets)
+        release.container("Job/migrate").run()
+        db.execute(f"grant outbox_relay, outbox_operator to {login}")
+        return release
+
+    return install
+
+
+def test_documented_release_migrates_delivers_and_is_scraped(install, db, broker):
+    values = {key: documented_values()[key] for key in ["config", "serviceMonitor"]}
+    release = install(values, broker.address)
+    broker.create_topic("orders.placed")
+    db.execute("select outbox.enqueue('orders.placed', '{}'::jsonb)")
+    relay = release.container("Deployment/relay")
+    relay.check_configuration()
+    with relay.start() as process:
+        release.pass_probes("Deployment/relay", relay, process)
+        [endpoint] = release.objects["ServiceMonitor/relay"]["spec"]["endpoints"]
+        ports = release.objects["Service/relay"]["spec"]["ports"]
+        [target] = [port["targetPort"] for port in ports if port["name"] == endpoint["port"]]
+        address = release.address("Deployment/relay", relay, target)
+        process.until_sent(address, 1)
+        assert "outbox_relay_beats_total" in get(address, endpoint["path"])[1]
+        assert "orders: ok" in release.container("Pod/test").run()
+        # An upgrade runs the job again while the old relays deliver.
+        release.container("Job/migrate").run()
+        process.stop()
+
+
+def test_probes_pass_during_a_broker_outage(install, db):
+    release = install({}, free_address())
+    db.execute("select outbox.enqueue('orders.placed', '{}'::jsonb)")
+    relay = release.container("Deployment/relay")
+    with relay.start() as process:
+        address = release.address("Deployment/relay", relay, "metrics")
+        process.until(lambda: '"outage"' in get(address, "/readyz")[1], "the outage began")
+        release.pass_probes("Deployment/relay", relay, process)
+
+
+def test_every_pod_uses_the_configured_schema_and_accepts_prepared_clients(install, db, broker):
+    config = '[store]\nschema = "events"\n' + documented_values()["config"]
+    config += PREPARED.format(address=free_address())
+    # As an editor on Windows saves it.
+    values = {"config": "\ufeff" + config.replace("\n", "\r\n"), "prepared": {"enabled": True}}
+    release = install(values, broker.address)
+    db.execute("select from events.message")
+    assert "store: ok" in release.container("Pod/test").run()
+    relay = release.container("Deployment/relay")
+    relay.check_configuration()
+    with relay.start() as process:
+        address = release.address("Deployment/relay", relay, "prepared")
+        token = release.secrets["outbox"]["SHOP_TOKEN"]
+        process.until_served(address, "/v1/openapi.json", {"Authorization": f"Bearer {token}"})
+
+
+def test_relay_knows_every_variable_and_logs_json(install, broker):
+    release = install({"log": {"filter": "info"}}, broker.address)
+    relay = release.container("Deployment/relay")
+    assert relay.check_configuration() == ""
+    with relay.start() as process:
+        release.pass_probes("Deployment/relay", relay, process)
+        process.stop()
+        lines = process.output().splitlines()
+    assert lines and all(isinstance(json.loads(line), dict) for line in lines)
+
+
+def test_dashboard_passes_its_probes_and_accepts_the_ingress_host(install, broker, tmp_path):
+    users = tmp_path / "users"
+    add = ["ui", "user", "add", "admin", "--role", "operator", "--password-stdin"]
+    run(binary(), *add, cwd=tmp_path, stdin=unique("password"), OUTBOX_UI_USERS_FILE=str(users))
+    values = documented_values()["ui"] | {"pathPrefix": "/outbox"}
+    release = install({"ui": values}, broker.address, {"outbox-ui": {"users": users.read_text()}})
+    ui = release.container("Deployment/ui")
+    assert ui.check_configuration() == ""
+    with ui.start() as process:
+        release.pass_probes("Deployment/ui", ui, process)
+        address = release.address("Deployment/ui", ui, "http")
+        [rule] = release.objects["Ingress/ui"]["spec"]["rules"]
+        page = rule["http"]["paths"][0]["path"] + "/"
+        assert get(address, page, {"Host": rule["host"]})[0] == 200
+        assert get(address, page, {"Host": "other.invalid"})[0] == 403
+        process.stop()

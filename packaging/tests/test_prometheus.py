@@ -1,0 +1,166 @@
+"""Runs the rules and Grafana's queries in Prometheus, while it scrapes two relays and a broker."""
+
+import contextlib
+import json
+import re
+from urllib.parse import urlencode
+
+import pytest
+import yaml
+
+from servers import Broker, Database
+from support import GRAFANA, RULES, Process, binary, free_address, get, panels, rules, run
+from tools import tool
+
+CONFIGURATION = """
+[[destination]]
+name = "orders"
+topics = ["orders.*"]
+broker = "log://{broker}"
+
+[[destination]]
+name = "search"
+topics = ["products.*"]
+broker = "log://{broker}"
+paused = true
+
+[[destination]]
+name = "mail"
+topics = ["mail.*"]
+broker = "log://{closed}"
+"""
+MESSAGES = """
+select outbox.enqueue('orders.placed', '{}'::jsonb);
+select outbox.enqueue('orders.small', to_jsonb(repeat('x', 5000)));
+select outbox.enqueue('products.changed', '{}'::jsonb);
+select outbox.enqueue('mail.requested', '{}'::jsonb);
+"""
+VARIABLES = {
+    "$namespace": ".*",
+    "$job": "outbox-relay",
+    "$destination": ".*",
+    "$__rate_interval": "1m",
+}
+# These need a consumer, a prepared client or a scheduled reconciliation. test_sources.py finds
+# them in the metric tables.
+OPTIONAL = re.compile(r"outbox_(consumer_|relay_(consumer_|reconciled_|prepared_|undecided))")
+
+
+class Prometheus(Process):
+    def __init__(self, directory, jobs):
+        configuration = {
+            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "rule_files": [str(RULES)],
+            "scrape_configs": [
+                {"job_name": job, "static_configs": [{"targets": targets}]}
+                for job, targets in jobs.items()
+            ],
+        }
+        (directory / "prometheus.yaml").write_text(yaml.safe_dump(configuration))
+        self.address = free_address()
+        flags = ["--config.file=prometheus.yaml", "--storage.tsdb.path=prometheus"]
+        flags += [f"--web.listen-address={self.address}"]
+        super().__init__([tool("prometheus"), *flags], directory, {})
+
+    def api(self, path, **parameters):
+        status, body = get(self.address, f"/api/v1/{path}?{urlencode(parameters)}")
+        assert status == 200, f"{parameters}: {body}"
+        return json.loads(body)["data"]
+
+    def query(self, expression):
+        return self.api("query", query=interpolated(expression))["result"]
+
+    def active(self):
+        """The alerts whose condition holds. Most are still pending."""
+        return {alert["labels"]["alertname"]: alert for alert in self.api("alerts")["alerts"]}
+
+
+def interpolated(expression):
+    for name, value in VARIABLES.items():
+        expression = expression.replace(name, value)
+    return expression
+
+
+@pytest.fixture(scope="module")
+def prometheus(tmp_path_factory):
+    """One destination has a dead message, one is paused, and one has no broker."""
+    directory = tmp_path_factory.mktemp("prometheus")
+    relays = [free_address(), free_address()]
+    with contextlib.ExitStack() as stack:
+        db, broker = stack.enter_context(Database()), stack.enter_context(Broker(directory))
+        jobs = {"outbox-relay": relays, "outbox-broker": [broker.http]}
+        server = stack.enter_context(Prometheus(directory, jobs))
+        text = CONFIGURATION.format(broker=broker.address, closed=free_address())
+        (directory / "outbox.toml").write_text(text)
+        store = {"OUTBOX_STORE_URL": db.url()}
+        run(binary(), "migrate", cwd=directory, **store)
+        broker.create_topic("orders.small", "--set", "max.message.bytes=1024")
+        db.execute(MESSAGES)
+        for address in relays:
+            command = [binary(), "relay", "--listen", address]
+            relay = stack.enter_context(Process(command, directory, store))
+            relay.until_served(address, "/livez")
+        server.until_served(server.address, "/-/ready")
+        server.until(lambda: len(server.query("rate(up[1m])")) == 3, "two scrapes of each target")
+        server.until(lambda: not server.query("up == 0"), "all targets were up")
+        expected = {"OutboxDeadMessages", "OutboxBrokerUnavailable"}
+        server.until(lambda: expected <= set(server.active()), f"{expected} were active")
+        yield server
+
+
+def test_real_failures_activate_their_alerts(prometheus):
+    alerts = prometheus.active()
+    assert alerts["OutboxBrokerUnavailable"]["labels"]["destination"] == "mail"
+    dead = alerts["OutboxDeadMessages"]["annotations"]["description"]
+    assert dead.startswith("Dead messages of destination orders: 1.")
+
+
+def test_every_rule_evaluates_and_its_text_expands(prometheus):
+    groups = prometheus.api("rules")["groups"]
+    health = {rule["name"]: rule["health"] for group in groups for rule in group["rules"]}
+    assert health == dict.fromkeys(rules(), "ok")
+    assert "Expanding alert template failed" not in prometheus.output()
+
+
+def test_every_metric_is_exported(prometheus):
+    used = set(re.findall(r"\boutbox_\w+", RULES.read_text() + GRAFANA.read_text()))
+    missing = used - set(prometheus.api("label/__name__/values"))
+    assert [name for name in missing if not OPTIONAL.match(name)] == []
+
+
+def test_every_grafana_query_returns_series_with_the_labels_of_its_legend(prometheus):
+    for panel in panels():
+        for target in panel.get("targets", []):
+            result = prometheus.query(target["expr"])
+            assert result or OPTIONAL.search(target["expr"]), panel["title"]
+            legend = set(re.findall(r"{{(\w+)}}", target.get("legendFormat", "")))
+            assert all(legend <= set(series["metric"]) for series in result), panel["title"]
+    for annotation in json.loads(GRAFANA.read_text())["annotations"]["list"]:
+        prometheus.query(annotation["expr"])
+
+
+def test_grafana_overview_counts_each_destination_once(prometheus):
+    queries = {panel["title"]: panel["targets"][0]["expr"] for panel in panels()[:10]}
+
+    def shown():
+        titles = ["Relays up", "Dead", "Broker outages"]
+        stats = [prometheus.query(queries[title])[0]["value"][1] for title in titles]
+        states = prometheus.query(queries["Destinations"])
+        return stats, {series["metric"]["destination"]: series["value"][1] for series in states}
+
+    # A destination has no leader for a moment when the second relay takes it over.
+    expected = ["2", "1", "1"], {"search": "0", "orders": "1", "mail": "2"}
+    prometheus.until(lambda: shown() == expected, f"the overview showed {expected}")
+
+
+def test_grafana_variables_list_the_jobs_and_destinations(prometheus):
+    values = {}
+    for variable in json.loads(GRAFANA.read_text())["templating"]["list"]:
+        if query := re.fullmatch(r"label_values\((.*), (\w+)\)", variable["query"]):
+            series = {"match[]": interpolated(query[1])}
+            values[variable["name"]] = prometheus.api(f"label/{query[2]}/values", **series) or []
+    assert values == {
+        "namespace": [],
+        "job": ["outbox-relay"],
+        "destination": ["mail", "orders", "search"],
+    }
