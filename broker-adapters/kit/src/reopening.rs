@@ -5,6 +5,7 @@
 //! lifetime. They are replaced between batches, so no message is sent twice because of it.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
@@ -48,6 +49,8 @@ pub struct Reopening {
     read_address: Box<ReadAddress>,
     capabilities: Capabilities,
     keeps_order: bool,
+    /// That of the current broker, which can be read without waiting for the lock.
+    can_overlap: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -101,6 +104,7 @@ impl Reopening {
             read_address: Box::new(read_address),
             capabilities: broker.capabilities(),
             keeps_order: endpoint.keeps_order(),
+            can_overlap: broker.can_overlap().into(),
             state: Mutex::new(State {
                 broker,
                 settings,
@@ -133,6 +137,8 @@ impl Reopening {
 
     async fn change(&self, state: &mut State, settings: Settings) -> Result<(), String> {
         (state.broker, state.endpoint) = self.replacement(&settings.address).await?;
+        let can_overlap = state.broker.can_overlap();
+        self.can_overlap.store(can_overlap, Ordering::Relaxed);
         let broker = settings.address.to_string();
         tracing::info!(
             broker,
@@ -206,5 +212,13 @@ impl Broker for Reopening {
 
     async fn publish_with_positions(&self, batch: &Batch) -> (Answer, Vec<Option<Position>>) {
         self.current().await.publish_with_positions(batch).await
+    }
+
+    fn can_overlap(&self) -> bool {
+        self.can_overlap.load(Ordering::Relaxed)
+    }
+
+    async fn publish_overlapping(&self, batch: &Batch) -> Answer {
+        self.current().await.publish_overlapping(batch).await
     }
 }

@@ -98,6 +98,32 @@ impl Broker for Mock {
     async fn publish(&self, batch: &Batch) -> Answer {
         Answer::untried(batch, Stopped::Outage(format!("{} {:?}", self.0, self.1)))
     }
+
+    fn can_overlap(&self) -> bool {
+        self.0.option("overlaps").is_some()
+    }
+
+    async fn publish_overlapping(&self, batch: &Batch) -> Answer {
+        Answer::untried(batch, Stopped::Outage("overlapping".to_owned()))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn reopening_broker_overlaps_while_its_current_broker_does() {
+    let address = |text: &str| text.parse::<Address>().expect("an address");
+    let broker = Reopening::open(
+        |address| Ok(Box::new(Mock(address.clone(), Instant::now()))),
+        address("mock://a?overlaps=1"),
+        move || Ok(address("mock://b")),
+    );
+    let broker = broker.await.expect("a broker");
+    let batch = batch("d", 1, vec![pending(1, "t", None)]);
+    assert!(broker.can_overlap());
+    let stopped = broker.publish_overlapping(&batch).await.stopped;
+    assert_eq!(stopped, Some(Stopped::Outage("overlapping".to_owned())));
+    advance(SECOND).await;
+    broker.publish(&batch).await;
+    assert!(!broker.can_overlap());
 }
 
 #[tokio::test(start_paused = true)]
