@@ -161,6 +161,9 @@ impl<'a, 'b> Delivery<'a, 'b> {
         if let Some(&first) = left.first().filter(|_| self.one_topic) {
             left.retain(|&number| self.work.topic(number) == self.work.topic(first));
         }
+        if let Some(&first) = left.first().filter(|_| !self.is_transaction) {
+            self.producer.request_id(self.work.topic(first)).await;
+        }
         let mut left = VecDeque::from(left);
         loop {
             self.fill(&mut left, until)?;

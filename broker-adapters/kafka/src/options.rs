@@ -293,6 +293,8 @@ fn connection(address: &Address, mechanism: &str) -> Result<ClientConfig, Addres
         .set("socket.keepalive.enable", "true")
         // Azure drops connections silently after 240 s without traffic.
         .set("connections.max.idle.ms", "180000")
+        // A client also waits half of this between its bootstrap connection and the next one.
+        .set("reconnect.backoff.ms", "20")
         .set("reconnect.backoff.max.ms", "1000");
     let tls = tls(address, mechanism, &mut config)?;
     let login = login(address, mechanism, &mut config)?;

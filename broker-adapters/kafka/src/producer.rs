@@ -28,6 +28,9 @@ use crate::traffic::Traffic;
 /// How long a server may take to say which leader a topic has.
 const TOLD_WITHIN: Duration = Duration::from_secs(2);
 
+/// How long a new producer waits for each response that speeds up its ID.
+const HASTENED_WITHIN: Duration = Duration::from_millis(200);
+
 /// Keys whose partitions are remembered to know the producer.
 const KNOWN_MAX: usize = 50_000;
 
@@ -39,6 +42,8 @@ pub(crate) struct Producer {
     traffic: Arc<Mutex<Traffic>>,
     /// Messages were taken back: the numbers of what follows would have a gap.
     is_spent: bool,
+    /// [`Producer::request_id`] has not run yet.
+    is_new: bool,
     /// Keys of which the server has taken a message from this producer.
     known: HashSet<KeyHash>,
     hasher: RandomState,
@@ -93,6 +98,7 @@ impl Producer {
             trouble: trouble_in,
             traffic,
             is_spent: false,
+            is_new: true,
             known: HashSet::new(),
             hasher: RandomState::new(),
         })
@@ -205,6 +211,23 @@ impl Producer {
         let purge = move || inner.purge(what);
         // A thread that panicked would have told so.
         let _ = tokio::task::spawn_blocking(purge).await;
+    }
+
+    /// Makes a new producer request its ID now, which librdkafka would do after 500 ms. It also does
+    /// so on a metadata response, except on the first one, which closes the bootstrap connection.
+    ///
+    /// Call this before any message is queued: the thread keeps the client alive after a drop.
+    pub async fn request_id(&mut self, topic: &str) {
+        if !std::mem::take(&mut self.is_new) {
+            return;
+        }
+        let (inner, topic) = (self.inner(), topic.to_owned());
+        let ask = move || {
+            let ask = || inner.client().fetch_metadata(Some(&topic), HASTENED_WITHIN);
+            ask().and_then(|_| ask()).map(drop)
+        };
+        // After a failure the timer requests the ID, and the messages report any error.
+        let _ = tokio::task::spawn_blocking(ask).await;
     }
 
     /// Asks who leads `topic`, which also wakes a producer that took it for missing.
