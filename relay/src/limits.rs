@@ -140,6 +140,9 @@ pub const SETTLE_RESERVE_DIVISOR: u32 = 4;
 /// second of it costs about 800 statements.
 pub const POLL_HOT: Duration = Duration::from_secs(2);
 
+/// After this long without a message, [`crate::Relay::with_dormant_poll`] applies.
+pub const POLL_DORMANT_AFTER: Duration = Duration::from_secs(30);
+
 /// A poll that takes longer no longer keeps the next destination from polling.
 pub const POLL_TURN_MAX: Duration = Duration::from_millis(100);
 

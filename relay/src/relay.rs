@@ -44,6 +44,7 @@ pub struct Relay {
     options: Arc<RelayOptions>,
     clock: Arc<StoreClock>,
     bell: Bell,
+    poll_dormant: Duration,
 }
 
 impl Relay {
@@ -63,7 +64,16 @@ impl Relay {
             options: Arc::new(options),
             clock,
             bell: Bell::default(),
+            poll_dormant: Duration::ZERO,
         }
+    }
+
+    /// Lets the poll back off beyond `poll_idle`, up to `wait`, after 30 s without a message. The
+    /// next message then waits up to that long.
+    #[must_use]
+    pub fn with_dormant_poll(mut self, wait: Duration) -> Self {
+        self.poll_dormant = wait;
+        self
     }
 
     /// Wakes idle leaders: ring it after a commit when `poll_idle` is long.
@@ -244,7 +254,7 @@ impl<'a> Supervisor<'a> {
             relay,
             health,
             alerts,
-            commons: Arc::new(Commons::new(&relay.options)),
+            commons: Arc::new(Commons::new(&relay.options, relay.poll_dormant)),
             observer: Observer::default(),
             brokers: Brokers::new(),
             served: BTreeSet::new(),

@@ -1,9 +1,12 @@
 //! Publishes batches: many messages under way, and nothing of a key behind one that was not sent.
 
+use std::sync::{Arc, Weak};
+
 use async_trait::async_trait;
+use outbox_broker_kit::CONNECTION_LIFETIME;
 use outbox_core::{Answer, Batch, Broker, Capabilities, CheckError, Stopped};
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::check::check;
 use crate::delivery::Delivery;
@@ -15,7 +18,7 @@ use crate::work::Work;
 /// A Kafka cluster to publish to.
 pub(crate) struct KafkaBroker {
     options: Options,
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
 }
 
 #[derive(Default)]
@@ -23,13 +26,16 @@ struct State {
     /// `None` at the start, and after one that was let go.
     producer: Option<Producer>,
     memory: Memory,
+    /// Whether anything was published since [`close_when_idle`] last checked. `None` while that
+    /// task does not run.
+    was_used: Option<bool>,
 }
 
 impl KafkaBroker {
     pub fn new(options: Options) -> Self {
         Self {
             options,
-            state: Mutex::default(),
+            state: Arc::default(),
         }
     }
 }
@@ -47,6 +53,9 @@ impl Broker for KafkaBroker {
     /// When this is dropped, so is its producer, with all that it has not sent yet.
     async fn publish(&self, batch: &Batch) -> Answer {
         let mut state = self.state.lock().await;
+        if state.was_used.replace(true).is_none() {
+            tokio::spawn(close_when_idle(Arc::downgrade(&self.state)));
+        }
         let mut work = Work::new(batch, &self.options.naming, self.options.positions());
         let until = Instant::now() + batch.patience;
         loop {
@@ -54,6 +63,19 @@ impl Broker for KafkaBroker {
                 Ok(true) if Instant::now() < until && !work.left().is_empty() => {}
                 ended => return work.answer(ended.err()),
             }
+        }
+    }
+}
+
+/// Closes the producer once it is unused. Its threads wake up even without messages.
+async fn close_when_idle(state: Weak<Mutex<State>>) {
+    loop {
+        sleep(CONNECTION_LIFETIME).await;
+        let Some(state) = state.upgrade() else { return };
+        let mut state = state.lock().await;
+        if state.was_used.replace(false) == Some(false) {
+            (state.producer, state.was_used) = (None, None);
+            return;
         }
     }
 }

@@ -3,6 +3,7 @@
 mod reload;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use outbox_core::{Admin, AlertSink, Destination, PageLimit};
 use outbox_operations::difference::{self, Difference};
@@ -21,6 +22,10 @@ use crate::exit::{Exit, Problem};
 use crate::output::Output;
 use crate::store::{IfMissing, backend, open};
 use reload::{Reloader, Webhook};
+
+/// The longest wait between polls of a store that has had no message for a while. Twenty polls a
+/// second cost the relay and PostgreSQL about 1 % of a core.
+const POLL_DORMANT: Duration = Duration::from_millis(250);
 
 /// What was run, for `--json`: printed when it has stopped.
 #[derive(Debug, Serialize)]
@@ -52,7 +57,10 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     options.watching = watching::watching(settings);
     options.prepared = prepared_options(settings).await?;
     let instance = options.instance.clone();
-    let relay = Relay::new(store.store, brokers, options);
+    let mut relay = Relay::new(store.store, brokers, options);
+    if !settings.origins.contains_key("relay.poll_idle") {
+        relay = relay.with_dormant_poll(POLL_DORMANT);
+    }
     let reloader = Reloader {
         effective,
         instance,

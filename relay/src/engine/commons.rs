@@ -35,9 +35,13 @@ pub(super) struct Paging {
 }
 
 impl Commons {
-    pub(crate) fn new(options: &RelayOptions) -> Self {
+    pub(crate) fn new(options: &RelayOptions, poll_dormant: Duration) -> Self {
         Self {
-            polls: Arc::new(Polls::new(options.poll_busy, options.poll_idle)),
+            polls: Arc::new(Polls::new(
+                options.poll_busy,
+                options.poll_idle,
+                poll_dormant,
+            )),
             calls: Semaphore::new(limits::STORE_CALLS_AT_ONCE),
             leases: Semaphore::new(limits::LEASE_CALLS_AT_ONCE),
             settle_interval: options.settle_interval,
@@ -83,7 +87,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn settles_are_spread_out_only_beyond_ten_in_an_interval() {
-        let commons = Commons::new(&RelayOptions::default());
+        let commons = Commons::new(&RelayOptions::default(), Duration::ZERO);
         let wait = |_| (commons.settle_slot() - Instant::now()).as_millis();
         let waits: Vec<u128> = (0..13).map(wait).collect();
         assert_eq!(waits[8..], [0, 0, 5, 10, 15]);
@@ -91,7 +95,8 @@ mod tests {
 
     #[tokio::test]
     async fn pages_shrink_only_while_many_destinations_hold_some() {
-        let (commons, full) = (Commons::new(&RelayOptions::default()), PageLimit::default());
+        let commons = Commons::new(&RelayOptions::default(), Duration::ZERO);
+        let full = PageLimit::default();
         let mut paging: Vec<Paging> = (0..1_000).map(|_| commons.paging()).collect();
         assert_eq!(commons.page_limit(full).rows, 64);
         paging.truncate(limits::FULL_PAGES);

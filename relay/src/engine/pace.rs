@@ -21,22 +21,27 @@ const TIMER_TICK: Duration = Duration::from_millis(1);
 struct Schedule {
     busy: Duration,
     idle: Duration,
+    /// Replaces `idle` when the last message is old.
+    dormant: Duration,
     delay: Duration,
-    /// The delay does not grow before this.
-    hot_until: Instant,
+    /// When a read last found something.
+    hit_at: Option<Instant>,
+    started: Instant,
     next: Instant,
     /// The end of the last page that the other destinations were woken for.
     announced: Seq,
 }
 
 impl Schedule {
-    fn new(busy: Duration, idle: Duration) -> Self {
+    fn new(busy: Duration, idle: Duration, dormant: Duration) -> Self {
         let now = Instant::now();
         Self {
             busy,
             idle,
+            dormant: dormant.max(idle),
             delay: busy,
-            hot_until: now,
+            hit_at: None,
+            started: now,
             next: now,
             announced: 0,
         }
@@ -45,7 +50,7 @@ impl Schedule {
     /// A read that `began` then found something. The wait counts from there, because messages have
     /// arrived during the read.
     fn hit(&mut self, began: Instant) {
-        (self.delay, self.hot_until) = (self.busy, began + limits::POLL_HOT);
+        (self.delay, self.hit_at) = (self.busy, Some(began));
         self.next = after(began, self.delay);
     }
 
@@ -53,10 +58,15 @@ impl Schedule {
     fn miss(&mut self) {
         let now = Instant::now();
         self.next = after(now, self.delay);
-        if now >= self.hot_until {
+        let quiet = now - self.hit_at.unwrap_or(self.started);
+        let longest = match quiet < limits::POLL_DORMANT_AFTER {
+            true => self.idle,
+            false => self.dormant,
+        };
+        if self.hit_at.is_none() || quiet >= limits::POLL_HOT {
             self.delay = match self.delay * 2 {
-                longer if longer > limits::POLL_WITHOUT_BELL => self.idle,
-                longer => longer.min(self.idle),
+                longer if longer > limits::POLL_WITHOUT_BELL => longest,
+                longer => longer.min(longest),
             };
         }
     }
@@ -89,10 +99,10 @@ pub(crate) struct Polls {
 }
 
 impl Polls {
-    /// Polls at once, then between `busy` and `idle` apart.
-    pub(crate) fn new(busy: Duration, idle: Duration) -> Self {
+    /// Polls at once, then between `busy` and `idle` apart, and `dormant` after a long silence.
+    pub(crate) fn new(busy: Duration, idle: Duration, dormant: Duration) -> Self {
         Self {
-            schedule: Mutex::new(Schedule::new(busy, idle)),
+            schedule: Mutex::new(Schedule::new(busy, idle, dormant)),
             queue: tokio::sync::Mutex::default(),
             rescheduled: Notify::new(),
             news: watch::Sender::new(0),
@@ -268,6 +278,8 @@ impl Pace {
 mod tests {
     use super::*;
 
+    const MS: Duration = Duration::from_millis(1);
+
     fn waits(schedule: &mut Schedule, count: usize) -> Vec<u128> {
         let wait = |_| {
             schedule.miss();
@@ -278,17 +290,22 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn poll_backs_off_only_when_the_last_message_is_old() {
-        let mut schedule = Schedule::new(Duration::from_millis(1), Duration::from_millis(25));
+        let mut schedule = Schedule::new(MS, 25 * MS, 80 * MS);
         assert_eq!(waits(&mut schedule, 7), [1, 2, 4, 8, 16, 25, 25]);
         schedule.hit(Instant::now());
         assert_eq!(waits(&mut schedule, 3), [1, 1, 1]);
         tokio::time::advance(limits::POLL_HOT).await;
         assert_eq!(waits(&mut schedule, 3), [1, 2, 4]);
+        assert_eq!(waits(&mut schedule, 4), [8, 16, 25, 25]);
+        tokio::time::advance(limits::POLL_DORMANT_AFTER).await;
+        assert_eq!(waits(&mut schedule, 4), [25, 50, 80, 80]);
+        schedule.hit(Instant::now());
+        assert_eq!(waits(&mut schedule, 2), [1, 1]);
     }
 
     #[tokio::test(start_paused = true)]
     async fn sleepy_poll_goes_from_a_second_to_its_limit() {
-        let mut schedule = Schedule::new(Duration::from_millis(300), Duration::from_hours(1));
+        let mut schedule = Schedule::new(300 * MS, Duration::from_hours(1), Duration::ZERO);
         assert_eq!(waits(&mut schedule, 3), [300, 600, 3_600_000]);
     }
 }
