@@ -38,6 +38,9 @@ impl Places {
     /// Returns why `url` gets no request now.
     pub fn closed(&self, url: &Url) -> Option<Refusal> {
         let closed = lock(&self.closed);
+        if closed.is_empty() {
+            return None;
+        }
         let places = [url.to_string(), server(url)].into_iter();
         let mut pauses = places.filter_map(|place| closed.get(&place));
         let (_, refusal) = pauses.find(|(until, _)| *until > Instant::now())?;

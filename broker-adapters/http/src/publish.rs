@@ -1,6 +1,6 @@
 //! Publishes by POST: several messages at a time, those of a key one after the other.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,7 +8,7 @@ use outbox_broker_kit::{ConnectError, deadline, lanes, side_by_side};
 use outbox_core::{
     Answer, Batch, Broker, Capabilities, CheckError, Class, Failure, Outcome, Pending, Stopped,
 };
-use reqwest::{Method, Request};
+use reqwest::{Method, Request, Url};
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
@@ -88,16 +88,24 @@ impl Broker for Webhooks {
 impl Webhooks {
     /// Sends `batch` with up to `width` concurrent requests to each server.
     async fn post(&self, batch: &Batch, width: usize) -> Answer {
-        let server_of = |message: &Pending| {
-            let url = self.options.urls.of(&message.topic).ok();
-            url.as_ref().map(server)
-        };
-        let servers: HashSet<_> = batch.messages.iter().map(server_of).collect();
+        let mut targets = HashMap::new();
+        for message in &batch.messages {
+            targets.entry(message.topic.clone()).or_insert_with(|| {
+                let url = self.options.urls.of(&message.topic);
+                (url.as_ref().ok().map(server), url)
+            });
+        }
+        let servers: HashSet<_> = targets.values().map(|(server, _)| server).collect();
         let servers = servers.len();
+        let server_of = |message: &Pending| &targets[&message.topic].0;
+        let url_of = |message: &Pending| targets[&message.topic].1.clone();
         let call = Call::begin();
         let mut answer = side_by_side(batch, server_of, async |part| {
             let width = call.concurrency(width);
-            lanes(&part, width, |message| self.send(message, servers)).await
+            lanes(&part, width, |message| {
+                self.send(message, url_of(message), servers)
+            })
+            .await
         })
         .await;
         confirm_unprocessable(&batch.messages, &mut answer.outcomes);
@@ -105,8 +113,12 @@ impl Webhooks {
     }
 
     /// Sends `message` over a link that it shares with requests to `servers` servers.
-    async fn send(&self, message: &Pending, servers: usize) -> Result<Outcome, Stopped> {
-        let url = self.options.urls.of(&message.topic);
+    async fn send(
+        &self,
+        message: &Pending,
+        url: Result<Url, String>,
+        servers: usize,
+    ) -> Result<Outcome, Stopped> {
         let request = url.and_then(|url| Ok((url, request_of(message, &self.options)?)));
         let (url, (headers, body)) = match request {
             Ok(request) => request,

@@ -4,6 +4,7 @@
 //! percent-encoded, as CloudEvents says for its attributes: a receiver that decodes every value gets what was
 //! enqueued.
 
+use std::borrow::Cow;
 use std::fmt::Display;
 
 use bytes::Bytes;
@@ -19,6 +20,8 @@ use crate::options::Options;
 
 /// What CloudEvents puts before the names of attributes.
 const PREFIX: &str = "ce-";
+/// The headers that [`ours`] adds.
+const OURS: usize = 6;
 /// What CloudEvents encodes in values, beside everything that is no ASCII.
 const IN_VALUES: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
 /// What stands in no name of a header.
@@ -64,7 +67,7 @@ pub fn request_of(message: &Pending, options: &Options) -> Result<(HeaderMap, By
     let taken: Vec<_> = headers.keys().cloned().collect();
     for (name, value) in &envelope.headers {
         let wrong = |problem: &dyn Display| format!("header {name:?}: {problem}");
-        let legal = utf8_percent_encode(name, IN_NAMES).to_string();
+        let legal = Cow::from(utf8_percent_encode(name, IN_NAMES));
         let mut legal: HeaderName = legal.parse().map_err(|e| wrong(&e))?;
         if taken.contains(&legal) || NEVER_OWN.contains(&legal.as_str()) {
             let renamed = format!("outbox-{legal}").parse();
@@ -87,7 +90,9 @@ fn ours(
     options: &Options,
 ) -> Result<HeaderMap, InvalidHeaderValue> {
     let (id, now) = (message.id.to_string(), Utc::now().timestamp());
-    let mut headers = options.headers.clone();
+    let mut headers =
+        HeaderMap::with_capacity(options.headers.len() + envelope.headers.len() + OURS);
+    headers.extend(options.headers.clone());
     headers.insert(CONTENT_TYPE, readable(envelope.content_type)?);
     // The client leaves it out for an empty body, and many a server then answers 411.
     headers.insert(CONTENT_LENGTH, envelope.payload.len().into());

@@ -7,6 +7,7 @@ use std::future::Future;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use outbox_core::{Answer, Batch, Outcome, Pending, Stopped};
+use tokio::task::coop::{consume_budget, unconstrained};
 use tokio::time::Instant;
 
 use crate::deadline::SLOWEST_LINK;
@@ -91,9 +92,11 @@ where
             let sending = send(group.iter().map(|n| &batch.messages[*n]).collect());
             under_way.push(async move { (group, sending.await) });
         }
-        let Some((group, part)) = under_way.next().await else {
+        // Once tokio's task budget is used up, every ready request would be polled in vain.
+        let Some((group, part)) = unconstrained(under_way.next()).await else {
             return answer;
         };
+        consume_budget().await;
         in_flight -= group.iter().map(|n| sizes[*n]).sum::<usize>();
         for (message, outcome) in group.into_iter().zip(part.outcomes) {
             if matches!(outcome, Outcome::Sent { .. }) {

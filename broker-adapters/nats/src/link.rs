@@ -154,10 +154,12 @@ impl Link {
             return answer;
         }
         let began = Instant::now();
+        // Inline, this rare path would double the size of every request's future.
+        let echo = Box::pin(self.echo());
         tokio::select! {
             biased;
             answer = &mut answer => return answer,
-            echoed = self.echo() => echoed?,
+            echoed = echo => echoed?,
         }
         // The server has the message now. If it only just arrived, the stream needs time for it.
         let grace = began.elapsed().min(ANSWERED_WITHIN);

@@ -113,7 +113,7 @@ impl Session {
         let receipt = match alone {
             true => {
                 let mut own = self.unless_silent(line.write()).await?;
-                let channel = self.unless_silent(self.open(&mut own)).await?;
+                let channel = self.unless_silent(Box::pin(self.open(&mut own))).await?;
                 self.publish(channel.map_err(|e| self.trouble(&e))?, letter)
                     .await?
             }
@@ -193,7 +193,7 @@ impl Session {
             }) {
                 return Ok(open);
             }
-            self.open(&mut *line.write().await).await?;
+            Box::pin(self.open(&mut *line.write().await)).await?;
         }
     }
 
