@@ -12,7 +12,7 @@
 use std::borrow::Cow;
 
 use outbox_broker_kit::{Envelope, MessageFormat, Opened};
-use redis::{Cmd, cmd};
+use redis::Cmd;
 
 /// The body.
 pub const PAYLOAD: &str = "payload";
@@ -30,8 +30,11 @@ pub(crate) fn added(
     envelope: &Envelope<'_>,
     format: MessageFormat,
 ) -> Cmd {
-    let mut add = cmd("XADD");
-    add.arg(stream);
+    let mut add = Cmd::with_capacity(
+        2 * envelope.headers.len() + 10,
+        envelope.payload.len() + 256,
+    );
+    add.arg("XADD").arg(stream);
     if let Some(maxlen) = maxlen {
         add.arg("MAXLEN").arg("~").arg(maxlen);
     }

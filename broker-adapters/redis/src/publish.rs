@@ -6,24 +6,28 @@
 //! every transaction when they load their append-only file.
 
 use std::collections::{BTreeMap, HashSet};
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use outbox_broker_kit::{Envelope, Places, lanes};
+use outbox_broker_kit::{Envelope, Places, grouped_lanes};
 use outbox_core::{
     Answer, Batch, Broker, Capabilities, CheckError, Class, Failure, Outcome, Pending, Stopped,
 };
+use redis::{Pipeline, ServerError, Value};
 use tokio::sync::Mutex;
 
 use crate::classify::{Extent, extent, said};
 use crate::entry::{PREFIX, added};
 use crate::masters::Masters;
 use crate::options::{Deployment, Options};
-use crate::server::{Refused, Server};
+use crate::server::Server;
 
-/// Messages that wait for their answer at a time. More make nothing faster.
-const WIDTH: usize = 512;
+/// Pipelines in flight.
+const WIDTH: usize = 4;
+/// Messages of one pipeline. More share an fsync, but more are stored twice after a lost connection.
+const PIPELINE_MAX: usize = 500;
 
 /// Publishes to the streams of one server, or of a cluster.
 pub(crate) struct RedisBroker {
@@ -41,21 +45,79 @@ impl RedisBroker {
         }
     }
 
-    async fn send(&self, masters: &Masters, message: &Pending) -> Result<Outcome, Stopped> {
-        let stream = self.options.stream.of(message);
-        let server = match masters.of(&stream) {
-            Ok(server) => server,
-            Err(problem) => return masters.outage(problem),
-        };
-        if let Some(failure) = too_large(message, server).or_else(|| self.places.refusal(&stream)) {
-            return Ok(Outcome::Failed(failure));
+    /// Sends messages of different keys, in one pipeline for each server.
+    async fn send(&self, masters: &Masters, messages: Vec<&Pending>) -> Answer {
+        let mut results = vec![Ok(Outcome::Untried); messages.len()];
+        let mut pipelines = BTreeMap::<usize, (&Server, Vec<usize>, Pipeline)>::new();
+        for (n, message) in messages.iter().enumerate() {
+            let stream = self.options.stream.of(message);
+            match self.server_for(masters, &stream, message) {
+                Break(result) => results[n] = result,
+                Continue(server) => {
+                    let entry = pipelines.entry(masters.number_of(&stream));
+                    let (_, numbers, pipeline) =
+                        entry.or_insert_with(|| (server, Vec::new(), Pipeline::new()));
+                    let (format, maxlen) = (self.options.format, self.options.maxlen);
+                    let envelope = Envelope::new(message, format, PREFIX);
+                    pipeline.add_command(added(&stream, maxlen, &envelope, format));
+                    numbers.push(n);
+                }
+            }
         }
-        let error = match self.store(server, &stream, message).await {
-            Ok(()) => return Ok(Outcome::Sent { duplicate: false }),
-            Err(Refused::Lost(problem)) => return masters.outage(problem),
-            Err(Refused::By(error)) => error,
+        let mut asked = Vec::new();
+        for (server, _, pipeline) in pipelines.values() {
+            asked.push(server.ask_all(pipeline));
+        }
+        let responses = join_all(asked).await;
+        for ((server, numbers, _), responses) in pipelines.values().zip(responses) {
+            for (at, &n) in numbers.iter().enumerate() {
+                results[n] = match responses.as_ref().map(|all| all.get(at)) {
+                    Err(problem) => masters.outage(problem.clone()),
+                    Ok(None) => Ok(Outcome::Untried),
+                    Ok(Some(Value::ServerError(error))) => {
+                        self.rejected(masters, server, messages[n], error)
+                    }
+                    Ok(Some(_)) => Ok(Outcome::Sent { duplicate: false }),
+                };
+            }
+        }
+        let stopped = results.iter().find_map(|result| result.as_ref().err());
+        Answer {
+            stopped: stopped.cloned(),
+            outcomes: (results.into_iter())
+                .map(|result| result.unwrap_or(Outcome::Untried))
+                .collect(),
+        }
+    }
+
+    /// Returns the server that must be asked, or the result if it is known without a request.
+    fn server_for<'m>(
+        &self,
+        masters: &'m Masters,
+        stream: &str,
+        message: &Pending,
+    ) -> ControlFlow<Result<Outcome, Stopped>, &'m Server> {
+        let server = match masters.of(stream) {
+            Ok(server) => server,
+            Err(problem) => return Break(masters.outage(problem)),
         };
-        let (extent, text) = (extent(&error), said(&error));
+        match too_large(message, server).or_else(|| self.places.refusal(stream)) {
+            Some(failure) => Break(Ok(Outcome::Failed(failure))),
+            None if server.lacks_confirmation_of(message) => {
+                Break(Ok(Outcome::Sent { duplicate: false }))
+            }
+            None => Continue(server),
+        }
+    }
+
+    fn rejected(
+        &self,
+        masters: &Masters,
+        server: &Server,
+        message: &Pending,
+        error: &ServerError,
+    ) -> Result<Outcome, Stopped> {
+        let (extent, text) = (extent(error), said(error));
         let failure = match extent {
             Extent::Server => {
                 server.give_up(&text);
@@ -67,19 +129,11 @@ impl RedisBroker {
             },
             Extent::Stream | Extent::Moved => {
                 masters.may_have_changed(extent == Extent::Moved);
+                let stream = self.options.stream.of(message);
                 self.places.refuses(&stream, text, Duration::ZERO)
             }
         };
         Ok(Outcome::Failed(failure))
-    }
-
-    async fn store(&self, server: &Server, stream: &str, message: &Pending) -> Result<(), Refused> {
-        if server.lacks_confirmation_of(message) {
-            return Ok(());
-        }
-        let envelope = Envelope::new(message, self.options.format, PREFIX);
-        let add = added(stream, self.options.maxlen, &envelope, self.options.format);
-        server.ask(&add).await.map(drop)
     }
 
     /// Has the servers confirm what was stored, and takes back that the rest was sent.
@@ -202,7 +256,8 @@ impl Broker for RedisBroker {
         let mut masters = self.masters.lock().await;
         match Masters::found(&mut masters, &self.options).await {
             Ok(masters) => {
-                let mut answer = lanes(batch, WIDTH, |message| self.send(masters, message)).await;
+                let send = |messages| self.send(masters, messages);
+                let mut answer = grouped_lanes(batch, WIDTH, PIPELINE_MAX, send).await;
                 let may_fail_over = self.options.deployment != Deployment::Single;
                 if may_fail_over || self.options.confirmation.is_asked() {
                     self.confirm(masters, batch, &mut answer).await;

@@ -14,7 +14,8 @@ use outbox_broker_kit::{Login, stranger};
 use outbox_core::{Pending, Seq, limits};
 use redis::aio::MultiplexedConnection;
 use redis::{
-    Arg, AsyncConnectionConfig, Cmd, RedisConnectionInfo, RedisError, ServerError, Value, cmd,
+    Arg, AsyncConnectionConfig, Cmd, Pipeline, RedisConnectionInfo, RedisError, ServerError, Value,
+    cmd,
 };
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -76,6 +77,15 @@ pub(crate) struct Unconfirmed {
     pub text: String,
     /// It cannot confirm such a thing.
     pub is_unfit: bool,
+}
+
+/// Returns the bytes of a command's arguments.
+fn size(command: &Cmd) -> usize {
+    let bytes = command.args_iter().map(|argument| match argument {
+        Arg::Simple(bytes) => bytes.len(),
+        _ => 0,
+    });
+    bytes.sum()
 }
 
 impl Server {
@@ -196,20 +206,35 @@ impl Server {
 
     /// The answer to one command.
     pub async fn ask(&self, command: &Cmd) -> Result<Value, Refused> {
-        let bytes = command.args_iter().map(|argument| match argument {
-            Arg::Simple(bytes) => bytes.len(),
-            _ => 0,
-        });
-        let (bytes, mut connection) = (bytes.sum(), self.connection.clone());
-        let answer = connection.send_packed_command(command);
-        let problem = match self.progress.wait(ANSWERED_WITHIN, bytes, answer).await {
-            Some(Ok(Value::ServerError(error))) => return Err(Refused::By(error)),
-            Some(Ok(answer)) => return Ok(answer),
+        let mut connection = self.connection.clone();
+        let response = connection.send_packed_command(command);
+        match self.wait(size(command), response).await {
+            Ok(Value::ServerError(error)) => Err(Refused::By(error)),
+            response => response.map_err(Refused::Lost),
+        }
+    }
+
+    /// Returns the response to each command of `pipeline`, or why the connection was lost.
+    pub async fn ask_all(&self, pipeline: &Pipeline) -> Result<Vec<Value>, String> {
+        let mut connection = self.connection.clone();
+        // The server responds to each command when it has read it.
+        let largest = pipeline.cmd_iter().map(size).max().unwrap_or_default();
+        let responses = connection.send_packed_commands(pipeline, 0, pipeline.len());
+        self.wait(largest, responses).await
+    }
+
+    async fn wait<T>(
+        &self,
+        bytes: usize,
+        response: impl Future<Output = Result<T, RedisError>>,
+    ) -> Result<T, String> {
+        let problem = match self.progress.wait(ANSWERED_WITHIN, bytes, response).await {
+            Some(Ok(response)) => return Ok(response),
             Some(Err(error)) => format!("{}: {error}", self.address),
             None => format!("{}: timed out", self.address),
         };
         self.give_up(&problem);
-        Err(Refused::Lost(problem))
+        Err(problem)
     }
 
     /// Waits until everything that was stored in this connection is where `asked` wants it to be.
