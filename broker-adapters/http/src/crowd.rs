@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 const FULL_CALLS: usize = 64;
 
 /// The concurrency that a call keeps however many others there are.
-const CONCURRENCY_MIN: usize = 4;
+const CONCURRENCY_MIN: usize = 2;
 
 static CALLS: AtomicUsize = AtomicUsize::new(0);
 
@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn concurrency_shrinks_only_among_many_calls_and_never_grows() {
         let shares = [1, 64, 128, 1_000].map(|calls| share(16, calls));
-        assert_eq!(shares, [16, 16, 8, 4]);
+        assert_eq!(shares, [16, 16, 8, 2]);
         assert_eq!(share(1, 1_000), 1);
     }
 }
