@@ -28,12 +28,13 @@ const PRUNE_ROWS: i64 = 10_000;
 /// How often [`PostgresInbox::migrate`] starts again because others make the same tables.
 const RACES_MAX: u32 = 50;
 
-/// Ids in a fixed order, so that two transactions with the same ids wait for each other instead of
-/// deadlocking. The conflict of an id that stands there twice is with the row just inserted.
-const ACCEPT_MANY: &str = "insert into {schema}.inbox (consumer, message_id)
-     select $1, id from unnest($2::uuid[]) as ids (id) order by id
-     on conflict on constraint inbox_pkey do nothing
-     returning message_id";
+/// Returns the accepted ids in one row. The conflict of an id that is listed twice is with the row just
+/// inserted.
+const ACCEPT_MANY: &str = "with accepted as (
+         insert into {schema}.inbox (consumer, message_id) select $1, unnest($2::uuid[])
+         on conflict on constraint inbox_pkey do nothing
+         returning message_id)
+     select array(select message_id from accepted)";
 
 /// How long [`PostgresInbox::migrate`] retries its locks.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(3);
@@ -323,15 +324,21 @@ impl Inbox for PostgresInbox {
             return Ok(vec![self.accept(tx, consumer, *id).await?]);
         }
         self.detect_pooler(tx).await?;
-        let rows = self
+        // In a fixed order, transactions with the same ids wait for each other and do not deadlock.
+        let mut sorted = ids.to_vec();
+        sorted.sort_unstable();
+        let row = self
             .query(&self.sql.accept_many)
             .bind(consumer)
-            .bind(ids)
-            .fetch_all(&mut **tx)
+            .bind(sorted)
+            .fetch_one(&mut **tx)
             .await
             .map_err(|error| self.noted(error))?;
-        let accepted: Result<HashSet<Uuid>, _> = rows.iter().map(|row| row.try_get(0)).collect();
-        let mut accepted = accepted.map_err(failed)?;
+        let accepted: Vec<Uuid> = row.try_get(0).map_err(failed)?;
+        if accepted.len() == ids.len() {
+            return Ok(vec![true; ids.len()]);
+        }
+        let mut accepted: HashSet<Uuid> = accepted.into_iter().collect();
         // Taken out at its first place, an id that stands there twice is not found again.
         Ok(ids.iter().map(|id| accepted.remove(id)).collect())
     }
