@@ -35,6 +35,10 @@ use serde_json::Value;
 const NAMES: &str = "debezium destinations drain latency write-cost held-xmin gaps idle flights \
      reconcile consume adapters broker failing-keys backlog";
 
+/// The allocator of `outbox`, for the relays and baselines that run in this process.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Benchmarks that take the names of rows.
 const WITH_ROWS: [&str; 6] = [
     "adapters",
