@@ -12,8 +12,8 @@ mod commands;
 mod config;
 mod demo;
 mod exit;
-mod flood;
 mod input;
+mod logging;
 mod open_files;
 mod output;
 mod redact;
@@ -26,11 +26,6 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Parser;
-use tracing_subscriber::field::MakeExt;
-use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt::format::debug_fn;
-use tracing_subscriber::layer::SubscriberExt;
-use tracing_subscriber::util::SubscriberInitExt;
 
 use args::{Cli, Command};
 use exit::{Exit, Problem};
@@ -55,8 +50,7 @@ fn main() -> ExitCode {
         json: cli.global.json,
     };
     outbox_relay::ensure_crypto_provider();
-    let ended = log_to_stderr(&cli.command).and_then(|()| run(&cli, output));
-    let exit = ended.unwrap_or_else(|problem| {
+    let exit = run(&cli, output).unwrap_or_else(|problem| {
         output.fail(&problem);
         problem.exit
     });
@@ -69,6 +63,7 @@ fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
         true => config::Settings::load(&overrides)?,
         false => config::Settings::default(),
     };
+    logging::start(&cli.command, settings.log.format)?;
     warn_about_unknown_variables(&overrides);
     settings.log_warnings();
     if let Command::Demo(demo) = &cli.command {
@@ -156,46 +151,4 @@ fn warn_about_unknown_variables(overrides: &config::Overrides) {
             tracing::warn!(variable = %name, "unknown variable: no setting has this name");
         }
     }
-}
-
-fn log_to_stderr(command: &Command) -> Result<(), Problem> {
-    let default = match command {
-        // A daemon tells what it does, lapin what we tell as well; the demo's kills would only alarm.
-        Command::Relay(_) | Command::Broker(_) => "warn,outbox=info,lapin=off",
-        Command::Demo(_) => "off,outbox::demo=warn",
-        // The report has the outcome of the test message's relay.
-        Command::Init(_) => "warn,lapin=off,outbox_relay=off",
-        _ => "warn,lapin=off",
-    };
-    let text = std::env::var(config::LOG_VARIABLE).unwrap_or_else(|_| default.to_owned());
-    // A blank would be taken for a part of a name, and an empty part for `error`.
-    let parts = text
-        .split(',')
-        .map(str::trim)
-        .filter(|part| !part.is_empty());
-    let filter: Targets = parts.collect::<Vec<_>>().join(",").parse().map_err(|e| {
-        let what = format!(
-            "read the configuration: {}: {text:?}: {e}",
-            config::LOG_VARIABLE
-        );
-        Problem::new(Exit::Config, what)
-    })?;
-    // An event is one line: names of groups, topics and clients come from outside.
-    let fields = debug_fn(|writer, field, value| {
-        let value = output::line(&format!("{value:?}"));
-        match field.name() {
-            "message" => write!(writer, "{value}"),
-            name => write!(writer, "{name}={value}"),
-        }
-    });
-    let lines = tracing_subscriber::fmt::layer()
-        .fmt_fields(fields.delimited(" "))
-        .with_writer(std::io::stderr)
-        .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()));
-    tracing_subscriber::registry()
-        .with(lines)
-        .with(flood::Flood::default())
-        .with(filter)
-        .init();
-    Ok(())
 }

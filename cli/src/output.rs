@@ -50,6 +50,9 @@ impl Output {
 
     /// Prints why the command ended early, to stderr.
     pub fn fail(self, problem: &Problem) {
+        if crate::logging::is_json() && !self.json {
+            return crate::logging::write_failure(problem);
+        }
         let mut stderr = io::stderr().lock();
         // Nothing is left to do when stderr is closed as well.
         let _ = if self.json {

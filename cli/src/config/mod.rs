@@ -12,6 +12,7 @@ pub mod file;
 mod inbox;
 mod layers;
 mod limits;
+mod log;
 mod prepared;
 mod reconcile;
 mod sections;
@@ -31,6 +32,7 @@ pub use destination_overrides::{DEFAULT_NAME, DestinationFlags, is_destination_v
 use file::Document;
 pub use inbox::{InboxSettings, unapplied_after};
 use layers::Layers;
+pub use log::{LogFormat, LogSettings};
 pub use prepared::{ClientSection, PreparedSettings};
 pub use reconcile::ReconcileSettings;
 pub use sections::{Alerts, MaintenanceSettings, RelaySettings, StoreSettings};
@@ -69,6 +71,8 @@ pub struct Settings {
     pub inboxes: Vec<InboxSettings>,
     /// `[prepared]`
     pub prepared: PreparedSettings,
+    /// `[log]`
+    pub log: LogSettings,
     /// `[relay]`
     pub relay: RelaySettings,
     /// `[broker]`

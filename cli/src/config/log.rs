@@ -1,0 +1,36 @@
+//! `[log]`: the log output on stderr.
+
+use serde::{Deserialize, Serialize};
+
+/// `[log]`
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct LogSettings {
+    /// How each event is written.
+    pub format: LogFormat,
+}
+
+/// `log.format`
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase", try_from = "String")]
+pub enum LogFormat {
+    /// A line for people.
+    #[default]
+    Text,
+    /// A line with one JSON object.
+    Json,
+}
+
+impl TryFrom<String> for LogFormat {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        match &*text.trim().to_lowercase() {
+            "text" => Ok(Self::Text),
+            "json" => Ok(Self::Json),
+            _ => Err(format!(
+                "{text:?} is not a log format. Hint: write \"text\" or \"json\""
+            )),
+        }
+    }
+}

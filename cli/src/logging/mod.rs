@@ -1,0 +1,63 @@
+//! The log output on stderr, as text or as JSON.
+
+mod flood;
+mod json;
+
+use tracing_subscriber::field::MakeExt;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::fmt::format::debug_fn;
+use tracing_subscriber::layer::SubscriberExt;
+use tracing_subscriber::util::SubscriberInitExt;
+
+use crate::args::Command;
+use crate::config::{self, LogFormat};
+use crate::exit::{Exit, Problem};
+use crate::output;
+pub use json::{is_json, write_failure};
+
+/// Installs the subscriber of the process.
+///
+/// # Errors
+/// [`Exit::Config`] if `OUTBOX_LOG` is not a filter.
+pub fn start(command: &Command, format: LogFormat) -> Result<(), Problem> {
+    let default = match command {
+        // A daemon tells what it does, lapin what we tell as well; the demo's kills would only alarm.
+        Command::Relay(_) | Command::Broker(_) => "warn,outbox=info,lapin=off",
+        Command::Demo(_) => "off,outbox::demo=warn",
+        // The report has the outcome of the test message's relay.
+        Command::Init(_) => "warn,lapin=off,outbox_relay=off",
+        _ => "warn,lapin=off",
+    };
+    let text = std::env::var(config::LOG_VARIABLE).unwrap_or_else(|_| default.to_owned());
+    // A blank would be taken for a part of a name, and an empty part for `error`.
+    let parts = text
+        .split(',')
+        .map(str::trim)
+        .filter(|part| !part.is_empty());
+    let filter: Targets = parts.collect::<Vec<_>>().join(",").parse().map_err(|e| {
+        let what = format!(
+            "read the configuration: {}: {text:?}: {e}",
+            config::LOG_VARIABLE
+        );
+        Problem::new(Exit::Config, what)
+    })?;
+    // An event is one line: names of groups, topics and clients come from outside.
+    let fields = debug_fn(|writer, field, value| {
+        let value = output::line(&format!("{value:?}"));
+        match field.name() {
+            "message" => write!(writer, "{value}"),
+            name => write!(writer, "{name}={value}"),
+        }
+    });
+    let lines = tracing_subscriber::fmt::layer()
+        .fmt_fields(fields.delimited(" "))
+        .with_writer(std::io::stderr)
+        .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()));
+    tracing_subscriber::registry()
+        .with((format == LogFormat::Text).then_some(lines))
+        .with((format == LogFormat::Json).then(json::JsonLines::install))
+        .with(flood::Flood::default())
+        .with(filter)
+        .init();
+    Ok(())
+}
