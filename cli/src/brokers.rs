@@ -44,6 +44,7 @@ pub async fn open(
             }
             Err(unfit) => return Err(refused(name, &unfit)),
         }
+        let broker = crate::traces::traced(destination, broker);
         let broker = match destination.rate {
             Some(rate) => Arc::new(Paced::new(broker, rate)),
             None => broker,

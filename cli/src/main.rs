@@ -21,6 +21,7 @@ mod send;
 mod signals;
 mod store;
 mod time;
+mod traces;
 
 use std::process::ExitCode;
 use std::time::Duration;

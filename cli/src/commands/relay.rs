@@ -40,6 +40,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     let mut options = options(settings, &webhooks);
     let shutdown = crate::signals::shutdown(output)?;
     let hangup = crate::signals::hangup()?;
+    crate::traces::start(&options.instance);
     let store = open(&settings.store, IfMissing::Create).await?;
     // First of all, so that a login without any role hears of the one for relays.
     store.store.check().await?;
@@ -73,6 +74,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
         ran = relay.run(shutdown) => ran.map_err(problem)?,
         never = reloader.run(hangup) => match never {},
     }
+    crate::traces::flush().await;
     let stopped = Stopped {
         stopped: true,
         destinations: (current.borrow().destinations.iter())
