@@ -21,8 +21,8 @@ use crate::options::Options;
 use crate::refusals::{Place, Refusals, Standing};
 use crate::session::{Receipt, Session};
 
-/// Messages under way at a time.
-const WIDTH: usize = 1_000;
+/// Messages in flight. With half as many, a quorum queue idles between its fsyncs.
+const WIDTH: usize = 2_000;
 /// A message from this size on is sent alone: the server may find it too large, and close its channel.
 const LARGE: usize = 256 * 1024;
 /// How long a place that has refused is left alone.
