@@ -76,11 +76,17 @@ impl Context {
 impl Engine {
     /// Whether another page may be read. After a failure none is read ahead: if that was what failed, the pages before
     /// it would never be settled, and be sent again by each session.
+    ///
+    /// Only a backlog is read ahead. Otherwise new messages would queue in small pages, and wait for
+    /// each of those calls of the broker instead of joining the next one.
     pub(super) fn may_read(&self) -> bool {
         let is_settled = || !self.is_publishing() && !self.has_to_settle();
         match self.context.is_failing() {
             true => self.backlog.is_empty() && is_settled(),
-            false => self.backlog.len() < limits::PAGES_READ_AHEAD,
+            false if self.more || self.context.in_outage() => {
+                self.backlog.len() < limits::PAGES_READ_AHEAD
+            }
+            false => self.backlog.is_empty() && self.publisher.out() == 0,
         }
     }
 }
