@@ -258,7 +258,7 @@ impl Options {
             // there, and whoever uses it decides what goes next.
             .set("enable.gapless.guarantee", "true")
             // A server accepts any first batch of a producer that is new to a partition. With two under way
-            // the second could be stored and the first refused. It answers them one by one in any case.
+            // the second could be stored and the first refused. Only a transaction can take that back.
             .set("max.in.flight", "1")
             // Time is up when whoever publishes says so: a message that timed out by itself would let the
             // next one of its key pass.

@@ -13,7 +13,7 @@ use outbox_core::Pending;
 use rdkafka::client::{ClientContext, OAuthToken};
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::error::KafkaError;
-use rdkafka::message::DeliveryResult;
+use rdkafka::message::{DeliveryResult, Message};
 use rdkafka::producer::{
     BaseRecord, Producer as _, ProducerContext, PurgeConfig, ThreadedProducer,
 };
@@ -30,6 +30,9 @@ const TOLD_WITHIN: Duration = Duration::from_secs(2);
 
 /// How long a new producer waits for each response that speeds up its ID.
 const HASTENED_WITHIN: Duration = Duration::from_millis(200);
+
+/// The offset of a record for which no response has come.
+const NO_OFFSET: i64 = -1001;
 
 /// Keys whose partitions are remembered to know the producer.
 const KNOWN_MAX: usize = 50_000;
@@ -91,6 +94,7 @@ impl Producer {
             trouble,
             traffic: traffic.clone(),
             tokens: tokens.clone(),
+            pipelines: config.get("max.in.flight") != Some("1"),
         };
         Ok(Self {
             inner: Some(config.create_with_context(ears)?),
@@ -270,6 +274,8 @@ pub(crate) struct Ears {
     trouble: watch::Sender<Trouble>,
     traffic: Arc<Mutex<Traffic>>,
     tokens: Tokens,
+    /// Several batches of a partition may be in flight.
+    pipelines: bool,
 }
 
 impl ClientContext for Ears {
@@ -314,6 +320,10 @@ impl ProducerContext for Ears {
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
         let result = match result {
+            // librdkafka takes a stored batch as proof that the earlier ones are stored, and reports
+            // those without an offset. But a server accepts any batch as a producer's first one in a
+            // partition, even after it has rejected the one before.
+            Ok(record) if self.pipelines && record.offset() == NO_OFFSET => Err(Code::Retry),
             Ok(_) => Ok(()),
             Err((error, _)) => Err(code(error)),
         };

@@ -1,5 +1,6 @@
 //! The same with `exactly_once = true`, seen by a reader of what is committed.
 
+mod first_batch;
 mod formats;
 mod illegal;
 mod looking;
