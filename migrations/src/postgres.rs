@@ -112,10 +112,15 @@ const POSTGRES: &[(i64, &str, &str)] = &[
     ),
     (24, "clients", include_str!("../postgres/0024_clients.sql")),
     (25, "enqueue", include_str!("../postgres/0025_enqueue.sql")),
+    (
+        26,
+        "dashboard",
+        include_str!("../postgres/0026_dashboard.sql"),
+    ),
 ];
 
 /// The migrations that older binaries can ignore (see `README.md`). All others are breaking.
-const ADDITIVE: &[i64] = &[22, 23, 24, 25];
+const ADDITIVE: &[i64] = &[22, 23, 24, 25, 26];
 
 /// The text that release 3d6b46d had for migrations 2 to 5. Stores that it created have these
 /// checksums until migration [`REPAIR`].

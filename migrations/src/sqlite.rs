@@ -19,7 +19,7 @@ impl Script {
 }
 
 /// The migrations that older binaries can ignore (see `README.md`). All others are breaking.
-const ADDITIVE: &[i64] = &[];
+const ADDITIVE: &[i64] = &[11];
 
 const SQLITE: &[Script] = &[
     Script {
@@ -71,6 +71,11 @@ const SQLITE: &[Script] = &[
         version: 10,
         description: "forgetting",
         sql: SQLITE_INBOX_LETTERS,
+    },
+    Script {
+        version: 11,
+        description: "dashboard",
+        sql: include_str!("../sqlite/0011_dashboard.sql"),
     },
 ];
 

@@ -99,6 +99,11 @@ pub trait Admin: Operate + CommitLedger {
 
     /// The position of `source`: 0 when it was never imported.
     async fn import_position(&self, source: &str) -> Result<u64, StoreError>;
+
+    /// Returns the port for searches and history, if this store has one.
+    fn inspect(&self) -> Option<&dyn crate::Inspect> {
+        None
+    }
 }
 
 /// A store that is about to be adopted.

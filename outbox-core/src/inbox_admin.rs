@@ -61,6 +61,24 @@ pub trait InboxAdmin: Send + Sync {
     /// recorded.
     async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxAdminError>;
 
+    /// Returns the dead letters that `consumer` has for the message `id`, by ascending id. The
+    /// default reads all of the consumer's letters.
+    async fn dead_letters_of(
+        &self,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<Vec<DeadLetter>, InboxAdminError> {
+        let filter = DeadLetterFilter {
+            consumer: Some(consumer.to_owned()),
+            applied_since: true,
+            after: 0,
+            limit: u32::MAX,
+        };
+        let mut letters = self.dead_letters(&filter).await?;
+        letters.retain(|letter| letter.message_id == Some(id));
+        Ok(letters)
+    }
+
     /// Returns whether `consumer` has applied the message `id` and the id is not yet pruned.
     async fn has_applied(&self, consumer: &str, id: Uuid) -> Result<bool, InboxAdminError> {
         let before = Uuid::from_u128(id.as_u128().saturating_sub(1));

@@ -9,6 +9,7 @@
 //! - [`Pending`], [`Page`], [`Settlement`]: one turn of the relay's loop.
 //! - [`Store`] and [`Session`]: the contract of a store, as the relay sees it.
 //! - [`Admin`] and [`Operate`]: the contract of a store, as the operator sees it.
+//! - [`Inspect`]: searches and history, for the dashboard.
 //! - [`store_rules`]: the rules that every store applies, for store implementers.
 //! - [`RelayReport`], [`delivery_findings`]: how relays do, and what waits all the same.
 //! - [`PreparedStore`]: messages of services whose data is in another database.
@@ -33,6 +34,7 @@ mod destination;
 mod edit;
 mod error;
 mod inbox_admin;
+mod inspect;
 mod ledger;
 mod message;
 mod operate;
@@ -63,6 +65,7 @@ pub use destination::{Destination, DestinationName, OnDead, Order, Start};
 pub use edit::{Edit, Edited};
 pub use error::{Class, Failure, StoreError, another_log, two_logs};
 pub use inbox_admin::{InboxAdmin, InboxAdminError};
+pub use inspect::{DeliveryEvent, Inspect, Scan, Scanned, StoredMessage};
 pub use ledger::{CommitLedger, Committed, Extent, Fate, Ledger, LedgerError, Sighting};
 pub use message::{Headers, InvalidMessage, Message, RESERVED_HEADERS};
 pub use operate::{ExceptionCursor, Operate, Removal, Served};

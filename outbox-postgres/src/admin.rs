@@ -5,6 +5,7 @@
 //! - [`migrate`]: create or upgrade the schema; [`version`]: say exactly what is wrong with it.
 //! - [`declare`]: destinations and their routes.
 //! - [`status`], [`look`]: what stands, at a glance and in detail.
+//! - [`inspect`]: searches and history, for the dashboard.
 //! - [`request`]: ask the leader of a destination for something.
 //! - [`ledger`]: what was committed, for a reconciliation.
 //! - [`operate`]: pause, remove and rename destinations; decide about unrouted messages.
@@ -23,6 +24,7 @@ mod dump;
 mod edit;
 mod history;
 mod import;
+mod inspect;
 mod ledger;
 mod logs;
 mod look;
@@ -35,7 +37,8 @@ pub(crate) mod version;
 use async_trait::async_trait;
 use outbox_core::{
     Admin, Adoption, AuditFilter, Decision, Destination, Edit, ExceptionFilter, ExceptionPage,
-    Finding, Message, MessageDetail, Reconciled, RequestAction, Selection, Status, StoreError,
+    Finding, Inspect, Message, MessageDetail, Reconciled, RequestAction, Selection, Status,
+    StoreError,
 };
 use uuid::Uuid;
 
@@ -149,6 +152,10 @@ impl Admin for PostgresStore {
         import::import(&self.desk(), source, from, to, messages)
             .await
             .takes(OPERATOR, self.pool())
+    }
+
+    fn inspect(&self) -> Option<&dyn Inspect> {
+        Some(self)
     }
 
     async fn import_position(&self, source: &str) -> Result<u64, StoreError> {

@@ -20,6 +20,10 @@ const LIST: &str = r#"select id, consumer, message_id, topic, "partition", "offs
                                 where (i.consumer, i.message_id) = (d.consumer, d.message_id)))
       order by id limit $4"#;
 
+const OF_MESSAGE: &str = r#"select id, consumer, message_id, topic, "partition", "offset",
+    attempts::bigint, error, dead_at from {schema}.inbox_dead
+    where consumer = $1 and message_id = $2 order by id"#;
+
 const SHOW: &str = r#"select id, consumer, message_id, topic, "partition", "offset", attempts::bigint,
             error, dead_at, key, content_type, headers::text, payload
        from {schema}.inbox_dead where id = $1"#;
@@ -45,6 +49,22 @@ impl PostgresInbox {
             .bind(filter.after)
             .bind(filter.applied_since)
             .bind(i64::from(filter.limit))
+            .fetch_all(&mut *self.begin_looking().await?)
+            .await
+            .map_err(|error| self.denied(error, "select", &LOOKED_AT))?;
+        rows.iter().map(letter).collect()
+    }
+
+    /// Returns the dead letters that `consumer` has for one message.
+    pub(crate) async fn letters_of(
+        &self,
+        consumer: &str,
+        id: uuid::Uuid,
+    ) -> Result<Vec<DeadLetter>, InboxError> {
+        let rows = sqlx::query(AssertSqlSafe(in_schema(OF_MESSAGE, self.schema())))
+            .persistent(false)
+            .bind(consumer)
+            .bind(id)
             .fetch_all(&mut *self.begin_looking().await?)
             .await
             .map_err(|error| self.denied(error, "select", &LOOKED_AT))?;

@@ -21,6 +21,14 @@ impl InboxAdmin for PostgresInbox {
         Self::dead_letters(self, filter).await.map_err(classify)
     }
 
+    async fn dead_letters_of(
+        &self,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<Vec<DeadLetter>, InboxAdminError> {
+        self.letters_of(consumer, id).await.map_err(classify)
+    }
+
     async fn dead_letter_content(
         &self,
         id: i64,

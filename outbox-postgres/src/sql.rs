@@ -101,6 +101,15 @@ statements! {
     ADMIN_RECOVERY = "admin_recovery";
     ADMIN_RELAYS = "admin_relays";
     ADMIN_AUDIT = "admin_audit";
+    ADMIN_ACTOR = "admin_actor";
+    ADMIN_AUDIT_LETTERS = "admin_audit_letters";
+    ADMIN_AUDIT_USERS = "admin_audit_users";
+    ADMIN_EVENTS = "admin_events";
+    ADMIN_MESSAGES = "admin_messages";
+    ADMIN_SAMPLE_ADD = "admin_sample_add";
+    ADMIN_SAMPLES = "admin_samples";
+    ADMIN_SCAN = "admin_scan";
+    ADMIN_SEQS_BETWEEN = "admin_seqs_between";
     ADMIN_EDIT = "admin_edit";
     ADMIN_RESENDS = "admin_resends";
     ADMIN_EDITS = "admin_edits";

@@ -94,6 +94,8 @@ impl std::fmt::Debug for PostgresOptions {
 #[derive(Clone, Debug)]
 pub struct PostgresStore {
     inner: Arc<Inner>,
+    /// The dashboard user whom the audit log records beside the login.
+    pub(crate) actor: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -140,6 +142,7 @@ impl PostgresStore {
             .max_connections(pool.size())
             .connect_lazy_with(pool.connect_options().clone());
         Ok(Self {
+            actor: None,
             inner: Arc::new(Inner {
                 schema: options.schema,
                 statements,

@@ -5,6 +5,7 @@ pub(crate) mod audit;
 mod declare;
 pub(crate) mod edit;
 mod import;
+mod inspect;
 mod ledger;
 mod logs;
 mod look;
@@ -16,7 +17,8 @@ pub(crate) mod status;
 use async_trait::async_trait;
 use outbox_core::{
     Admin, Adoption, AuditFilter, Decision, Destination, Edit, ExceptionFilter, ExceptionPage,
-    Finding, Message, MessageDetail, Reconciled, RequestAction, Selection, Status, StoreError,
+    Finding, Inspect, Message, MessageDetail, Reconciled, RequestAction, Selection, Status,
+    StoreError,
 };
 use uuid::Uuid;
 
@@ -98,6 +100,10 @@ impl Admin for SqliteStore {
         messages: &[Message],
     ) -> Result<(), StoreError> {
         import::import(self, source, from, to, messages).await
+    }
+
+    fn inspect(&self) -> Option<&dyn Inspect> {
+        Some(self)
     }
 
     async fn import_position(&self, source: &str) -> Result<u64, StoreError> {

@@ -8,8 +8,14 @@ use uuid::Uuid;
 
 use crate::inbox::{SqliteInbox, failed};
 
-const CONSUMERS: &str = "select consumer from outbox_inbox union \
-     select consumer from outbox_inbox_dead order by consumer";
+/// Steps from one consumer to the next by the index, because the inbox has a row for each message.
+const CONSUMERS: &str = "with recursive next (consumer) as (
+        select min(consumer) from outbox_inbox
+        union all
+        select (select min(i.consumer) from outbox_inbox i where i.consumer > n.consumer)
+          from next n where n.consumer is not null)
+    select consumer from next where consumer is not null
+    union select consumer from outbox_inbox_dead order by consumer";
 
 const OLDER: &str =
     "select exists (select 1 from outbox_inbox where consumer = ? and accepted_at < ?)";

@@ -16,6 +16,10 @@ const LIST: &str = r#"select id, consumer, message_id, topic, "partition", "offs
                                 where (i.consumer, i.message_id) = (d.consumer, d.message_id)))
       order by id limit ?4"#;
 
+/// `ifnull` is part of the index.
+const OF_MESSAGE: &str = r#"select id, consumer, message_id, topic, "partition", "offset", attempts,
+    error, dead_at from outbox_inbox_dead where consumer = ? and ifnull(message_id, x'') = ? order by id"#;
+
 const SHOW: &str = r#"select id, consumer, message_id, topic, "partition", "offset", attempts, error,
             dead_at, key, content_type, headers, payload
        from outbox_inbox_dead where id = ?1"#;
@@ -40,6 +44,17 @@ impl SqliteInbox {
             .await
             .map_err(failed)?;
         rows.iter().map(letter).collect()
+    }
+
+    /// Returns the dead letters that `consumer` has for one message.
+    pub(crate) async fn letters_of(
+        &self,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<Vec<DeadLetter>, InboxError> {
+        let query = sqlx::query(OF_MESSAGE).bind(consumer);
+        let rows = query.bind(id.as_bytes().to_vec()).fetch_all(self.pool());
+        rows.await.map_err(failed)?.iter().map(letter).collect()
     }
 
     /// One dead letter with what it says; `None` when there is none of that id.

@@ -49,6 +49,7 @@ const GONE_RELAYS: &str = "DELETE FROM outbox_relay WHERE beat_at < ? \
 const OLD_HISTORY: &str = "DELETE FROM outbox_progress_history WHERE settled_at < ?";
 const OLD_SENT_LATE: &str = "DELETE FROM outbox_sent_late WHERE sent_at < ?";
 
+const OLD_ATTEMPTS: &str = "DELETE FROM outbox_attempt WHERE failed_at < ?";
 const OLD_AUDIT: &str = "DELETE FROM outbox_audit WHERE at < ?";
 
 /// What was decided is kept for at least 90 days, in microseconds.
@@ -76,6 +77,7 @@ pub(crate) async fn round(
         (GONE_RELAYS, relays),
         (OLD_HISTORY, sent),
         (OLD_SENT_LATE, sent),
+        (OLD_ATTEMPTS, sent),
         (OLD_EDITED, now()),
         (
             OLD_AUDIT,

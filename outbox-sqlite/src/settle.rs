@@ -1,7 +1,9 @@
 //! Settlements: one write transaction, guarded by the lease.
 
 use outbox_core::limits::ERROR_TEXT_BYTES_MAX;
-use outbox_core::{Exception, KeyRef, Lease, Seq, Settlement, StoreError};
+use outbox_core::{
+    DeliveryEvent, DeliveryState, Exception, KeyRef, Lease, Seq, Settlement, StoreError,
+};
 use serde_json::{Value, json};
 use sqlx::SqliteConnection;
 
@@ -35,6 +37,11 @@ const UPSERT: &str = "INSERT INTO outbox_delivery (destination, seq, topic, key,
      state = excluded.state, attempts = excluded.attempts, next_attempt = excluded.next_attempt, \
      last_error = excluded.last_error, redelivery = excluded.redelivery, \
      blocks_key = excluded.blocks_key, updated_at = excluded.updated_at";
+
+const ATTEMPTS: &str = "INSERT OR IGNORE INTO outbox_attempt \
+     (destination, seq, number, error, redelivery, failed_at) \
+     SELECT ?1, value ->> 0, value ->> 4, substr(value ->> 6, 1, 1000), value ->> 7, value ->> 9 \
+     FROM json_each(?2)";
 
 const MARK: &str = "INSERT INTO outbox_parked_key (destination, topic, key, from_seq) \
      VALUES (?, ?, ?, ?) ON CONFLICT (destination, topic, key) DO UPDATE SET from_seq = excluded.from_seq";
@@ -84,6 +91,9 @@ pub(crate) async fn write(
     list(tx, REMOVE, destination, &settlement.remove).await?;
     let rows: Vec<Value> = settlement.upsert.iter().map(values).collect();
     list(tx, UPSERT, destination, &rows).await?;
+    let failures = settlement.upsert.iter().zip(&rows);
+    let failures = failures.filter_map(|(row, values)| is_attempt(row).then_some(values));
+    list(tx, ATTEMPTS, destination, &failures.collect::<Vec<_>>()).await?;
     for (key, from) in &settlement.markers {
         mark(tx, destination, key, *from).await?;
     }
@@ -158,6 +168,16 @@ fn values(row: &Exception) -> Value {
         row.blocks_key,
         now(),
     ])
+}
+
+/// Returns whether `row` reports a failed attempt that the message's timeline keeps.
+fn is_attempt(row: &Exception) -> bool {
+    let is_kept = match row.state {
+        DeliveryState::Dead => true,
+        DeliveryState::Retrying => row.attempts <= DeliveryEvent::ATTEMPTS_MAX,
+        _ => false,
+    };
+    is_kept && row.attempts > 0 && row.last_error.is_some()
 }
 
 fn truncated(error: &str) -> &str {

@@ -23,6 +23,8 @@ use crate::{backlog, identity, library, limits, maintain, report};
 #[derive(Clone, Debug)]
 pub struct SqliteStore {
     inner: Arc<Inner>,
+    /// The dashboard user whom the audit log records.
+    pub(crate) actor: Option<Arc<str>>,
 }
 
 #[derive(Debug)]
@@ -56,6 +58,7 @@ impl SqliteStore {
         };
         Ok(Self {
             inner: Arc::new(inner),
+            actor: None,
         })
     }
 

@@ -56,6 +56,11 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         Some("declare x"),
     ),
     (
+        "execute add_sample",
+        "select outbox.add_sample(now(), '{}')",
+        None,
+    ),
+    (
         "execute adopt_identity",
         "select outbox.adopt_identity(gen_random_uuid(), 1, 1, 1, 1, now(), '{there}')",
         Some("adopt the store"),
@@ -64,6 +69,11 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         "execute adopt_progress",
         "select outbox.adopt_progress('left', 'other', true)",
         Some("adopt left"),
+    ),
+    (
+        "execute audit_letters",
+        "select outbox.audit_letters('forget', 'billing', 1)",
+        Some("forget billing"),
     ),
     (
         "execute begin_progress",

@@ -23,6 +23,20 @@ create index delivery_due_idx on {schema}.delivery (destination, next_attempt, s
 create index delivery_key_idx on {schema}.delivery (destination, topic, key, seq)
     where key is not null;
 
+-- Failed attempts, for the timeline of a message. They outlive its delivery record, and are kept
+-- for the retention. Each resend of a dead message has a new redelivery number.
+create table {schema}.attempt (
+    destination text        collate "C" not null
+                references {schema}.destination (name) on update cascade on delete cascade,
+    seq         bigint      not null,
+    redelivery  integer     not null,
+    number      integer     not null,
+    failed_at   timestamptz not null default clock_timestamp(),
+    error       text        not null,
+    constraint attempt_pkey primary key (destination, seq, redelivery, number)
+);
+create index attempt_failed_at_idx on {schema}.attempt (failed_at);
+
 -- A key with more followers than rows are kept for: from_seq and all later seqs of the key wait.
 create table {schema}.parked_key (
     destination text   collate "C" not null,
@@ -129,6 +143,16 @@ begin
                    attempts = excluded.attempts, next_attempt = excluded.next_attempt,
                    last_error = excluded.last_error, redelivery = excluded.redelivery,
                    blocks_key = excluded.blocks_key, updated_at = clock_timestamp();
+        if 0 < any (settle.attempts) then
+            -- A message with unlimited retries must not fill the table.
+            insert into {schema}.attempt (destination, seq, redelivery, number, error)
+            select settle.destination, n.seq, n.redelivery, n.number, left(n.error, 1000)
+              from unnest(settle.seqs, settle.states, settle.attempts, settle.errors, settle.redeliveries)
+                   n(seq, state, number, error, redelivery)
+             where n.number > 0 and n.error is not null
+               and (n.state = 'dead' or n.state = 'retrying' and n.number <= 25)
+            on conflict on constraint attempt_pkey do nothing;
+        end if;
     end if;
     if marker_topics <> '{}' then
         delete from {schema}.parked_key k

@@ -171,6 +171,7 @@ begin
     delete from {schema}.progress_history h
      where h.settled_at < clock_timestamp() - retention;
     delete from {schema}.sent_late s where s.sent_at < clock_timestamp() - retention;
+    delete from {schema}.attempt a where a.failed_at < clock_timestamp() - retention;
     delete from {schema}.audit a where a.at < clock_timestamp() - greatest(retention, interval '90 days');
     delete from {schema}.edited e
      where e.seq < oldest and not exists (select from {schema}.delivery d

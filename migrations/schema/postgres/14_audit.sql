@@ -13,7 +13,9 @@ create table {schema}.audit (
     subject  text        not null,
     messages bigint      not null default 0,
     -- The start of the transaction. With xid, it finds the earlier parts of a decision.
-    begun_at timestamptz not null default now()
+    begun_at timestamptz not null default now(),
+    -- The dashboard user for whom the login acted, as that login states it.
+    actor    text        default left(nullif(current_setting('outbox.actor', true), ''), 256)
 );
 create index audit_transaction on {schema}.audit (begun_at, xid, id);
 
@@ -91,3 +93,16 @@ $$;
 create trigger audit_retention after update on {schema}.keeping
     for each row when (new.retention::text is distinct from old.retention::text)
     execute function {schema}.audit_retention();
+
+-- Audits an action on a consumer's dead letters, which may be in another database.
+create function {schema}.audit_letters(action text, consumer text, letters bigint) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if (action in ('redrive', 'edit_letters', 'forget') and letters >= 0) is not true then
+        perform {schema}.refuse('action must be redrive, edit_letters or forget, and letters must not be negative');
+    end if;
+    perform {schema}.note_decision(action, left(consumer, 256), letters);
+end
+$$;

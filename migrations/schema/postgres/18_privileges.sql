@@ -112,6 +112,13 @@ begin
         'execute on function {schema_in_text}.report_consumer(text, timestamptz, bigint, '
             'text)']) g;
 
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r,
+            unnest(array['select on {schema_in_text}.attempt, {schema_in_text}.sample']) g;
+    perform {schema}.grant_if(r, 'execute on function {schema_in_text}.add_sample(timestamptz, jsonb)')
+       from unnest(array['outbox_operator', 'outbox_relay']) r;
+    perform {schema}.grant_if('outbox_operator',
+        'execute on function {schema_in_text}.audit_letters(text, text, bigint)');
     perform {schema}.give_rights();
 end
 $$;

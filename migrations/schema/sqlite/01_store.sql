@@ -1,8 +1,15 @@
 -- The store's identity and its migration history. Times are microseconds since 1970 UTC unless
 -- stated otherwise. Ids are the 16 bytes of a UUID.
 
--- Breaking migrations. The first additive one creates outbox_additive_migrations like this table.
+-- Breaking migrations.
 create table outbox_migrations (
+    version     integer primary key,
+    description text    not null,
+    run_at      integer not null
+) strict;
+
+-- Additive migrations. A binary ignores those that it does not know.
+create table outbox_additive_migrations (
     version     integer primary key,
     description text    not null,
     run_at      integer not null

@@ -91,5 +91,7 @@ create table outbox_audit (
     at       integer not null,
     action   text    not null,
     subject  text    not null,
-    messages integer not null
+    messages integer not null,
+    -- The dashboard user who decided.
+    actor    text
 ) strict;

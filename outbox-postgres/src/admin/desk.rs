@@ -6,8 +6,9 @@ use sqlx::postgres::PgArguments;
 
 use super::version;
 use crate::PostgresStore;
+use crate::error::OrStoreError;
 use crate::pool::{Loan, Pool};
-use crate::sql::{Statement, Statements};
+use crate::sql::{ADMIN_ACTOR, Statement, Statements};
 use crate::standbys::Standbys;
 
 /// One schema of one database, for statements that run now and then.
@@ -18,6 +19,7 @@ pub(crate) struct Desk<'a> {
     pub(crate) place: &'a str,
     pub(crate) statements: &'a Statements,
     pub(crate) standbys: Option<&'a Standbys>,
+    actor: Option<&'a str>,
 }
 
 impl PostgresStore {
@@ -29,6 +31,7 @@ impl PostgresStore {
             place: self.place(),
             statements: self.statements(),
             standbys: self.standbys(),
+            actor: self.actor.as_deref(),
         }
     }
 }
@@ -38,6 +41,10 @@ impl Desk<'_> {
     pub(crate) async fn begin(&self) -> Result<Loan, StoreError> {
         let mut tx = self.begin_anywhere().await?;
         version::check(self, &mut tx).await?;
+        if let Some(actor) = self.actor {
+            let named = self.query(ADMIN_ACTOR).bind(actor).execute(&mut *tx);
+            named.await.or_store("name the user for the audit log")?;
+        }
         Ok(tx)
     }
 

@@ -42,17 +42,18 @@ pub(super) async fn edit(
     Ok(edited.len() as u64)
 }
 
-/// What destinations are sent in place of the message.
+/// Returns the edits of these messages, each with its seq and at most `payload_max` bytes.
 pub(super) async fn edits(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
-    seq: Seq,
-) -> Result<Vec<Edited>, StoreError> {
+    seqs: &[Seq],
+    payload_max: i32,
+) -> Result<Vec<(Seq, Edited)>, StoreError> {
     const CONTEXT: &str = "read message edits";
-    let rows = desk.query(ADMIN_EDITS).bind(seq).fetch_all(tx).await;
-    let rows = rows.or_store(CONTEXT)?;
-    let rows = rows.iter().map(edited).collect::<sqlx::Result<_>>();
-    rows.or_store(CONTEXT)
+    let query = desk.query(ADMIN_EDITS).bind(seqs).bind(payload_max);
+    let rows = query.fetch_all(tx).await.or_store(CONTEXT)?;
+    let rows = rows.iter().map(|row| Ok((row.try_get(6)?, edited(row)?)));
+    rows.collect::<sqlx::Result<_>>().or_store(CONTEXT)
 }
 
 fn edited(row: &PgRow) -> sqlx::Result<Edited> {

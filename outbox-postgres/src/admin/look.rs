@@ -105,24 +105,37 @@ pub(super) async fn message(
         return Ok(None);
     };
     let mut detail = detail(&row).or_store(context)?;
-    let rows = desk
-        .query(ADMIN_MESSAGE_STATUSES)
-        .bind(detail.seq)
-        .bind(&detail.topic)
-        .bind(&detail.key)
-        .fetch_all(&mut *tx)
-        .await
-        .or_store(context)?;
-    for row in &rows {
-        let status = (
-            row.try_get(0).or_store(context)?,
-            row.try_get(1).or_store(context)?,
-        );
-        detail.statuses.push(status);
-    }
-    detail.edits = edits(desk, &mut tx, detail.seq).await?;
+    add_deliveries(desk, &mut tx, &mut [&mut detail], i32::MAX - 1).await?;
     tx.commit().await.or_store(context)?;
     Ok(Some(detail))
+}
+
+/// Adds their states and edits to `messages`, which are sorted by seq.
+pub(super) async fn add_deliveries(
+    desk: &Desk<'_>,
+    tx: &mut PgConnection,
+    messages: &mut [&mut MessageDetail],
+    payload_max: i32,
+) -> Result<(), StoreError> {
+    let context = "read the state of a message";
+    let seqs: Vec<Seq> = messages.iter().map(|m| m.seq).collect();
+    let topics: Vec<_> = messages.iter().map(|m| m.topic.clone()).collect();
+    let keys: Vec<_> = messages.iter().map(|m| m.key.clone()).collect();
+    let query = desk.query(ADMIN_MESSAGE_STATUSES).bind(&seqs);
+    let rows = query.bind(topics).bind(keys).fetch_all(&mut *tx).await;
+    for row in rows.or_store(context)? {
+        let read = || Ok((row.try_get(0)?, (row.try_get(1)?, row.try_get(2)?)));
+        let (seq, status) = read().or_store(context)?;
+        if let Ok(at) = seqs.binary_search(&seq) {
+            messages[at].statuses.push(status);
+        }
+    }
+    for (seq, edited) in edits(desk, tx, &seqs, payload_max).await? {
+        if let Ok(at) = seqs.binary_search(&seq) {
+            messages[at].edits.push(edited);
+        }
+    }
+    Ok(())
 }
 
 /// The whole log.
@@ -191,7 +204,7 @@ async fn find(
     query.fetch_optional(tx).await.or_store("look up a message")
 }
 
-fn detail(row: &PgRow) -> Result<MessageDetail, sqlx::Error> {
+pub(super) fn detail(row: &PgRow) -> Result<MessageDetail, sqlx::Error> {
     // Headers that are none are no reason to hide the message: its delivery row says that they are not.
     let headers: Option<sqlx::types::Json<Headers>> = row.try_get(5).unwrap_or_default();
     Ok(MessageDetail {

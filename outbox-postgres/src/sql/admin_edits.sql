@@ -1,6 +1,11 @@
--- Caller: message. Locks: none. Index: edited is read whole, and small; request_open_idx.
--- $1 seq: what destinations are sent in its place, and whether that is still to come.
-select e.destination, e.edited_at, e.edited_by, e.payload, e.headers,
+-- Caller: message, messages. Locks: none. Index: edited_pkey, request_open_idx.
+-- $1 seqs, $2 most bytes of each payload: what destinations are sent in their place, and whether
+-- that is still to come.
+select e.destination, e.edited_at, e.edited_by, substring(e.payload from 1 for $2::int4), e.headers,
        exists (select from {schema}.request r
-                where r.destination = e.destination and r.action = 'resend' and r.applied_at is null and $1 = any (r.seqs))
-  from {schema}.edited e where e.seq = $1 order by e.destination
+                where r.destination = e.destination and r.action = 'resend' and r.applied_at is null
+                  and e.seq = any (r.seqs)),
+       e.seq
+  from {schema}.edited e
+ where e.destination = any (array(select name from {schema}.destination)) and e.seq = any ($1::bigint[])
+ order by e.destination

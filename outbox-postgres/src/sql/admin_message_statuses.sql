@@ -1,20 +1,22 @@
--- Caller: message. Locks: none. Index: primary keys and route_destination_idx.
--- $1 seq, $2 topic, $3 key. A row says it; else a marker; else the cursor and the gaps do.
-select d.name,
+-- Caller: message, messages. Locks: none. Index: primary keys and route_destination_idx.
+-- $1 seqs, $2 their topics, $3 their keys. A row says it; else a marker; else the cursor and the gaps do.
+with progress as materialized (select * from {schema}.progress)
+select n.seq, d.name,
        case when e.state is not null then e.state
             when k.from_seq is not null then 'parked_from'
             when not exists (select from {schema}.route r
-                              where r.destination = d.name and $1 >= r.from_seq
-                                and (r.to_seq is null or $1 <= r.to_seq)
-                                and $2::text like r.like_pattern) then 'unrouted'
-            when $1 <= coalesce(p.cursor, 0)
-                 and (not coalesce(p.gaps @> $1, false)
-                      or pg_visible_in_snapshot((select m.xid from {schema}.message m where m.seq = $1),
-                                                p.snapshot)) then 'sent'
+                              where r.destination = d.name and n.seq >= r.from_seq
+                                and (r.to_seq is null or n.seq <= r.to_seq) and n.topic like r.like_pattern)
+            then 'unrouted'
+            when n.seq <= coalesce(p.cursor, 0)
+                 and (not coalesce(p.gaps @> n.seq, false)
+                      or pg_visible_in_snapshot((select m.xid from {schema}.message m where m.seq = n.seq), p.snapshot))
+            then 'sent'
             else 'pending' end
-  from {schema}.destination d
-  left join {schema}.progress p on p.destination = d.name
-  left join {schema}.delivery e on e.destination = d.name and e.seq = $1
-  left join {schema}.parked_key k on k.destination = d.name and k.topic = $2 and k.key = $3
-        and k.from_seq <= $1
+  from unnest($1::bigint[], $2::text[], $3::text[]) n(seq, topic, key)
+ cross join {schema}.destination d
+  left join progress p on p.destination = d.name
+  left join lateral (select state from {schema}.delivery where destination = d.name and seq = n.seq limit 1) e on true
+  left join {schema}.parked_key k
+         on k.destination = d.name and k.topic = n.topic and k.key = n.key and k.from_seq <= n.seq
  order by d.name

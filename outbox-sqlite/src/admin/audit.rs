@@ -1,11 +1,60 @@
 //! What operators have decided.
 
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
 use outbox_core::{AuditFilter, Decision, StoreError};
-use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
+use sqlx::{Sqlite, SqliteConnection, Transaction};
 
 use crate::error::failed;
 use crate::row::{from_micros, get, now, to_micros};
+use crate::store::{SqliteStore, commit};
+
+/// A write transaction whose audit records get the store's user when it commits.
+pub(crate) struct Deciding {
+    tx: Transaction<'static, Sqlite>,
+    /// The user, and the last record before this transaction.
+    actor: Option<(Arc<str>, i64)>,
+}
+
+impl Deciding {
+    pub(crate) async fn begin(store: &SqliteStore) -> Result<Self, StoreError> {
+        const LAST: &str = "SELECT coalesce(max(id), 0) FROM outbox_audit";
+        let mut tx = store.write().await?;
+        let mut actor = None;
+        if let Some(user) = &store.actor {
+            let last = sqlx::query_scalar(LAST).fetch_one(&mut *tx).await;
+            let last = last.map_err(|e| failed("read the audit log", e))?;
+            actor = Some((user.clone(), last));
+        }
+        Ok(Self { tx, actor })
+    }
+
+    pub(crate) async fn commit(mut self) -> Result<(), StoreError> {
+        const SIGN: &str = "UPDATE outbox_audit SET actor = ? WHERE id > ?";
+        if let Some((user, last)) = self.actor {
+            let sign = sqlx::query(SIGN).bind(user.to_string()).bind(last);
+            let signed = sign.execute(&mut *self.tx).await;
+            signed.map_err(|e| failed("write an audit record", e))?;
+        }
+        commit(self.tx).await
+    }
+}
+
+impl Deref for Deciding {
+    type Target = SqliteConnection;
+
+    fn deref(&self) -> &SqliteConnection {
+        &self.tx
+    }
+}
+
+impl DerefMut for Deciding {
+    fn deref_mut(&mut self) -> &mut SqliteConnection {
+        &mut self.tx
+    }
+}
 
 /// Notes a decision, in its own transaction.
 pub(crate) async fn note(

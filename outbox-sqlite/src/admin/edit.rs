@@ -8,7 +8,7 @@ use sqlx::sqlite::SqliteRow;
 use super::{audit, request};
 use crate::error::{corrupt, failed, other};
 use crate::row::{from_micros, get, now};
-use crate::store::{SqliteStore, commit};
+use crate::store::SqliteStore;
 
 const CONTEXT: &str = "edit messages";
 
@@ -27,7 +27,7 @@ pub(crate) async fn edit(
     destination: &str,
     edits: &[Edit],
 ) -> Result<u64, StoreError> {
-    let mut tx = store.write().await?;
+    let mut tx = audit::Deciding::begin(store).await?;
     request::check_name(&mut tx, destination).await?;
     let mut edited: Vec<Seq> = Vec::new();
     for edit in edits {
@@ -47,7 +47,7 @@ pub(crate) async fn edit(
         audit::note(&mut tx, "edit", destination, count).await?;
         request::write(&mut tx, destination, RequestAction::Resend, &edited, None).await?;
     }
-    commit(tx).await?;
+    tx.commit().await?;
     Ok(count)
 }
 
@@ -56,7 +56,8 @@ pub(crate) async fn edits(tx: &mut SqliteConnection, seq: Seq) -> Result<Vec<Edi
     const EDITS: &str = "SELECT e.destination, e.edited_at, e.payload, e.headers, \
          EXISTS (SELECT 1 FROM outbox_request r, json_each(r.seqs) s \
          WHERE r.destination = e.destination AND r.action = 'resend' AND s.value = e.seq) \
-         FROM outbox_edited e WHERE e.seq = ? ORDER BY e.destination";
+         FROM outbox_destination d CROSS JOIN outbox_edited e \
+         WHERE e.destination = d.name AND e.seq = ? ORDER BY e.destination";
     let rows = sqlx::query(EDITS).bind(seq).fetch_all(tx).await;
     let rows = rows.map_err(|e| failed(CONTEXT, e))?;
     let edited = |row: &SqliteRow| {

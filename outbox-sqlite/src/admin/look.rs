@@ -89,9 +89,19 @@ pub(crate) async fn message(
         return Ok(None);
     };
     let found = pending(&row, &mut Strings::default())?;
-    let statuses = statuses(tx, &found).await?;
+    let routes = Routes::read(tx, 0).await?;
+    detail(tx, &routes, found).await.map(Some)
+}
+
+/// Adds the states and edits of a message.
+pub(super) async fn detail(
+    tx: &mut SqliteConnection,
+    routes: &Routes,
+    found: Pending,
+) -> Result<MessageDetail, StoreError> {
+    let statuses = statuses(tx, routes, &found).await?;
     let edits = edits(tx, found.seq).await?;
-    Ok(Some(MessageDetail {
+    Ok(MessageDetail {
         seq: found.seq,
         id: found.id,
         topic: found.topic.to_string(),
@@ -102,14 +112,14 @@ pub(crate) async fn message(
         created_at: found.created_at,
         statuses,
         edits,
-    }))
+    })
 }
 
 async fn statuses(
     tx: &mut SqliteConnection,
+    routes: &Routes,
     message: &Pending,
 ) -> Result<Vec<(String, String)>, StoreError> {
-    let routes = Routes::read(tx, 0).await?;
     let rows = sqlx::query(STATUSES)
         .bind(message.seq)
         .bind(message.topic.to_string())

@@ -14,7 +14,7 @@ use crate::limits::RELAY_SILENCE_MAX;
 use crate::opening::config;
 use crate::routes::Routes;
 use crate::row::{get, now};
-use crate::store::{SqliteStore, commit, last_seq};
+use crate::store::{SqliteStore, last_seq};
 
 const CONTEXT: &str = "update a destination";
 
@@ -59,14 +59,14 @@ impl Operate for SqliteStore {
     }
 
     async fn pause(&self, destination: &str, paused: bool) -> Result<(), StoreError> {
-        let mut tx = self.write().await?;
+        let mut tx = audit::Deciding::begin(self).await?;
         request::check_name(&mut tx, destination).await?;
         let pause = sqlx::query(PAUSE).bind(destination.to_owned()).bind(paused);
         let changed = pause.execute(&mut *tx).await;
         if changed.map_err(|e| failed(CONTEXT, e))?.rows_affected() > 0 {
             audit::note_pause(&mut tx, destination, paused).await?;
         }
-        commit(tx).await
+        tx.commit().await
     }
 
     async fn removal(&self, destination: &str) -> Result<Removal, StoreError> {
@@ -90,7 +90,7 @@ impl Operate for SqliteStore {
 
     async fn remove(&self, destination: &str) -> Result<(), StoreError> {
         const REMOVE: &str = "DELETE FROM outbox_destination WHERE name = ?";
-        let mut tx = self.write().await?;
+        let mut tx = audit::Deciding::begin(self).await?;
         request::check_name(&mut tx, destination).await?;
         check_idle(&mut tx, destination).await?;
         run(
@@ -100,11 +100,11 @@ impl Operate for SqliteStore {
         .await?;
         run(&mut tx, sqlx::query(REMOVE).bind(destination.to_owned())).await?;
         audit::note(&mut tx, "remove", destination, 0).await?;
-        commit(tx).await
+        tx.commit().await
     }
 
     async fn rename(&self, old: &str, new: &str) -> Result<(), StoreError> {
-        let mut tx = self.write().await?;
+        let mut tx = audit::Deciding::begin(self).await?;
         let existing = request::names(&mut tx).await?;
         let renamed_to = renamed_to(&mut tx, new).await?;
         check_rename(old, new, &existing, renamed_to.as_deref())?;
@@ -121,7 +121,7 @@ impl Operate for SqliteStore {
             run(&mut tx, rename).await?;
         }
         audit::note(&mut tx, "rename", &format!("{old} to {new}"), 0).await?;
-        commit(tx).await
+        tx.commit().await
     }
 
     async fn count(&self, destination: &str, selection: &Selection) -> Result<u64, StoreError> {
@@ -149,7 +149,7 @@ impl Operate for SqliteStore {
     async fn cancel_resends(&self, destination: &str) -> Result<u64, StoreError> {
         const CANCEL: &str = "DELETE FROM outbox_request WHERE destination = ? AND action = 'resend' \
              RETURNING json_array_length(seqs)";
-        let mut tx = self.write().await?;
+        let mut tx = audit::Deciding::begin(self).await?;
         request::check_name(&mut tx, destination).await?;
         let gone = sqlx::query(CANCEL).bind(destination.to_owned());
         let gone = gone.fetch_all(&mut *tx).await;
@@ -159,18 +159,18 @@ impl Operate for SqliteStore {
         if gone > 0 {
             audit::note(&mut tx, "cancel", destination, gone).await?;
         }
-        commit(tx).await?;
+        tx.commit().await?;
         Ok(gone)
     }
 
     async fn take_back(&self, destination: &str, seqs: &[Seq]) -> Result<u64, StoreError> {
-        let mut tx = self.write().await?;
+        let mut tx = audit::Deciding::begin(self).await?;
         request::check_name(&mut tx, destination).await?;
         let taken = request::take_back(&mut tx, destination, seqs).await?;
         if taken > 0 {
             audit::note(&mut tx, "cancel", destination, taken).await?;
         }
-        commit(tx).await?;
+        tx.commit().await?;
         Ok(taken)
     }
 
@@ -192,7 +192,7 @@ impl Operate for SqliteStore {
         let mut missed = unrouted_from(&mut read, topic, first).await?;
         drop(read);
         // Nobody else writes from here on: only what came meanwhile is still to be searched.
-        let mut tx = self.write().await?;
+        let mut tx = audit::Deciding::begin(self).await?;
         if first_unrouted(&mut tx, topic).await?.is_none() {
             return Ok(0);
         }
@@ -212,17 +212,17 @@ impl Operate for SqliteStore {
             audit::note(&mut tx, "forget_unrouted", topic, missed.len() as u64).await?;
         }
         forget(&mut tx, topic).await?;
-        commit(tx).await?;
+        tx.commit().await?;
         Ok(missed.len() as u64)
     }
 
     async fn forget_unrouted(&self, topic: &str) -> Result<u64, StoreError> {
-        let mut tx = self.write().await?;
+        let mut tx = audit::Deciding::begin(self).await?;
         let count = forget(&mut tx, topic).await?;
         if count > 0 {
             audit::note(&mut tx, "forget_unrouted", topic, count).await?;
         }
-        commit(tx).await?;
+        tx.commit().await?;
         Ok(count)
     }
 }

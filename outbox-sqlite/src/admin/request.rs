@@ -10,7 +10,7 @@ use super::audit;
 use crate::error::{failed, other};
 use crate::routes::Routes;
 use crate::row::{get, now, to_micros};
-use crate::store::{SqliteStore, commit};
+use crate::store::SqliteStore;
 
 const CONTEXT: &str = "queue an operator request";
 
@@ -54,9 +54,9 @@ pub(crate) async fn leave(
     if seqs.is_empty() {
         return Ok(0);
     }
-    let mut tx = store.write().await?;
+    let mut tx = audit::Deciding::begin(store).await?;
     write(&mut tx, destination, action, &seqs, rate).await?;
-    commit(tx).await?;
+    tx.commit().await?;
     Ok(seqs.len() as u64)
 }
 
