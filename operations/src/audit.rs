@@ -1,5 +1,7 @@
 //! The audit log: who decided what.
 
+use std::collections::BTreeMap;
+
 use outbox_core::{Admin, AuditFilter, Decision};
 use serde::Serialize;
 
@@ -13,6 +15,9 @@ pub struct Decided {
     pub decisions: Vec<Decision>,
     /// Give it to --before for older ones; null at the end.
     pub next: Option<i64>,
+    /// The dashboard user of each decision that has one, by the decision's id.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub users: BTreeMap<i64, String>,
 }
 
 /// Returns one page of the audit log.
@@ -20,5 +25,15 @@ pub async fn list(admin: &dyn Admin, filter: &AuditFilter) -> Result<Decided, Er
     let decisions = admin.audit(filter).await?;
     let is_full = decisions.len() == filter.limit as usize;
     let next = decisions.last().filter(|_| is_full).map(|last| last.id);
-    Ok(Decided { decisions, next })
+    let users = match (admin.inspect(), decisions.last(), decisions.first()) {
+        (Some(store), Some(oldest), Some(newest)) => {
+            store.audit_users(oldest.id..=newest.id).await?
+        }
+        _ => BTreeMap::new(),
+    };
+    Ok(Decided {
+        decisions,
+        next,
+        users,
+    })
 }

@@ -202,6 +202,41 @@ pub enum Error {
     /// The inbox does not know the consumer. The text follows the name of the inbox.
     #[error("unknown consumer {name:?}; the known consumers are {}", .known.join(", "))]
     UnknownConsumer { name: String, known: Vec<String> },
+    /// The store does not implement [`outbox_core::Inspect`].
+    #[error("search the store: this kind of store has no searches or history")]
+    NotInspectable,
+    /// A search's time range is empty.
+    #[error("search from {from} to {to}: the range ends before it begins")]
+    EmptySearch {
+        from: DateTime<Utc>,
+        to: DateTime<Utc>,
+    },
+    /// The bounded search for an id ended before the oldest message.
+    #[error(
+        "find message {id}: it is not among the newest {} messages, nor near the time in its ID. \
+         Hint: search for the ID to look further back",
+        thousands(*.examined)
+    )]
+    MessageNotReached { id: Uuid, examined: u64 },
+    /// The message's state at the destination does not allow the action.
+    #[error("{action} message {id} at {destination:?}: it is {state}")]
+    WrongState {
+        action: &'static str,
+        id: Uuid,
+        destination: String,
+        state: String,
+    },
+    /// The relay processed none of a repair's messages within the timeout.
+    #[error(
+        "wait for {} messages at {destination:?}: the relay makes no progress with them. They \
+         stay queued. Hint: check that the destination is delivering, and that no other dead \
+         message blocks their keys",
+        thousands(*.left)
+    )]
+    RelayIdle { destination: String, left: u64 },
+    /// A repair selects no dead letter.
+    #[error("select dead letters of consumer {consumer:?}: none matches")]
+    NoLetters { consumer: String },
 }
 
 /// The class of an [`Error`], for mapping to an exit code or an HTTP status.
@@ -237,17 +272,21 @@ impl Error {
             Self::TrialStopped { cause, .. } => cause.kind(),
             Self::Broker(BrokerError::Misconfigured(_))
             | Self::EmptyWindow { .. }
+            | Self::EmptySearch { .. }
             | Self::InvalidPatch(_)
             | Self::AmbiguousDestination { .. } => ErrorKind::InvalidArgument,
             Self::Uneditable { .. } => ErrorKind::InvalidData,
             Self::Broker(BrokerError::Unavailable(_))
             | Self::Stalled { .. }
+            | Self::RelayIdle { .. }
             | Self::RedriveStopped {
                 stopped: Stopped::Outage(_),
                 ..
             } => ErrorKind::Unavailable,
             Self::ResendsQueued { .. }
             | Self::Unredrivable { .. }
+            | Self::NotInspectable
+            | Self::WrongState { .. }
             | Self::RedriveRejected { .. }
             | Self::RedriveStopped { .. }
             | Self::Uncovered { .. } => ErrorKind::Rejected,
@@ -256,6 +295,8 @@ impl Error {
             | Self::NothingToEdit { .. }
             | Self::NothingToTry { .. }
             | Self::UnknownLetter(_)
+            | Self::NoLetters { .. }
+            | Self::MessageNotReached { .. }
             | Self::NoUnrouted { .. }
             | Self::NoDestination
             | Self::UnknownDestination { .. }

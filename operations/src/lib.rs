@@ -6,6 +6,7 @@
 //! prints with `--json`, so its field names are a public interface.
 //!
 //! - [`status`], [`doctor`], [`difference`], [`audit`]: inspect a store.
+//! - [`search`], [`trace`], [`history`]: find messages, follow one, and keep rates and backlogs.
 //! - [`dead`]: messages that the relay could not deliver.
 //! - [`letters`]: records that a consumer could not apply.
 //! - [`resend`], [`unrouted`]: deliver messages again, or for the first time.
@@ -42,11 +43,15 @@ pub mod dead;
 pub mod destination;
 pub mod difference;
 pub mod doctor;
+pub mod history;
 pub mod letters;
 pub mod reconcile;
+pub mod repair;
 pub mod resend;
+pub mod search;
 pub mod status;
 pub mod text;
+pub mod trace;
 pub mod unrouted;
 
 mod brokers;
@@ -58,3 +63,11 @@ pub use brokers::{BrokerError, Brokers};
 pub use error::{Error, ErrorKind};
 pub use progress::{OnProgress, Progress, Stage};
 pub use request::Requested;
+
+/// Returns the store's port for searches and history.
+///
+/// # Errors
+/// [`Error::NotInspectable`] if it has none.
+pub fn inspect(admin: &dyn outbox_core::Admin) -> Result<&dyn outbox_core::Inspect, Error> {
+    admin.inspect().ok_or(Error::NotInspectable)
+}

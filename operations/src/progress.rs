@@ -36,6 +36,8 @@ pub enum Stage {
     ReadingOutbox,
     /// Reading a ledger for a reconciliation. The count restarts for each ledger.
     ReadingLedger,
+    /// Waiting for the first message of a trial.
+    Trying,
 }
 
 impl Stage {

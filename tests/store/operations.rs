@@ -2,14 +2,16 @@
 
 use std::sync::{Arc, Mutex};
 
-use chrono::Utc;
+use chrono::{DurationRound, TimeDelta, Utc};
 use outbox_core::{
     Admin, Broker, DeliveryState, InboxAdmin, Ledger, Message, Pending, RequestAction, Selection,
     Session, Sighting,
 };
 use outbox_operations::dead::{self, Filter, Messages, edit, trial};
 use outbox_operations::letters::{self, Letters, redrive};
-use outbox_operations::{Error, ErrorKind, Progress, Stage, destination, reconcile, resend};
+use outbox_operations::{
+    Error, ErrorKind, Progress, Stage, destination, history, reconcile, resend,
+};
 use outbox_sqlite::SqliteInbox;
 use outbox_tests::conformance::Fixture;
 use outbox_tests::conformance::stage::{lead_all, read, row, settle_rows};
@@ -255,4 +257,26 @@ async fn what_is_pruned_between_two_pages_may_have_been_applied() {
     run("delete from outbox_inbox where accepted_at > 0").await;
     assert_eq!(ledger.page().await, Ok(Vec::new()));
     assert!(ledger.held_since("orders") > arrived_at);
+}
+
+#[tokio::test]
+async fn history_keeps_one_merged_sample_a_minute_for_72_hours() {
+    let mut world = World::new().await;
+    world.dead_letter(&[("1", "no")]).await;
+    let (admin, minute) = (&*world.admin, TimeDelta::minutes(1));
+    let mut recorder = history::Recorder::default();
+    let status = admin.status().await.expect("status");
+    let sample = recorder.measure(admin, &status).await.expect("measure");
+    let start = Utc::now().duration_trunc(minute).expect("a time") - minute * 10;
+    for (seconds, enqueued) in [(-73 * 3_600, 9.0), (0, 2.0), (30, 4.0), (60, 8.0)] {
+        let mut sample = sample.clone();
+        (sample.at, sample.enqueued) = (start + TimeDelta::seconds(seconds), enqueued);
+        recorder.keep(admin, sample).await.expect("keep");
+    }
+    let stored = history::read(admin, start - TimeDelta::days(9), minute).await;
+    let [stored] = &stored.expect("read")[..] else {
+        panic!("the old minute is deleted, and the last one is not complete");
+    };
+    let found = (stored.at, stored.enqueued, stored.destinations[ORDERS].dead);
+    assert_eq!(found, (start, 3.0, 1));
 }

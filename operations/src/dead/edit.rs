@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use super::patch::{Step, patch};
 use super::wanted::{Messages, picked};
+use crate::repair::Content;
 use crate::text::payload;
 use crate::{Error, OnProgress, Stage};
 
@@ -229,7 +230,7 @@ impl Document {
     fn into_edit(self, message: &MessageDetail) -> Edit {
         Edit {
             seq: message.seq,
-            payload: bytes_of(&self.payload, message).into(),
+            payload: bytes_of(&self.payload, &message.payload).into(),
             headers: self.headers,
         }
     }
@@ -242,12 +243,16 @@ impl Document {
             Some(edited) => (&edited.payload, &edited.headers),
             None => (&message.payload, &message.headers),
         };
+        Self::read(message.id, bytes, headers)
+    }
+
+    fn read(id: Uuid, bytes: &[u8], headers: &Headers) -> Result<Self, Error> {
         if let Some(number) = inexact(bytes) {
             let text = format!(
                 "its payload has the number {number}, which an edit would round. Hint: enqueue a \
                  corrected message, and discard this one"
             );
-            return Err(cannot(message.id, &text));
+            return Err(cannot(id, &text));
         }
         Ok(Self {
             payload: payload(bytes),
@@ -256,12 +261,24 @@ impl Document {
     }
 }
 
-fn patched(
-    message: &MessageDetail,
-    destination: &str,
-    Patch(steps): &Patch,
-) -> Result<Document, Error> {
-    let (id, before) = (message.id, Document::of(message, destination)?);
+fn patched(message: &MessageDetail, destination: &str, patch: &Patch) -> Result<Document, Error> {
+    patch_document(message.id, Document::of(message, destination)?, patch)
+}
+
+/// Applies `patch` to the content of the message `id`, and checks the result against the limits.
+pub(crate) fn apply(id: Uuid, before: &Content, patch: &Patch) -> Result<Content, Error> {
+    let document = Document::read(id, &before.payload, &before.headers)?;
+    let after = patch_document(id, document, patch)?;
+    let edit = Edit {
+        seq: 0,
+        payload: bytes_of(&after.payload, &before.payload).into(),
+        headers: after.headers,
+    };
+    edit.validate().map_err(|e| cannot(id, &e.to_string()))?;
+    Ok(Content::new(&edit.payload, &edit.headers))
+}
+
+fn patch_document(id: Uuid, before: Document, Patch(steps): &Patch) -> Result<Document, Error> {
     let read = |error: serde_json::Error| cannot(id, &error.to_string());
     let mut document = serde_json::to_value(before).map_err(read)?;
     patch(&mut document, steps).map_err(|problem| cannot(id, &problem))?;
@@ -269,8 +286,8 @@ fn patched(
 }
 
 /// As the message had it: text that was no JSON stays text, and bytes are bytes again.
-fn bytes_of(edited: &Value, message: &MessageDetail) -> Vec<u8> {
-    let was_json = serde_json::from_slice::<Value>(&message.payload).is_ok();
+fn bytes_of(edited: &Value, original: &[u8]) -> Vec<u8> {
+    let was_json = serde_json::from_slice::<Value>(original).is_ok();
     match edited {
         Value::String(text) if !was_json => text.clone().into_bytes(),
         Value::Object(object) if !was_json => match object.get("hex").and_then(Value::as_str) {

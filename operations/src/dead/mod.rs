@@ -1,6 +1,7 @@
 //! Messages that did not go through: list, group, resend, discard, unblock and edit them.
 
 pub mod edit;
+pub mod repair;
 pub mod trial;
 
 pub(crate) mod cause;
@@ -11,7 +12,7 @@ pub(crate) mod wanted;
 use chrono::{DateTime, Utc};
 use outbox_core::{
     Admin, Edited, ExceptionCursor, ExceptionFilter, ExceptionRow, Headers, MessageDetail,
-    RequestAction, Selection,
+    RequestAction, Selection, Seq,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -21,7 +22,7 @@ use crate::request::unknown;
 use crate::text::payload;
 use crate::{Error, Requested};
 pub use groups::{Group, Grouped, Place, groups};
-pub use wanted::{Filter, Messages};
+pub use wanted::{Filter, Messages, Page, page};
 
 /// A resend, discard or unblock that has not been requested yet.
 #[derive(Debug)]
@@ -184,18 +185,26 @@ pub async fn show(admin: &dyn Admin, id: Uuid) -> Result<Shown, Error> {
 async fn failures(message: &MessageDetail, admin: &dyn Admin) -> Result<Vec<ExceptionRow>, Error> {
     let mut failures = Vec::new();
     for (destination, _) in &message.statuses {
-        let before = ExceptionCursor {
-            seq: message.seq - 1,
-            destination: None,
-        };
-        let filter = ExceptionFilter {
-            destination: Some(destination.clone()),
-            state: None,
-            after: Some(before),
-            limit: 1,
-        };
-        let rows = admin.exceptions(&filter).await?.rows.into_iter();
-        failures.extend(rows.filter(|row| row.seq == message.seq));
+        failures.extend(record(admin, destination, message.seq).await?);
     }
     Ok(failures)
+}
+
+/// Returns the delivery record of one message at `destination`.
+pub(crate) async fn record(
+    admin: &dyn Admin,
+    destination: &str,
+    seq: Seq,
+) -> Result<Option<ExceptionRow>, Error> {
+    let filter = ExceptionFilter {
+        destination: Some(destination.to_owned()),
+        state: None,
+        after: Some(ExceptionCursor {
+            seq: seq - 1,
+            destination: None,
+        }),
+        limit: 1,
+    };
+    let mut rows = admin.exceptions(&filter).await?.rows.into_iter();
+    Ok(rows.find(|row| row.seq == seq))
 }

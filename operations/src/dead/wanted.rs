@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use outbox_core::{Admin, DeliveryState, ExceptionFilter, ExceptionRow, TopicPattern};
+use outbox_core::{
+    Admin, DeliveryState, ExceptionCursor, ExceptionFilter, ExceptionRow, Seq, TopicPattern,
+};
 use uuid::Uuid;
 
 use super::cause::{cause, group};
@@ -166,4 +168,76 @@ pub(super) async fn picked<T>(
     let take = |row| picked.push(of(&row));
     Wanted::new(filter)?.each(admin, destination, take).await?;
     Ok(picked)
+}
+
+/// One step of a bounded search among failures.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Page<T> {
+    /// The matches, oldest first.
+    pub rows: Vec<T>,
+    /// How many failures were examined.
+    pub examined: u64,
+    /// The seq or id after which to continue. `None`: there are no more.
+    pub next: Option<i64>,
+}
+
+impl<T> Page<T> {
+    /// The most failures that one call examines.
+    const EXAMINED_MAX: u64 = 10_000;
+
+    pub(crate) fn after(position: i64) -> Self {
+        Self {
+            rows: Vec::new(),
+            examined: 0,
+            next: Some(position),
+        }
+    }
+
+    /// Returns where to read next and how many rows, or `None` if the page is complete.
+    pub(crate) fn wants(&self, limit: usize) -> Option<(i64, usize)> {
+        let has_room = self.rows.len() < limit && self.examined < Self::EXAMINED_MAX;
+        let rows = (self.examined as usize).clamp(200, PAGE_ROWS);
+        self.next.filter(|_| has_room).map(|next| (next, rows))
+    }
+
+    /// Takes the matches among `rows`, each with its position, until there are `limit`.
+    pub(crate) fn take(&mut self, rows: Vec<(i64, Option<T>)>, is_last: bool, limit: usize) {
+        for (position, row) in rows {
+            if self.rows.len() == limit {
+                return;
+            }
+            self.rows.extend(row);
+            (self.examined, self.next) = (self.examined + 1, Some(position));
+        }
+        self.next = self.next.filter(|_| !is_last);
+    }
+}
+
+/// Returns up to `limit` dead messages at `destination` that match `filter` and come after the seq
+/// `after`. It examines about 10,000 dead messages at most.
+pub async fn page(
+    admin: &dyn Admin,
+    destination: &str,
+    filter: &Filter,
+    after: Seq,
+    limit: usize,
+) -> Result<Page<ExceptionRow>, Error> {
+    let (wanted, mut page) = (Wanted::new(filter)?, Page::after(after));
+    while let Some((seq, rows)) = page.wants(limit) {
+        let next = ExceptionFilter {
+            destination: Some(destination.to_owned()),
+            state: Some(DeliveryState::Dead),
+            after: Some(ExceptionCursor {
+                seq,
+                destination: None,
+            }),
+            limit: rows,
+        };
+        let read = admin.exceptions(&next).await?;
+        let rows = read.rows.into_iter();
+        let rows = rows.map(|row| (row.seq, wanted.matches(&row).then_some(row)));
+        page.take(rows.collect(), read.next.is_none(), limit);
+    }
+    Ok(page)
 }

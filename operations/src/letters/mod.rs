@@ -1,6 +1,7 @@
 //! Records that a consumer gave up. They are in the inbox, in the consumer's own database.
 
 pub mod redrive;
+pub mod repair;
 
 mod wanted;
 
@@ -13,7 +14,7 @@ use serde_json::{Value, json};
 use crate::Error;
 use crate::dead::groups::{Counter, Failure, Grouped, Place};
 use crate::text::payload;
-pub use wanted::{Filter, Letters};
+pub use wanted::{Filter, Letters, page};
 use wanted::{Wanted, selected};
 
 /// One page of [`list`].

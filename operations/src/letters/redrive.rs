@@ -17,6 +17,8 @@ use uuid::Uuid;
 
 use super::wanted::{Letters, selected};
 use super::{Planned, content};
+use crate::dead::edit::{self, Patch};
+use crate::repair::Content;
 use crate::{Error, OnProgress, Stage};
 
 /// Publishers of the log have names of two parts; this is the first, where relays have their store.
@@ -77,7 +79,9 @@ struct Letter {
 /// Dead letters that are selected for a redrive.
 #[derive(Debug)]
 pub struct RedrivePlan {
-    ids: Vec<i64>,
+    pub(super) ids: Vec<i64>,
+    /// Applied to each record before it is published.
+    pub(super) patch: Option<Patch>,
 }
 
 /// Plans to redrive `letters`.
@@ -93,7 +97,7 @@ pub async fn plan(inbox: &dyn InboxAdmin, letters: &Letters) -> Result<RedrivePl
             pending(0, content(inbox, *id).await?)?;
         }
     }
-    Ok(RedrivePlan { ids })
+    Ok(RedrivePlan { ids, patch: None })
 }
 
 impl RedrivePlan {
@@ -114,7 +118,10 @@ impl RedrivePlan {
         for ids in self.ids.chunks(BATCH) {
             let mut letters = Vec::new();
             for &id in ids {
-                let content = content(inbox, id).await?;
+                let mut content = content(inbox, id).await?;
+                if let Some(patch) = &self.patch {
+                    patch_letter(&mut content, patch)?;
+                }
                 let consumer = content.letter.consumer.clone();
                 seq += 1;
                 match pending(seq, content) {
@@ -137,6 +144,15 @@ impl RedrivePlan {
         }
         Ok(done)
     }
+}
+
+fn patch_letter(letter: &mut DeadLetterContent, patch: &Patch) -> Result<(), Error> {
+    let headers = serde_json::from_str(&letter.headers).unwrap_or_default();
+    let before = Content::new(&letter.payload, &headers);
+    let after = edit::apply(letter.letter.message_id.unwrap_or_default(), &before, patch)?;
+    letter.payload = after.payload;
+    letter.headers = serde_json::json!(after.headers).to_string();
+    Ok(())
 }
 
 /// Not a closure: rustc cannot prove that a future which holds that closure is `Send`.

@@ -8,7 +8,7 @@ use outbox_core::{DeadLetter, DeadLetterFilter, InboxAdmin, TopicPattern};
 use super::content;
 use crate::Error;
 use crate::dead::cause::{cause, group};
-use crate::dead::wanted::{Window, window};
+use crate::dead::wanted::{Page, Window, window};
 
 /// Letters that are asked for at a time.
 const PAGE_ROWS: u32 = 2_000;
@@ -115,4 +115,28 @@ pub(super) async fn selected(inbox: &dyn InboxAdmin, letters: &Letters) -> Resul
         }
     }
     Ok(selected)
+}
+
+/// Like [`list`](super::list), but examines about 10,000 letters at most.
+pub async fn page(
+    inbox: &dyn InboxAdmin,
+    filter: &Filter,
+    after: i64,
+    limit: usize,
+) -> Result<Page<DeadLetter>, Error> {
+    let (wanted, mut page) = (Wanted::new(filter)?, Page::after(after));
+    while let Some((after, rows)) = page.wants(limit) {
+        let next = DeadLetterFilter {
+            consumer: filter.consumer.clone(),
+            applied_since: filter.applied_since,
+            after,
+            limit: rows as u32,
+        };
+        let letters = inbox.dead_letters(&next).await?;
+        let is_last = letters.len() < rows;
+        let letters = letters.into_iter();
+        let letters = letters.map(|letter| (letter.id, wanted.matches(&letter).then_some(letter)));
+        page.take(letters.collect(), is_last, limit);
+    }
+    Ok(page)
 }

@@ -1,0 +1,204 @@
+//! Rates and backlogs over time. The store keeps one sample a minute for 72 hours.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+
+use chrono::{DateTime, TimeDelta, Utc};
+use outbox_core::{Admin, Scan, Seq, Status};
+use serde::{Deserialize, Serialize};
+use tokio::time::Instant;
+
+use crate::Error;
+
+/// The version of the stored JSON. Samples of another version are skipped.
+const VERSION: u32 = 1;
+/// The pause between two measurements of [`record`].
+const INTERVAL: Duration = Duration::from_secs(20);
+/// [`record`] pauses at least this many times as long as a measurement took.
+const PAUSE_FACTOR: u32 = 100;
+/// New messages are counted up to this number. Beyond it, their seqs stand for them.
+const COUNTED_MAX: u32 = 2_000;
+/// The destinations, and the consumers, that a sample holds. This bounds its size.
+const NAMES_MAX: usize = 500;
+
+/// The store at one time, or over one period.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Sample {
+    /// When it was taken, or when its period starts.
+    #[serde(skip)]
+    pub at: DateTime<Utc>,
+    version: u32,
+    /// New messages per second, of all topics.
+    pub enqueued: f64,
+    /// The destinations, by name.
+    pub destinations: BTreeMap<String, Figures>,
+    /// The consumers, by name.
+    pub consumers: BTreeMap<String, Figures>,
+}
+
+/// One destination or consumer in a [`Sample`]. Over a period, the rate is the mean and the others
+/// are maxima.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Figures {
+    /// Messages sent or applied per second.
+    pub rate: f64,
+    /// Messages that are pending, retrying or parked, or that wait for the consumer.
+    pub backlog: u64,
+    /// Dead messages of a destination.
+    pub dead: u64,
+    /// Age of the oldest pending or waiting message, in seconds.
+    pub age: f64,
+}
+
+impl Sample {
+    fn of(status: &Status, at: DateTime<Utc>, enqueued: f64) -> Self {
+        let destinations = status.destinations.iter().map(|d| {
+            let figures = Figures {
+                rate: d.lead.as_ref().map_or(0.0, |lead| lead.sent_per_second),
+                backlog: d.pending + d.retrying + d.parked,
+                dead: d.dead,
+                age: tenths(d.oldest_pending_seconds.unwrap_or(0.0)),
+            };
+            (d.name.clone(), figures)
+        });
+        let consumers = status.consumers.iter().map(|c| {
+            let rate = c.applied_per_second.filter(|_| c.silent_seconds.is_none());
+            let figures = Figures {
+                rate: tenths(rate.unwrap_or(0.0)),
+                backlog: c.waiting.unwrap_or(0),
+                dead: 0,
+                age: c.behind_seconds.unwrap_or(0) as f64,
+            };
+            (c.consumer.clone(), figures)
+        });
+        Self {
+            at,
+            version: VERSION,
+            enqueued: tenths(enqueued),
+            destinations: destinations.take(NAMES_MAX).collect(),
+            consumers: consumers.take(NAMES_MAX).collect(),
+        }
+    }
+
+    /// Combines the samples of the period that starts `at`.
+    fn merge(at: DateTime<Utc>, samples: &[Self]) -> Self {
+        let count = samples.len().max(1) as f64;
+        let merged = |of: fn(&Self) -> &BTreeMap<String, Figures>| {
+            let mut all = BTreeMap::<String, Figures>::new();
+            for (name, one) in samples.iter().flat_map(of) {
+                let sum = all.entry(name.clone()).or_default();
+                sum.rate += one.rate;
+                sum.backlog = sum.backlog.max(one.backlog);
+                sum.dead = sum.dead.max(one.dead);
+                sum.age = sum.age.max(one.age);
+            }
+            all.values_mut()
+                .for_each(|sum| sum.rate = tenths(sum.rate / count));
+            all
+        };
+        Self {
+            at,
+            version: VERSION,
+            enqueued: tenths(samples.iter().map(|s| s.enqueued).sum::<f64>() / count),
+            destinations: merged(|sample| &sample.destinations),
+            consumers: merged(|sample| &sample.consumers),
+        }
+    }
+}
+
+/// Consumers report their own rates, and JSON cannot hold NaN.
+fn tenths(value: f64) -> f64 {
+    let rounded = (value * 10.0).round() / 10.0;
+    if rounded.is_finite() { rounded } else { 0.0 }
+}
+
+/// Turns statuses into samples, and stores those of each minute as one.
+#[derive(Debug, Default)]
+pub struct Recorder {
+    /// The time and the last seq of the previous status.
+    previous: Option<(Instant, Seq)>,
+    unstored: Vec<Sample>,
+}
+
+impl Recorder {
+    /// Returns the sample for `status`, which was just read.
+    pub async fn measure(&mut self, admin: &dyn Admin, status: &Status) -> Result<Sample, Error> {
+        let (store, now) = (crate::inspect(admin)?, Utc::now());
+        let mut scan = Scan::default();
+        (scan.through, scan.rows) = (status.last_seq, COUNTED_MAX);
+        let period = match self.previous.replace((Instant::now(), status.last_seq)) {
+            Some((at, seq)) => {
+                scan.from = seq + 1;
+                at.elapsed()
+            }
+            None => {
+                scan.from = *store
+                    .seqs_between(Some(now - INTERVAL), None)
+                    .await?
+                    .start();
+                INTERVAL
+            }
+        };
+        // Counted, because rollbacks and retention skip seqs.
+        let mut enqueued = 0;
+        if scan.from <= scan.through {
+            enqueued = store.scan(&scan).await?.examined;
+        }
+        if enqueued == u64::from(COUNTED_MAX) {
+            enqueued = scan.through.abs_diff(scan.from) + 1;
+        }
+        let seconds = period.as_secs_f64().max(1.0);
+        Ok(Sample::of(status, now, enqueued as f64 / seconds))
+    }
+
+    /// Adds `sample` to its minute, and stores the previous minute if that is complete.
+    pub async fn keep(&mut self, admin: &dyn Admin, sample: Sample) -> Result<(), Error> {
+        let start = self.unstored.first().map(|first| first.at);
+        let ended = start.filter(|start| start.timestamp() / 60 != sample.at.timestamp() / 60);
+        let minute = ended.map(|start| Sample::merge(start, &std::mem::take(&mut self.unstored)));
+        self.unstored.push(sample);
+        if let Some(minute) = minute {
+            let json = serde_json::json!(minute);
+            crate::inspect(admin)?.add_sample(minute.at, &json).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Records the history until the future is dropped. Several processes may do so at once. A failed
+/// measurement goes to `failed` and leaves a hole.
+pub async fn record(admin: &dyn Admin, failed: impl Fn(Error)) -> Infallible {
+    let (mut recorder, mut pause) = (Recorder::default(), INTERVAL);
+    loop {
+        tokio::time::sleep(pause).await;
+        let began = Instant::now();
+        let recorded = async {
+            let sample = recorder.measure(admin, &admin.status().await?).await?;
+            recorder.keep(admin, sample).await
+        };
+        recorded.await.unwrap_or_else(&failed);
+        pause = (began.elapsed() * PAUSE_FACTOR).clamp(INTERVAL, INTERVAL * 6);
+    }
+}
+
+/// Returns the stored history from `since` on, as one sample for each `step` that has any.
+pub async fn read(
+    admin: &dyn Admin,
+    since: DateTime<Utc>,
+    step: TimeDelta,
+) -> Result<Vec<Sample>, Error> {
+    let stored = crate::inspect(admin)?.samples(since).await?.into_iter();
+    let samples = stored.filter_map(|(at, json)| {
+        let sample: Sample = serde_json::from_value(json).ok()?;
+        (sample.version == VERSION).then_some(Sample { at, ..sample })
+    });
+    let samples: Vec<Sample> = samples.collect();
+    let period = |sample: &Sample| sample.at.timestamp() / step.num_seconds().max(1);
+    let periods = samples.chunk_by(|one, next| period(one) == period(next));
+    Ok(periods.map(|all| Sample::merge(all[0].at, all)).collect())
+}
