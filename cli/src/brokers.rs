@@ -115,7 +115,7 @@ pub async fn check_kind(destination: &DestinationSettings) -> Result<(), Problem
 }
 
 /// The broker of `destination`. A server is not tried before it is used.
-async fn connect(destination: &DestinationSettings) -> Result<Arc<dyn Broker>, Problem> {
+pub async fn connect(destination: &DestinationSettings) -> Result<Arc<dyn Broker>, Problem> {
     let name = &destination.destination.name;
     let opened = async {
         let address = destination.address()?;

@@ -1,1 +1,34 @@
-//! The dashboard and its HTTP API.
+//! The dashboard and its HTTP API (`docs/operations/dashboard.md`, `docs/reference/api.md`).
+//!
+//! A tour, in reading order:
+//!
+//! - [`Options`], [`Services`]: what the caller configures, and the ports that it provides.
+//! - [`Dashboard`]: listens, and runs the background measurements.
+//! - `guard`, `access`: the checks on every request, logins and roles. [`UsersFile`] holds the users.
+//! - `api`: one file for each resource. They convert HTTP to `outbox_operations` and back.
+//! - `monitor`, `causes`, `cache`: results that all pages share, so that pages do not multiply the
+//!   load on the store.
+//! - `jobs`: repairs and reconciliations, which outlive the request that starts them.
+//! - `hiding`: the only code that turns a payload into a response.
+//! - `assets`: the page itself, from `web/`.
+
+mod access;
+mod api;
+mod app;
+mod assets;
+mod cache;
+mod causes;
+mod error;
+mod guard;
+mod hiding;
+mod jobs;
+mod monitor;
+mod options;
+mod server;
+mod services;
+
+pub use access::{Account, AccountKind, Role, UsersError, UsersFile};
+pub use hiding::HiddenPayload;
+pub use options::{Network, Options, StartError};
+pub use server::Dashboard;
+pub use services::{Schedule, Services};

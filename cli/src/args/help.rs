@@ -12,7 +12,7 @@ const GROUPS: &[(&str, &[&str])] = &[
         &["init", "migrate", "capture", "config", "completions"],
     ),
     ("Run", &["relay", "send", "destination", "demo"]),
-    ("Inspect", &["status", "doctor", "health", "audit"]),
+    ("Inspect", &["status", "ui", "doctor", "health", "audit"]),
     (
         "Repair",
         &["dead", "resend", "reconcile", "unrouted", "adopt"],
@@ -55,6 +55,7 @@ const EXAMPLES: &[&str] = &[
     "outbox dead redrive 17 --store postgres://ops@localhost/billing --broker log://localhost:9092",
     "outbox demo",
     "outbox demo --incident",
+    "outbox demo --ui",
     "outbox destination list",
     "outbox destination pause orders",
     "outbox destination remove orders --dry-run",
@@ -85,6 +86,10 @@ const EXAMPLES: &[&str] = &[
     "outbox status --json",
     "outbox topic create orders.placed --partitions 8 --set retention.ms=604800000",
     "outbox topic describe orders.placed",
+    "outbox ui",
+    "outbox ui --allow-actions",
+    "outbox ui token add deploy --role operator",
+    "outbox ui user add oncall --role operator",
     "outbox unrouted list",
     "outbox unrouted resend orders.refunded",
 ];

@@ -16,6 +16,7 @@ mod help;
 mod init;
 mod operate;
 mod remote;
+mod ui;
 
 pub use capture::{Capture, CapturePreset};
 pub use dead::{
@@ -28,6 +29,7 @@ pub use remote::{
     Group, GroupCommand, GroupDrain, GroupReset, Publisher, PublisherCommand, Remote, Topic,
     TopicAlter, TopicCommand, TopicCreate,
 };
+pub use ui::{Ui, UiAccount, UiCommand, UiRole, UiToken, UiUser};
 
 /// Transactional outbox: commit a message with your data, deliver it, apply it once.
 #[derive(Debug, Parser)]
@@ -90,6 +92,8 @@ pub enum Command {
     Send(Send),
     /// Show the backlog, throughput and failures of each destination
     Status,
+    /// Serve the dashboard and its HTTP API until SIGTERM or SIGINT, or manage its users
+    Ui(Ui),
     /// Inspect, resend, edit or discard dead messages and consumers' dead letters
     #[command(subcommand)]
     Dead(Dead),
@@ -141,6 +145,12 @@ pub struct Demo {
     /// With --incident: keep the files in this new directory, to try commands on them
     #[arg(long, value_name = "FOLDER", requires = "incident")]
     pub keep: Option<PathBuf>,
+    /// Keep a shop running with failures to repair, and serve its dashboard until SIGINT
+    #[arg(long, conflicts_with_all = ["broker", "incident", "orders"])]
+    pub ui: bool,
+    /// With --ui: a loopback address for the dashboard [default: 127.0.0.1:9188]
+    #[arg(long, value_name = "ADDRESS", requires = "ui")]
+    pub listen: Option<String>,
 }
 
 /// `outbox relay`
@@ -375,6 +385,7 @@ impl Command {
     pub fn finishes(&self) -> bool {
         match self {
             Self::Demo(_) | Self::Relay(_) | Self::Broker(_) | Self::Send(_) => true,
+            Self::Ui(ui) => ui.command.is_none(),
             Self::Group(group) => matches!(group.command, GroupCommand::Drain(_)),
             Self::Destination(destination) => matches!(destination, Destination::Rename { .. }),
             _ => false,
@@ -403,6 +414,7 @@ impl Command {
             | Self::Log(_)
             | Self::Completions(_) => false,
             Self::Migrate(migrate) => !migrate.print,
+            Self::Ui(ui) => ui.command.is_none(),
             _ => true,
         }
     }
@@ -412,6 +424,7 @@ impl Command {
         match self {
             Self::Config(_) => &[],
             Self::Relay(_) => &["broker"],
+            Self::Ui(ui) if ui.command.is_none() => &["alerts", "broker", "prepared"],
             Self::Reconcile(asked) if asked.scheduled => &["alerts", "broker", "inbox", "prepared"],
             Self::Doctor | Self::Init(_) | Self::Reconcile(_) => {
                 &["alerts", "broker", "inbox", "prepared", "reconcile"]
@@ -448,6 +461,11 @@ impl Cli {
             add("--page-rows", "relay.page_rows", &relay.page_rows);
             add("--page-bytes", "relay.page_bytes", &relay.page_bytes);
             add("--retention", "maintenance.retention", &relay.retention);
+        }
+        if let Command::Ui(ui) = &self.command {
+            add("--listen", "ui.listen", &ui.listen);
+            let allowed = ui.allow_actions.then(|| true.to_string());
+            add("--allow-actions", "ui.allow_actions", &allowed);
         }
         if let Command::Broker(broker) = &self.command {
             add("--data-dir", "broker.data_dir", &broker.data_dir);

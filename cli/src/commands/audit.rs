@@ -28,7 +28,10 @@ fn human(decided: &Decided) -> String {
     for decision in &decided.decisions {
         table.add_row([
             decision.at.to_rfc3339_opts(SecondsFormat::Secs, true),
-            decision.login.clone().unwrap_or_else(none),
+            match (decided.users.get(&decision.id), &decision.login) {
+                (Some(user), Some(login)) => format!("{user} via {login}"),
+                (user, login) => user.or(login.as_ref()).cloned().unwrap_or_else(none),
+            },
             decision.address.clone().unwrap_or_else(none),
             decision.action.clone(),
             thousands(decision.messages),

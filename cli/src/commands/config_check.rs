@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::configured::configuration;
-use super::{broker, default_destination, relay};
+use super::{broker, default_destination, relay, ui};
 use crate::args::ConfigCheck;
 use crate::brokers;
 use crate::config::value::Span;
@@ -73,6 +73,7 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
     let security = &settings.broker.security;
     broker::check(settings)?;
     relay::check(settings)?;
+    ui::check(settings)?;
     check_ports(settings)?;
     for user in security.strangers() {
         tracing::warn!(
@@ -175,6 +176,16 @@ fn check_ports(settings: &Settings) -> Result<(), Problem> {
             "relay.listen and prepared.listen",
             relay.listen,
             settings.prepared.listen,
+        ),
+        (
+            "relay.listen and ui.listen",
+            relay.listen,
+            settings.ui.listen,
+        ),
+        (
+            "prepared.listen and ui.listen",
+            settings.prepared.listen,
+            settings.ui.listen,
         ),
         (
             "broker.listen and broker.http_listen",

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use outbox_broker_adapters::{ConnectError, endpoint};
-use outbox_core::Source;
+use outbox_core::{Broker, Source};
 use outbox_operations::difference::{Configuration, Configured};
 use outbox_operations::{BrokerError, Brokers};
 
@@ -37,6 +37,33 @@ impl Brokers for Settings {
             classified(Problem::new((&error).into(), text))
         })
     }
+}
+
+/// The options with which a destination gives topics other names at its broker.
+const NAMING_OPTIONS: [&str; 5] = ["topic", "subject", "stream", "address", "routing_key"];
+
+/// Opens the broker of a destination for a consumer's dead letters. Their topics are the broker's
+/// names, so a destination that maps names would send them to the wrong place.
+pub(super) async fn publisher(
+    settings: &Settings,
+    name: &str,
+) -> Result<Arc<dyn Broker>, BrokerError> {
+    let misconfigured = |problem: &str| {
+        BrokerError::Misconfigured(format!(
+            "republish to destination {name:?}: {problem}. Hint: use `outbox dead redrive --broker \
+             URL`"
+        ))
+    };
+    let configured = find(settings, name);
+    let configured = configured.map_err(|_| misconfigured("it is not in this configuration"))?;
+    let address = configured
+        .address()
+        .map_err(|e| misconfigured(&e.to_string()))?;
+    let maps = |option: &&str| address.option(option).is_some_and(|to| to != "{topic}");
+    if !address.rename().is_empty() || NAMING_OPTIONS.iter().any(maps) {
+        return Err(misconfigured("it gives topics other names at the broker"));
+    }
+    brokers::connect(configured).await.map_err(classified)
 }
 
 fn find<'a>(settings: &'a Settings, name: &str) -> Result<&'a DestinationSettings, BrokerError> {

@@ -1,6 +1,7 @@
 //! `outbox doctor`: looks for everything that is known to hurt.
 
 use outbox_core::{Admin, Severity};
+use outbox_operations::Error;
 use outbox_operations::doctor::{Examined, examine};
 
 use super::configured::configuration;
@@ -11,6 +12,16 @@ use crate::output::Output;
 
 /// Runs the command: [`Exit::Failed`] when it found an error.
 pub async fn run(admin: &dyn Admin, settings: &Settings, output: Output) -> Result<Exit, Problem> {
+    let examined = findings(admin, settings).await?;
+    output.emit(&examined, human)?;
+    Ok(match examined.severity {
+        Severity::Error => Exit::Failed,
+        Severity::Ok | Severity::Warning => Exit::Ok,
+    })
+}
+
+/// Returns the findings about the store and about these settings, worst first.
+pub async fn findings(admin: &dyn Admin, settings: &Settings) -> Result<Examined, Error> {
     let mut examined = examine(admin, &configuration(settings), settings).await?;
     if let Some(finding) = default_destination::finding(settings, admin).await {
         examined.severity = examined.severity.max(finding.severity);
@@ -19,11 +30,7 @@ pub async fn run(admin: &dyn Admin, settings: &Settings, output: Output) -> Resu
             .partition_point(|f| f.severity >= finding.severity);
         examined.findings.insert(worse, finding);
     }
-    output.emit(&examined, human)?;
-    Ok(match examined.severity {
-        Severity::Error => Exit::Failed,
-        Severity::Ok | Severity::Warning => Exit::Ok,
-    })
+    Ok(examined)
 }
 
 fn human(examined: &Examined) -> String {

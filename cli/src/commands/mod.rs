@@ -21,14 +21,15 @@ mod letters;
 mod log;
 mod migrate;
 mod publisher;
-mod reconcile;
+pub mod reconcile;
 mod relay;
 mod remote;
 mod resend;
 mod status;
 mod topic;
+pub mod ui;
 mod unrouted;
-mod watching;
+pub mod watching;
 
 use outbox_core::Admin;
 
@@ -59,6 +60,7 @@ pub async fn run(command: &Command, settings: &Settings, output: Output) -> Resu
         Command::Capture(args) => capture::run(args, settings, output).await,
         Command::Send(args) => send::run(args, &settings.store, output).await,
         Command::Status => status::run(&*admin(settings).await?, output).await,
+        Command::Ui(args) => ui::run(args, settings, output).await,
         Command::Dead(Dead::Messages(dead)) => {
             dead::run(dead, &*admin(settings).await?, settings, output).await
         }

@@ -15,7 +15,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 
 use super::configured::configuration;
-use super::{default_destination, reconcile, watching};
+use super::{default_destination, reconcile, ui, watching};
 use crate::brokers;
 use crate::config::{Alerts, Settings};
 use crate::exit::{Exit, Problem};
@@ -51,9 +51,13 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     default_destination::check(settings, &*store.admin).await?;
     default_destination::warn(settings);
     default_destination::warn_of_default_store(settings);
+    let (effective, current) = watch::channel(settings.clone());
+    let dashboard = match settings.ui.listen {
+        Some(_) => Some(ui::bind(current.clone(), store.admin.clone()).await?),
+        None => None,
+    };
     let brokers = brokers::open(&settings.destinations).await?;
     declare(settings, &*store.admin, &options.instance).await?;
-    let (effective, current) = watch::channel(settings.clone());
     options.reconciling = reconcile::scheduled(&current, &store.admin);
     options.watching = watching::watching(settings);
     options.prepared = prepared_options(settings).await?;
@@ -65,7 +69,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     let reloader = Reloader {
         effective,
         instance,
-        admin: store.admin,
+        admin: store.admin.clone(),
         brokers: relay.brokers(),
         webhooks,
     };
@@ -73,6 +77,7 @@ pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     tokio::select! {
         ran = relay.run(shutdown) => ran.map_err(problem)?,
         never = reloader.run(hangup) => match never {},
+        never = ui::beside_relay(dashboard, settings, &*store.admin) => match never {},
     }
     crate::traces::flush().await;
     let stopped = Stopped {

@@ -17,6 +17,7 @@ mod prepared;
 mod reconcile;
 mod sections;
 mod spelling;
+mod ui;
 pub mod value;
 
 use std::collections::BTreeMap;
@@ -36,6 +37,7 @@ pub use log::{LogFormat, LogSettings};
 pub use prepared::{ClientSection, PreparedSettings};
 pub use reconcile::ReconcileSettings;
 pub use sections::{Alerts, MaintenanceSettings, RelaySettings, StoreSettings};
+pub use ui::UiSettings;
 pub use value::Secret;
 
 /// Read when it is there and no other file was named.
@@ -81,6 +83,8 @@ pub struct Settings {
     pub maintenance: MaintenanceSettings,
     /// `[alerts]`
     pub alerts: Alerts,
+    /// `[ui]`
+    pub ui: UiSettings,
     /// No destination is configured, so `destinations` holds the default one.
     #[serde(skip)]
     pub has_default_destination: bool,

@@ -9,9 +9,11 @@
 //! - [`process`], [`sabotage`]: what runs, and what kills it. [`place`]: where the log is.
 //! - [`ledger`], [`report`]: the verdict.
 //! - [`incident`]: another story, of a consumer that was set back.
+//! - [`live`]: a shop that keeps running, for the dashboard.
 
 mod incident;
 mod ledger;
+mod live;
 mod place;
 mod plan;
 mod process;
@@ -50,6 +52,9 @@ pub fn run(args: &args::Demo, settings: &Settings, output: Output) -> Result<Exi
             format!("create a directory for the demo: {e}"),
         )
     })?;
+    if args.ui {
+        return live::run(args.listen.as_deref(), seed, folder.path(), output);
+    }
     if args.incident {
         let kept = args.keep.as_deref();
         if let Some(kept) = kept {

@@ -18,7 +18,7 @@ use crate::exit::{Exit, Problem};
 use crate::input::ids::{IdColumns, Ids};
 use crate::output::Output;
 use crate::store::InboxAddress;
-pub use scheduled::scheduled;
+pub use scheduled::{pairs, scheduled};
 
 /// Runs the command.
 pub async fn run(

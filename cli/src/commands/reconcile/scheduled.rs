@@ -25,7 +25,7 @@ struct Scheduled {
 }
 
 /// Each comparison, with its destination.
-fn pairs(settings: &Settings) -> impl Iterator<Item = (&ReconcileSettings, &String)> {
+pub fn pairs(settings: &Settings) -> impl Iterator<Item = (&ReconcileSettings, &String)> {
     settings.reconciling.iter().flat_map(|of| {
         let wanted = of.destination.as_ref().map(|name| &name.0);
         let names = settings.destinations.iter().map(|d| &d.destination.name);

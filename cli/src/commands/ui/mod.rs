@@ -1,0 +1,87 @@
+//! `outbox ui`: serves the dashboard, alone or from a relay.
+
+mod accounts;
+mod services;
+
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use outbox_core::Admin;
+use outbox_dashboard::{Dashboard, StartError};
+use outbox_operations::history;
+use serde_json::json;
+use tokio::sync::watch;
+
+use crate::args;
+use crate::config::Settings;
+use crate::exit::{Exit, Problem};
+use crate::output::Output;
+use crate::redact::redact;
+
+/// A relay with a longer `relay.poll_idle` is meant to let its database sleep.
+const POLL_IDLE_AWAKE: Duration = Duration::from_secs(1);
+
+/// Runs the command until SIGTERM or SIGINT.
+pub async fn run(args: &args::Ui, settings: &Settings, output: Output) -> Result<Exit, Problem> {
+    if let Some(command) = &args.command {
+        return accounts::run(command, settings, output);
+    }
+    check(settings)?;
+    let shutdown = crate::signals::shutdown(output)?;
+    let admin = super::admin(settings).await?;
+    // A missing schema or privilege ends the command, instead of showing on every page.
+    admin.destinations().await?;
+    let dashboard = bind(watch::channel(settings.clone()).1, admin).await?;
+    let url = dashboard.url();
+    output.emit(&json!({ "url": url }), |_| {
+        format!("serving the dashboard at {url}")
+    })?;
+    shutdown.run_until_cancelled(dashboard.run()).await;
+    Ok(Exit::Ok)
+}
+
+/// Checks `[ui]` without opening anything.
+pub fn check(settings: &Settings) -> Result<(), Problem> {
+    settings.ui.options().check().map_err(problem)
+}
+
+/// Opens the dashboard's port. A reload of `settings` changes the brokers that it reaches.
+pub async fn bind(
+    settings: watch::Receiver<Settings>,
+    admin: Arc<dyn Admin>,
+) -> Result<Dashboard, Problem> {
+    let options = settings.borrow().ui.options();
+    let services = Arc::new(services::Configured::new(settings, admin.clone()));
+    let bound = Dashboard::bind(options, admin, services).await;
+    bound.map_err(problem)
+}
+
+/// Runs beside a relay: its dashboard if it has one, or else only the dashboard's history.
+pub async fn beside_relay(
+    dashboard: Option<Dashboard>,
+    settings: &Settings,
+    admin: &dyn Admin,
+) -> Infallible {
+    if let Some(dashboard) = dashboard {
+        tracing::info!(url = dashboard.url(), "serving the dashboard");
+        return dashboard.run().await;
+    }
+    if !settings.ui.history || settings.relay.poll_idle.0 > POLL_IDLE_AWAKE {
+        return std::future::pending().await;
+    }
+    // The relay reports an unavailable store itself.
+    let failed = |error: outbox_operations::Error| {
+        let error = redact(&error.to_string());
+        tracing::debug!(error, "failed to record the history");
+    };
+    history::record(admin, failed).await
+}
+
+fn problem(error: StartError) -> Problem {
+    let exit = match error {
+        StartError::Listen(..) => Exit::Unreachable,
+        _ => Exit::Config,
+    };
+    Problem::new(exit, error.to_string())
+}

@@ -1,0 +1,125 @@
+//! The inboxes and brokers of the configuration, as the dashboard takes them.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use outbox_core::{Admin, Broker, Finding, InboxAdmin, InboxAdminError};
+use outbox_dashboard::{Schedule, Services};
+use outbox_operations::{BrokerError, Brokers, Error};
+use tokio::sync::{OnceCell, watch};
+
+use crate::commands::{configured, doctor};
+use crate::config::Settings;
+use crate::exit::Exit;
+use crate::redact::{redact, redact_url};
+use crate::store::InboxAddress;
+
+pub struct Configured {
+    settings: watch::Receiver<Settings>,
+    admin: Arc<dyn Admin>,
+    inboxes: Vec<Inbox>,
+}
+
+/// Opened on first use, so that one that is unavailable does not stop the dashboard.
+struct Inbox {
+    url: String,
+    schema: String,
+    open: OnceCell<Arc<dyn InboxAdmin>>,
+}
+
+impl Configured {
+    /// The inboxes are the store's own, those of `[[inbox]]`, and those of `[[reconcile]]`.
+    pub fn new(settings: watch::Receiver<Settings>, admin: Arc<dyn Admin>) -> Self {
+        let current = settings.borrow().clone();
+        let watched = current.inboxes.iter().map(|of| (&of.url, &of.schema));
+        let compared = (current.reconciling.iter())
+            .flat_map(|of| of.inbox.iter().map(move |url| (url, &of.inbox_schema)));
+        let own = std::iter::once((&current.store.url, &None));
+        let mut inboxes: Vec<Inbox> = Vec::new();
+        for (url, schema) in own.chain(watched).chain(compared) {
+            let schema = schema.as_ref().unwrap_or(&current.store.schema);
+            if !inboxes.iter().any(|known| known.is(url.expose(), schema)) {
+                inboxes.push(Inbox {
+                    url: url.expose().to_owned(),
+                    schema: schema.clone(),
+                    open: OnceCell::new(),
+                });
+            }
+        }
+        Self {
+            settings,
+            admin,
+            inboxes,
+        }
+    }
+
+    fn settings(&self) -> Settings {
+        self.settings.borrow().clone()
+    }
+}
+
+impl Inbox {
+    fn is(&self, url: &str, schema: &str) -> bool {
+        self.url == url && self.schema == schema
+    }
+}
+
+#[async_trait]
+impl Services for Configured {
+    fn inboxes(&self) -> Vec<String> {
+        let inboxes = self.inboxes.iter();
+        inboxes.map(|inbox| redact_url(&inbox.url)).collect()
+    }
+
+    async fn inbox(&self, index: usize) -> Result<Arc<dyn InboxAdmin>, InboxAdminError> {
+        let inbox = &self.inboxes[index];
+        let open = || async {
+            let address = InboxAddress::new(&inbox.url, Some(&inbox.schema), &self.settings());
+            address.open().await.map_err(|problem| {
+                let cause = format!("failed to {}", problem.text).into();
+                match problem.exit {
+                    Exit::Unreachable => InboxAdminError::Outage(cause),
+                    _ => InboxAdminError::Other(cause),
+                }
+            })
+        };
+        inbox.open.get_or_try_init(open).await.cloned()
+    }
+
+    fn brokers(&self) -> Box<dyn Brokers> {
+        Box::new(self.settings())
+    }
+
+    async fn publisher(&self, destination: &str) -> Result<Arc<dyn Broker>, BrokerError> {
+        configured::publisher(&self.settings(), destination).await
+    }
+
+    async fn doctor(&self) -> Result<Vec<Finding>, Error> {
+        let examined = doctor::findings(&*self.admin, &self.settings()).await?;
+        Ok(examined.findings)
+    }
+
+    fn schedules(&self) -> Vec<Schedule> {
+        let settings = self.settings();
+        let pairs = crate::commands::reconcile::pairs(&settings);
+        let schedules = pairs.map(|(of, destination)| {
+            let schema = of.inbox_schema.as_ref().unwrap_or(&settings.store.schema);
+            let index = |url: &str| self.inboxes.iter().position(|inbox| inbox.is(url, schema));
+            let mut schedule = Schedule::default();
+            schedule.destination = destination.clone();
+            schedule.cron = of.cron.0.to_string();
+            schedule.topic = of.topic.as_ref().map(|topic| topic.0.clone());
+            schedule.broker = of.broker || of.inbox.is_empty();
+            schedule.inboxes = of.inbox.iter().filter_map(|u| index(u.expose())).collect();
+            schedule.consumers = of.consumer.clone();
+            schedule.late = of.late.0;
+            schedule.never_pruned = of.never_pruned;
+            schedule
+        });
+        schedules.collect()
+    }
+
+    fn redact(&self, text: &str) -> String {
+        redact(text)
+    }
+}

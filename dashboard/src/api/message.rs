@@ -1,0 +1,205 @@
+//! One message, with its way through every destination and consumer.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use axum::Json;
+use axum::extract::{Path, State};
+use chrono::{DateTime, Utc};
+use outbox_core::MessageDetail;
+use outbox_operations::search;
+use outbox_operations::trace::{self, AtDestination};
+use serde::{Deserialize, Serialize};
+use utoipa::{IntoParams, ToSchema};
+use uuid::Uuid;
+
+use super::failures::{LetterSummary, UnreadInbox, unread};
+use super::input::{self, Query};
+use super::messages::MessageState;
+use super::{Reply, Shared};
+use crate::app::App;
+use crate::error::{Problem, within};
+use crate::hiding::Payload;
+
+/// Consumers that are asked about one message. Each costs two queries.
+const CONSUMERS_MAX: usize = 100;
+
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Hint {
+    /// The message's seq. With it, the message is found without a search.
+    seq: Option<i64>,
+}
+
+#[derive(Serialize, ToSchema)]
+pub(super) struct Message {
+    id: Uuid,
+    seq: i64,
+    topic: String,
+    key: Option<String>,
+    content_type: String,
+    headers: BTreeMap<String, String>,
+    /// As it was committed.
+    payload: Payload,
+    payload_bytes: u64,
+    enqueued_at: DateTime<Utc>,
+    deliver_after: Option<DateTime<Utc>>,
+    expires_at: Option<DateTime<Utc>>,
+    /// One for each destination that covers the message.
+    deliveries: Vec<Delivery>,
+    /// One for each known consumer, also for those that do not read this topic.
+    consumers: Vec<Consumption>,
+    unread_inboxes: Vec<UnreadInbox>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Delivery {
+    destination: String,
+    state: MessageState,
+    /// The failed attempts that are still retained, oldest first.
+    attempts: Vec<Attempt>,
+    /// The broker had acknowledged the message by this time.
+    sent_by: Option<DateTime<Utc>>,
+    /// For any state but `pending` and `sent`: since when the message is in it.
+    since: Option<DateTime<Utc>>,
+    next_attempt_at: Option<DateTime<Utc>>,
+    /// The latest error. An outage sets it without using an attempt.
+    last_error: Option<String>,
+    /// Later messages of its key wait for it.
+    blocks_key: bool,
+    /// What this destination gets instead of the committed payload and headers.
+    edit: Option<Edit>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Attempt {
+    /// It restarts at 1 after a resend.
+    number: u32,
+    at: DateTime<Utc>,
+    error: String,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Edit {
+    at: DateTime<Utc>,
+    payload: Payload,
+    headers: BTreeMap<String, String>,
+}
+
+#[derive(Serialize, ToSchema)]
+struct Consumption {
+    consumer: String,
+    /// Null if its inbox does not have the message's ID.
+    applied_at: Option<DateTime<Utc>>,
+    /// Its dead letters of this message, oldest first.
+    letters: Vec<LetterSummary>,
+}
+
+/// Get a message and its timeline
+#[utoipa::path(get, path = "/messages/{id}", operation_id = "getMessage", tag = "Messages",
+    params(("id" = Uuid, Path, description = "The message's ID"), Hint),
+    responses((status = 200, description = "The message", body = Message)))]
+pub(super) async fn message(
+    State(app): Shared,
+    Path(id): Path<String>,
+    Query(Hint { seq }): Query<Hint>,
+) -> Reply<Message> {
+    let id = input::message_id(&id)?;
+    let _turn = app.turn().await;
+    let stored = search::find(&*app.admin, id, seq).await?;
+    let detail = stored.detail;
+    let deliveries = trace::destinations(&*app.admin, &detail).await?.into_iter();
+    let (consumers, unread_inboxes) = consumers(&app, id).await;
+    Ok(Json(Message {
+        deliveries: deliveries
+            .filter_map(|at| delivery(&app, &detail, at))
+            .collect(),
+        payload: app.hiding.payload(&detail.topic, &detail.payload),
+        payload_bytes: stored.payload_bytes,
+        id,
+        seq: detail.seq,
+        topic: detail.topic,
+        key: detail.key,
+        content_type: detail.content_type,
+        headers: detail.headers,
+        enqueued_at: detail.created_at,
+        deliver_after: stored.deliver_after,
+        expires_at: stored.expires_at,
+        consumers,
+        unread_inboxes,
+    }))
+}
+
+fn delivery(app: &App, message: &MessageDetail, at: AtDestination) -> Option<Delivery> {
+    let edit = message
+        .edits
+        .iter()
+        .find(|e| e.destination == at.destination);
+    let attempts = at.attempts.into_iter().filter_map(|event| {
+        let (number, error) = event.failure?;
+        let (at, error) = (event.at, app.services.redact(&error));
+        Some(Attempt { number, at, error })
+    });
+    let record = at.record.as_ref();
+    Some(Delivery {
+        state: MessageState::of(&at.state)?,
+        attempts: attempts.collect(),
+        sent_by: at.sent_by,
+        since: record.and_then(|record| record.updated_at),
+        next_attempt_at: record.and_then(|record| record.next_attempt),
+        last_error: record.and_then(|r| Some(app.services.redact(r.last_error.as_ref()?))),
+        blocks_key: record.is_some_and(|record| record.blocks_key),
+        edit: edit.map(|edit| Edit {
+            at: edit.at,
+            payload: app.hiding.payload(&message.topic, &edit.payload),
+            headers: edit.headers.clone(),
+        }),
+        destination: at.destination,
+    })
+}
+
+/// Returns the consumers that report to an inbox or have rows in one, each with that inbox.
+pub(super) fn known_consumers(app: &App) -> BTreeSet<(String, usize)> {
+    let causes = app.causes.peek();
+    let mut all: BTreeSet<_> = causes
+        .iter()
+        .flat_map(|c| c.value.consumers.clone())
+        .collect();
+    if let Some(snapshot) = app.monitor.snapshot.peek() {
+        for (index, reported) in snapshot.value.inboxes.iter().enumerate() {
+            all.extend(
+                reported
+                    .iter()
+                    .flatten()
+                    .map(|c| (c.consumer.clone(), index)),
+            );
+        }
+    }
+    all
+}
+
+/// An inbox that fails does not fail the request: the rest of the timeline is still useful.
+async fn consumers(app: &App, id: Uuid) -> (Vec<Consumption>, Vec<UnreadInbox>) {
+    let causes = app.causes.peek();
+    let mut failed: BTreeMap<usize, Problem> =
+        causes.iter().flat_map(|c| c.value.unread.clone()).collect();
+    let mut found = Vec::new();
+    for (consumer, index) in known_consumers(app).into_iter().take(CONSUMERS_MAX) {
+        if failed.contains_key(&index) {
+            continue;
+        }
+        let read = async {
+            let inbox = app.services.inbox(index).await?;
+            Ok(trace::consumer(&*inbox, &consumer, id).await?)
+        };
+        match within(3, "inbox", read).await {
+            Ok(at) => found.push(Consumption {
+                applied_at: at.applied_at,
+                letters: (at.letters.iter().map(|l| LetterSummary::new(app, index, l))).collect(),
+                consumer,
+            }),
+            Err(problem) => drop(failed.insert(index, problem)),
+        }
+    }
+    (found, unread(app, &Vec::from_iter(failed)))
+}

@@ -1,0 +1,71 @@
+//! The JSON API under `/api/v1`. Its types are a public interface: add fields, never remove one.
+
+mod audit;
+mod destinations;
+mod doctor;
+mod failures;
+mod health;
+mod history;
+mod input;
+pub(crate) mod jobs;
+mod message;
+mod messages;
+mod openapi;
+mod overview;
+mod reconciliations;
+mod repairs;
+mod report;
+mod session;
+
+use std::sync::Arc;
+
+use axum::routing::{get, post};
+use axum::{Json, Router, middleware};
+use tower_http::csrf::CsrfLayer;
+
+use crate::access;
+use crate::app::App;
+use crate::error::Problem;
+
+type Shared = axum::extract::State<Arc<App>>;
+type Reply<T> = Result<Json<T>, Problem>;
+
+pub(crate) fn routes(app: &Arc<App>) -> Router<Arc<App>> {
+    let login = middleware::from_fn_with_state(app.clone(), access::require_user);
+    Router::new()
+        .route("/overview", get(overview::overview))
+        .route("/history", get(history::history))
+        .route("/doctor", get(doctor::doctor))
+        .route("/messages", get(messages::search))
+        .route("/messages/{id}", get(message::message))
+        .route("/failures", get(failures::list))
+        .route("/failures/{id}", get(failures::show))
+        .route("/letters/{id}", get(failures::letter))
+        .route("/repairs", post(repairs::create))
+        .route(
+            "/reconciliations",
+            get(reconciliations::list).post(reconciliations::create),
+        )
+        .route(
+            "/reconciliations/{id}/resend",
+            post(reconciliations::resend),
+        )
+        .route("/jobs", get(jobs::list))
+        .route("/jobs/{id}", get(jobs::show))
+        .route("/jobs/{id}/confirm", post(jobs::confirm))
+        .route("/jobs/{id}/cancel", post(jobs::cancel))
+        .route("/destinations/{name}/pause", post(destinations::pause))
+        .route("/destinations/{name}/resume", post(destinations::resume))
+        .route("/audit", get(audit::audit))
+        // Only the routes after this line are open without a login.
+        .route_layer(login)
+        .route(
+            "/session",
+            get(session::show)
+                .post(session::log_in)
+                .delete(session::log_out),
+        )
+        .route("/openapi.json", get(openapi::serve))
+        .layer(access::session_layer(&app.options))
+        .layer(CsrfLayer::new())
+}

@@ -1,0 +1,68 @@
+//! The OpenAPI document. A test keeps `docs/openapi/dashboard.json` equal to it.
+
+use axum::Json;
+use serde_json::{Value, json};
+use utoipa::OpenApi;
+
+use super::{
+    audit, destinations, doctor, failures, history, jobs, message, messages, overview,
+    reconciliations, repairs, session,
+};
+use crate::error::Problem;
+
+#[derive(OpenApi)]
+#[openapi(
+    paths(
+        overview::overview,
+        history::history,
+        doctor::doctor,
+        messages::search,
+        message::message,
+        failures::list,
+        failures::show,
+        failures::letter,
+        repairs::create,
+        reconciliations::list,
+        reconciliations::create,
+        reconciliations::resend,
+        jobs::list,
+        jobs::show,
+        jobs::confirm,
+        jobs::cancel,
+        destinations::pause,
+        destinations::resume,
+        audit::audit,
+        session::show,
+        session::log_in,
+        session::log_out,
+    ),
+    components(schemas(Problem, history::Range, messages::MessageState))
+)]
+struct Document;
+
+pub(super) async fn serve() -> Json<Value> {
+    let mut document = json!(Document::openapi());
+    document["info"] = json!({
+        "title": "Outbox dashboard API",
+        "description": "Inspects and repairs an outbox. Later releases add fields and enum values, \
+                        and remove none.",
+        "version": "1",
+        "license": { "name": "MIT OR Apache-2.0" },
+    });
+    // Relative to this document, so it is right under any path prefix.
+    document["servers"] = json!([{ "url": "." }]);
+    document["components"]["securitySchemes"] = json!({
+        "token": { "type": "http", "scheme": "bearer" },
+        "session": { "type": "apiKey", "in": "cookie", "name": "outbox_session" },
+    });
+    document["security"] = json!([{ "token": [] }, { "session": [] }, {}]);
+    let error = json!({
+        "description": "An error. Its `kind` determines the status.",
+        "content": { "application/json": { "schema": { "$ref": "#/components/schemas/Problem" } } },
+    });
+    let paths = document["paths"].as_object_mut().into_iter().flatten();
+    for (_, operation) in paths.filter_map(|(_, path)| path.as_object_mut()).flatten() {
+        operation["responses"]["default"] = error.clone();
+    }
+    Json(document)
+}

@@ -1,0 +1,300 @@
+//! Resends, edits and discards. Each is a job that plans, waits for a confirmation, and runs.
+
+use std::num::NonZeroU32;
+use std::sync::Arc;
+
+use axum::extract::State;
+use axum::http::StatusCode;
+use axum::{Extension, Json};
+use outbox_core::{Admin, InboxAdmin, MessageDetail, TopicPattern};
+use outbox_operations::letters::repair::Ports;
+use outbox_operations::letters::{self, Letters};
+use outbox_operations::repair::{self, Action, Options, Preview, Repaired};
+use outbox_operations::{Error, dead, search};
+use serde::Deserialize;
+use serde_json::Value;
+use utoipa::ToSchema;
+use uuid::Uuid;
+
+use super::Shared;
+use super::failures::{causes_with, find_letter};
+use super::input::{Body, invalid};
+use super::jobs::{Content, Job, JobChange, JobKind, JobResult, JobTarget, Large};
+use crate::access::User;
+use crate::app::App;
+use crate::error::{Problem, ProblemKind};
+use crate::jobs::Handle;
+
+/// Set exactly one of `failure`, `message` and `letter`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(super) struct RepairRequest {
+    action: RepairAction,
+    /// All messages of this cause.
+    failure: Option<String>,
+    /// One message, at `destination`.
+    message: Option<Uuid>,
+    /// With `message`: its seq, which saves a search.
+    seq: Option<i64>,
+    /// One dead letter of a consumer.
+    letter: Option<String>,
+    /// Required with `message`. For dead letters, the destination whose broker the consumer reads,
+    /// if that is not the only one that covers their topic.
+    destination: Option<String>,
+    /// For `edit`: a JSON Patch (RFC 6902) of `{"payload": …, "headers": …}`.
+    #[schema(value_type = Option<Vec<Object>>)]
+    patch: Option<Vec<Value>>,
+    /// Send one message first, and the others only if it succeeds.
+    #[serde(default)]
+    try_first: bool,
+    /// For a `resend` at a destination: the most messages per second.
+    #[schema(value_type = Option<u32>, minimum = 1)]
+    rate: Option<NonZeroU32>,
+    /// Run without waiting for a confirmation.
+    #[serde(default)]
+    confirmed: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Deserialize, ToSchema)]
+#[serde(rename_all = "snake_case")]
+enum RepairAction {
+    Resend,
+    Edit,
+    Discard,
+}
+
+enum Selection {
+    Dead(dead::Filter),
+    Message(Box<MessageDetail>),
+    Letters(Arc<dyn InboxAdmin>, Letters),
+}
+
+struct Repair {
+    app: Arc<App>,
+    admin: Arc<dyn Admin>,
+    handle: Arc<Handle>,
+    target: JobTarget,
+    options: Options,
+    confirmed: bool,
+}
+
+/// Plan a resend, an edit or a discard
+///
+/// Needs the role operator. Poll the job until it is `awaiting_confirmation`, check its `messages`,
+/// and confirm it.
+#[utoipa::path(post, path = "/repairs", operation_id = "createRepair", tag = "Failures",
+    request_body = RepairRequest,
+    responses((status = 202, description = "The job, which is planning", body = Job)))]
+pub(super) async fn create(
+    State(app): Shared,
+    Extension(user): Extension<User>,
+    Body(request): Body<RepairRequest>,
+) -> Result<(StatusCode, Json<Job>), Problem> {
+    let admin = app.acting_as(&user)?;
+    let (kind, action) = match (request.action, &request.patch) {
+        (RepairAction::Edit, Some(patch)) if !patch.is_empty() => {
+            let patch = Value::from(patch.clone()).to_string().parse()?;
+            (JobKind::Edit, Action::Edit(patch))
+        }
+        (RepairAction::Resend, None) => (JobKind::Resend, Action::Resend),
+        (RepairAction::Discard, None) => (JobKind::Discard, Action::Discard),
+        _ => {
+            return Err(invalid(
+                "patch",
+                "an edit needs at least one step, and other actions none",
+            ));
+        }
+    };
+    let (selection, mut target) = select(&app, &request).await?;
+    let topic = target.topic.clone().unwrap_or_default();
+    app.hiding
+        .check_patch(&topic, request.patch.as_deref().unwrap_or_default())?;
+    if request.rate.is_some() && (kind != JobKind::Resend || target.consumer.is_some()) {
+        return Err(invalid(
+            "rate",
+            "it applies only to a resend at a destination",
+        ));
+    }
+    if target.consumer.is_some() && kind != JobKind::Discard {
+        target.destination = Some(republish_to(&app, &topic, request.destination).await?);
+    }
+    let mut options = Options::default();
+    options.try_first = request.try_first;
+    options.rate = request.rate.map(NonZeroU32::get);
+    let handle = app.jobs.add(kind, &user.name, target.clone())?;
+    let repair = Repair {
+        app: app.clone(),
+        admin,
+        handle: handle.clone(),
+        target,
+        options,
+        confirmed: request.confirmed,
+    };
+    let job = handle.spawn(app, repair.run(selection, action));
+    Ok((StatusCode::ACCEPTED, Json(job)))
+}
+
+async fn select(app: &App, request: &RepairRequest) -> Result<(Selection, JobTarget), Problem> {
+    let mut target = JobTarget::default();
+    let selection = match (&request.failure, request.message, &request.letter) {
+        (Some(id), None, None) => {
+            let counted = causes_with(app, id).await?;
+            let cause = counted.value.find(id)?;
+            let name = Some(cause.group.place.name().to_owned());
+            (target.failure, target.topic) = (Some(id.clone()), Some(cause.group.topic.clone()));
+            if let Some(index) = cause.inbox {
+                target.consumer = name;
+                let letters = Letters::Matching(cause.letters());
+                Selection::Letters(app.services.inbox(index).await?, letters)
+            } else {
+                target.destination = name;
+                Selection::Dead(cause.messages())
+            }
+        }
+        (None, Some(id), None) => {
+            let missing = || invalid("destination", "it is required with message");
+            target.destination = Some(request.destination.clone().ok_or_else(missing)?);
+            let _turn = app.turn().await;
+            let message = search::find(&*app.admin, id, request.seq).await?.detail;
+            (target.message, target.topic) = (Some(id), Some(message.topic.clone()));
+            Selection::Message(Box::new(message))
+        }
+        (None, None, Some(id)) => {
+            let (_, inbox, content) = find_letter(app, id).await?;
+            let letter = content.letter;
+            (target.letter, target.message) = (Some(id.clone()), letter.message_id);
+            (target.consumer, target.topic) = (Some(letter.consumer), Some(letter.topic));
+            Selection::Letters(inbox, Letters::Ids(vec![letter.id]))
+        }
+        _ => {
+            return Err(invalid(
+                "body",
+                "set exactly one of failure, message and letter",
+            ));
+        }
+    };
+    Ok((selection, target))
+}
+
+/// Returns the destination whose broker gets a consumer's dead letters of `topic`.
+async fn republish_to(app: &App, topic: &str, named: Option<String>) -> Result<String, Problem> {
+    if let Some(name) = named {
+        return Ok(name);
+    }
+    let covers = |pattern: &String| {
+        pattern
+            .parse::<TopicPattern>()
+            .is_ok_and(|p| p.matches(topic))
+    };
+    let mut all = app.admin.destinations().await?;
+    all.retain(|destination| destination.patterns.iter().any(covers));
+    match &all[..] {
+        [only] => Ok(only.name.clone()),
+        all => Err(invalid(
+            "destination",
+            format!(
+                "{} destinations cover the topic {topic:?}. Hint: name the one whose broker the \
+                 consumer reads",
+                all.len()
+            ),
+        )),
+    }
+}
+
+impl Repair {
+    async fn run(self, selection: Selection, action: Action) -> Result<(), Problem> {
+        let (admin, stop) = (&*self.admin, &self.handle.stop);
+        let progress = |progress| self.handle.report(progress);
+        let destination = self.target.destination.as_deref().unwrap_or_default();
+        let planned = match &selection {
+            Selection::Letters(inbox, letters) => {
+                return self.run_letters(&**inbox, letters, action).await;
+            }
+            Selection::Dead(filter) => {
+                let plan = dead::repair::plan(admin, destination, filter, action, &progress);
+                stop.run_until_cancelled(plan).await
+            }
+            Selection::Message(message) => {
+                Some(dead::repair::plan_one(admin, destination, message, action).await)
+            }
+        };
+        match planned.transpose().map_err(|error| self.problem(error))? {
+            Some(plan) if self.confirmation(plan.preview()).await? => {
+                self.finish(plan.execute(admin, &self.options, stop, &progress).await)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn run_letters(
+        &self,
+        inbox: &dyn InboxAdmin,
+        letters: &Letters,
+        action: Action,
+    ) -> Result<(), Problem> {
+        let (stop, progress) = (&self.handle.stop, |progress| self.handle.report(progress));
+        let broker = match &self.target.destination {
+            Some(name) => Some(self.app.services.publisher(name).await?),
+            None => None,
+        };
+        let consumer = self.target.consumer.as_deref().unwrap_or_default();
+        let plan = letters::repair::plan(inbox, consumer, letters, action, &progress);
+        let planned = stop.run_until_cancelled(plan).await;
+        match planned.transpose().map_err(|error| self.problem(error))? {
+            Some(plan) if self.confirmation(plan.preview()).await? => {
+                let ports = Ports::new(&*self.admin, inbox, broker.as_deref());
+                self.finish(plan.execute(ports, &self.options, stop, &progress).await)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    async fn confirmation(&self, preview: &Preview) -> Result<bool, Problem> {
+        let content = |content: &repair::Content| Content {
+            payload: self.app.hiding.payload(self.topic(), &content.payload),
+            headers: content.headers.clone(),
+        };
+        let change = preview.change.as_ref().map(|(before, after)| {
+            let (before, after) = (content(before), content(after));
+            Large(Arc::new(JobChange { before, after }))
+        });
+        self.handle.update(|job| job.change = change);
+        let (jobs, messages) = (&self.app.jobs, preview.messages);
+        self.handle
+            .confirmation(jobs, messages, self.confirmed)
+            .await
+    }
+
+    fn finish(&self, repaired: Result<Repaired, Error>) -> Result<(), Problem> {
+        let repaired = repaired.map_err(|error| self.problem(error))?;
+        let result = JobResult {
+            done: repaired.done,
+            failed: repaired.failed,
+            queued: repaired.queued,
+            untouched: repaired.untouched,
+            failed_message: repaired.failure.as_ref().and_then(|(id, _)| *id),
+        };
+        self.handle.update(|job| job.result = Some(result));
+        match repaired.failure {
+            Some((_, error)) => Err(ProblemKind::Failed.because(error)),
+            None => Ok(()),
+        }
+    }
+
+    /// The reason why a patch does not apply can quote the payload.
+    fn problem(&self, error: Error) -> Problem {
+        match error {
+            Error::Uneditable { id, .. } if self.app.hiding.restricts(self.topic()) => {
+                ProblemKind::Invalid.because(format!(
+                    "The patch does not apply to message {id}. The reason is not shown, because \
+                     the payload has hidden parts."
+                ))
+            }
+            error => error.into(),
+        }
+    }
+
+    fn topic(&self) -> &str {
+        self.target.topic.as_deref().unwrap_or_default()
+    }
+}

@@ -1,0 +1,81 @@
+//! The state that all requests share.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use outbox_core::Admin;
+use tokio::sync::{Semaphore, SemaphorePermit};
+
+use crate::access::{Access, User};
+use crate::cache::Cached;
+use crate::causes::Causes;
+use crate::error::Problem;
+use crate::hiding::Hiding;
+use crate::jobs::Jobs;
+use crate::monitor::Monitor;
+use crate::{Options, Services, StartError};
+
+/// Requests that query the store at the same time. A relay that serves the dashboard shares its
+/// connections with them, so more would delay delivery.
+const QUERIES_MAX: usize = 3;
+
+pub(crate) struct App {
+    pub options: Options,
+    pub admin: Arc<dyn Admin>,
+    pub services: Arc<dyn Services>,
+    pub access: Access,
+    pub hiding: Hiding,
+    pub monitor: Monitor,
+    pub causes: Cached<Causes>,
+    pub findings: Cached<Vec<outbox_core::Finding>>,
+    pub jobs: Jobs,
+    queries: Semaphore,
+}
+
+impl App {
+    pub fn new(
+        options: Options,
+        admin: Arc<dyn Admin>,
+        services: Arc<dyn Services>,
+    ) -> Result<Self, StartError> {
+        Ok(Self {
+            access: Access::new(&options)?,
+            hiding: Hiding::new(options.hidden_payloads.clone()),
+            options,
+            admin,
+            services,
+            monitor: Monitor::default(),
+            causes: Cached::default(),
+            findings: Cached::default(),
+            jobs: Jobs::default(),
+            queries: Semaphore::new(QUERIES_MAX),
+        })
+    }
+
+    /// Waits until the request may query the store.
+    pub async fn turn(&self) -> Option<SemaphorePermit<'_>> {
+        self.queries.acquire().await.ok()
+    }
+
+    /// Returns the store for changes in the name of `user`, who must be an operator.
+    pub fn acting_as(&self, user: &User) -> Result<Arc<dyn Admin>, Problem> {
+        user.check_operator(&self.options)?;
+        Ok(outbox_operations::inspect(&*self.admin)?.acting_as(&user.name))
+    }
+
+    /// Makes the next requests wait for results that include a change that was just made.
+    pub fn changed(&self) {
+        self.monitor.snapshot.invalidate();
+        self.causes.invalidate();
+        self.findings.invalidate();
+    }
+
+    /// Returns the text of `problem` without passwords.
+    pub fn text(&self, problem: &Problem) -> String {
+        self.services.redact(&problem.error)
+    }
+}
+
+/// Every critical section leaves its value consistent, so a panic in one poisons nothing.
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,111 @@
+//! A result that one background task computes for all pages.
+//!
+//! Counting failures takes longer the more there are. Requests get the latest result at once, and
+//! the task pauses in proportion to the time that it needs, which bounds its load on the store.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep_until};
+
+use crate::app::lock;
+use crate::error::{Problem, ProblemKind};
+
+/// A result counts as watched for this long after a request for it.
+const WATCHED_FOR: Duration = Duration::from_secs(30);
+/// The pause is at least this many times the computation, which so takes 1 % of a CPU core.
+const PAUSE_FACTOR: u32 = 100;
+/// This much of a computation does not lengthen the pause. It is mostly network round trips.
+const UNCOUNTED: Duration = Duration::from_millis(30);
+
+/// The pauses between two computations, in seconds.
+#[derive(Clone, Copy)]
+pub(crate) struct Pace {
+    /// The shortest while a page is open, and after an error.
+    pub watched: u64,
+    /// The shortest otherwise.
+    pub idle: u64,
+    /// The longest.
+    pub max: u64,
+}
+
+/// A value, and when its computation started.
+pub(crate) struct Dated<T> {
+    pub at: DateTime<Utc>,
+    pub value: T,
+}
+
+type Outcome<T> = (Instant, Result<Arc<Dated<T>>, Problem>);
+
+pub(crate) struct Cached<T> {
+    latest: watch::Sender<Option<Outcome<T>>>,
+    /// Results whose computation started earlier are outdated.
+    valid_from: Mutex<Instant>,
+    requested: Mutex<Instant>,
+    wake: Notify,
+}
+
+impl<T> Default for Cached<T> {
+    fn default() -> Self {
+        Self {
+            latest: watch::Sender::new(None),
+            valid_from: Mutex::new(Instant::now()),
+            requested: Mutex::new(Instant::now()),
+            wake: Notify::new(),
+        }
+    }
+}
+
+impl<T> Cached<T> {
+    /// Returns the latest result. It waits for a new one with `fresh`, or after an invalidation.
+    pub async fn get(&self, fresh: bool) -> Result<Arc<Dated<T>>, Problem> {
+        if fresh {
+            self.invalidate();
+        }
+        *lock(&self.requested) = Instant::now();
+        self.wake.notify_one();
+        let (valid_from, mut latest) = (*lock(&self.valid_from), self.latest.subscribe());
+        let is_valid =
+            |latest: &Option<Outcome<T>>| latest.as_ref().is_some_and(|l| l.0 >= valid_from);
+        let valid = latest.wait_for(is_valid).await.ok();
+        let result = valid.and_then(|valid| valid.as_ref().map(|valid| valid.1.clone()));
+        result.unwrap_or_else(|| Err(ProblemKind::Unavailable.because("The server is stopping.")))
+    }
+
+    /// Returns the latest result if there is one, however old.
+    pub fn peek(&self) -> Option<Arc<Dated<T>>> {
+        self.latest.borrow().as_ref()?.1.clone().ok()
+    }
+
+    pub fn invalidate(&self) {
+        *lock(&self.valid_from) = Instant::now();
+        self.wake.notify_one();
+    }
+
+    /// Computes results until the future is dropped.
+    pub async fn run<F>(&self, pace: Pace, compute: impl Fn() -> F) -> Infallible
+    where
+        F: Future<Output = Result<T, Problem>>,
+    {
+        loop {
+            let (began, at) = (Instant::now(), Utc::now());
+            let result = compute().await.map(|value| Arc::new(Dated { at, value }));
+            let ended = Instant::now();
+            let cost = result.as_ref().map_or(Duration::ZERO, |_| ended - began);
+            let cost = cost.saturating_sub(UNCOUNTED);
+            self.latest.send_replace(Some((began, result)));
+            while *lock(&self.valid_from) <= began {
+                let is_watched = lock(&self.requested).elapsed() < WATCHED_FOR;
+                let least = if is_watched { pace.watched } else { pace.idle };
+                let [least, most] = [least, pace.max].map(Duration::from_secs);
+                tokio::select! {
+                    () = sleep_until(ended + (cost * PAUSE_FACTOR).clamp(least, most)) => break,
+                    () = self.wake.notified() => {}
+                }
+            }
+        }
+    }
+}

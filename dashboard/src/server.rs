@@ -1,0 +1,126 @@
+//! Listens, and serves a bounded number of connections for a bounded time.
+
+use std::convert::Infallible;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::{Extension, Router, middleware};
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::service::TowerToHyperService;
+use outbox_core::Admin;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use crate::app::App;
+use crate::cache::Pace;
+use crate::error::within;
+use crate::guard::{self, Peer};
+use crate::{Options, Services, StartError, api, assets, causes, monitor};
+
+/// Open connections. More could use up the files that a relay in the same process needs.
+const CONNECTIONS_MAX: usize = 256;
+/// A connection that sends no complete request head for this long is closed.
+const IDLE_MAX: Duration = Duration::from_secs(15);
+/// After this long a connection finishes its response and closes, so that none holds its slot.
+const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
+
+const DOCTOR_PACE: Pace = Pace {
+    watched: 30,
+    idle: 600,
+    max: 600,
+};
+
+/// A dashboard that has its port.
+pub struct Dashboard {
+    listener: TcpListener,
+    address: SocketAddr,
+    app: Arc<App>,
+}
+
+impl Dashboard {
+    /// Checks the options, reads the users file and binds the port.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn bind(
+        options: Options,
+        admin: Arc<dyn Admin>,
+        services: Arc<dyn Services>,
+    ) -> Result<Self, StartError> {
+        options.check()?;
+        let listen = options.listen;
+        let app = Arc::new(App::new(options, admin, services)?);
+        let failed = |error| StartError::Listen(listen, error);
+        let listener = TcpListener::bind(listen).await.map_err(failed)?;
+        Ok(Self {
+            address: listener.local_addr().map_err(failed)?,
+            listener,
+            app,
+        })
+    }
+
+    /// Returns the address of the first page.
+    pub fn url(&self) -> String {
+        format!("http://{}{}/", self.address, self.app.options.prefix())
+    }
+
+    /// Serves until the future is dropped, which also closes all connections. Jobs end with the
+    /// runtime. The requests that they have stored stay queued for the relay.
+    pub async fn run(self) -> Infallible {
+        let mut background = JoinSet::new();
+        let app = self.app.clone();
+        background.spawn(async move { monitor::run(&app).await });
+        let app = self.app.clone();
+        background.spawn(async move { causes::run(&app).await });
+        let app = self.app.clone();
+        background.spawn(async move {
+            let examine = || within(120, "store", async { Ok(app.services.doctor().await?) });
+            app.findings.run(DOCTOR_PACE, examine).await
+        });
+
+        let (router, mut connections) = (router(&self.app), JoinSet::new());
+        loop {
+            while connections.try_join_next().is_some() {}
+            if connections.len() >= CONNECTIONS_MAX {
+                connections.join_next().await;
+            }
+            match self.listener.accept().await {
+                Ok((stream, peer)) => {
+                    let router = router.clone().layer(Extension(Peer(peer.ip())));
+                    connections.spawn(serve(stream, router));
+                }
+                Err(error) => {
+                    tracing::warn!(%error, "failed to accept a dashboard connection");
+                    sleep(Duration::from_millis(100)).await;
+                }
+            }
+        }
+    }
+}
+
+fn router(app: &Arc<App>) -> Router {
+    let routes = Router::new().nest("/api/v1", api::routes(app));
+    let routes = routes.fallback(assets::serve).with_state(app.clone());
+    // In a router of its own, because it changes the path before the routes are matched.
+    let guard = middleware::from_fn_with_state(app.clone(), guard::guard);
+    Router::new().fallback_service(routes).layer(guard)
+}
+
+async fn serve(stream: TcpStream, router: Router) {
+    // Only latency depends on it.
+    let _ = stream.set_nodelay(true);
+    let connection = http1::Builder::new()
+        .timer(TokioTimer::new())
+        .header_read_timeout(IDLE_MAX)
+        .max_buf_size(128 * 1024)
+        .serve_connection(TokioIo::new(stream), TowerToHyperService::new(router));
+    let mut connection = std::pin::pin!(connection);
+    // An error here is the client's, which has gone.
+    if timeout(CONNECTION_AGE_MAX, &mut connection).await.is_err() {
+        connection.as_mut().graceful_shutdown();
+        let _ = timeout(IDLE_MAX * 3, connection).await;
+    }
+}

@@ -1,0 +1,69 @@
+// Numbers, durations and times as text.
+
+import { h } from "./dom.js";
+
+const NUMBER = new Intl.NumberFormat("en-US", { maximumFractionDigits: 1 });
+const COMPACT = new Intl.NumberFormat("en-US", { notation: "compact", maximumFractionDigits: 1 });
+
+/** @param {number | null | undefined} value */
+export const number = (value) =>
+  value == null ? "–" : NUMBER.format(value >= 10 ? Math.round(value) : value);
+
+/** @param {number} value */
+export const compact = (value) => COMPACT.format(value);
+
+/**
+ * @param {number} value
+ * @param {string} noun
+ */
+export const count = (value, noun = "message") =>
+  `${number(value)} ${noun}${value === 1 ? "" : "s"}`;
+
+/** @param {number | null | undefined} seconds */
+export function duration(seconds) {
+  if (seconds == null) return "–";
+  if (seconds > 0 && seconds < 1) return `${Math.round(seconds * 1000)} ms`;
+  if (seconds < 120) return `${number(seconds)} s`;
+  if (seconds < 7200) return `${number(seconds / 60)} min`;
+  return seconds < 172800 ? `${number(seconds / 3600)} h` : `${number(seconds / 86400)} d`;
+}
+
+/** @param {number} size */
+export const bytes = (size) => (size < 1024 ? `${size} B` : `${number(size / 1024)} KiB`);
+
+/**
+ * Returns the local date and time as `2026-01-31 12:00:00.000`.
+ * @param {string | number} at
+ */
+export function stamp(at) {
+  const date = new Date(at);
+  const local = new Date(date.getTime() - date.getTimezoneOffset() * 60000);
+  return local.toISOString().slice(0, 23).replace("T", " ");
+}
+
+/** @param {string} at */
+export const time = (at) => h("time", { datetime: at, title: at }, stamp(at).slice(0, 19));
+
+/** @param {string | null | undefined} at */
+export function ago(at) {
+  if (!at) return "–";
+  const seconds = Math.round((Date.now() - Date.parse(at)) / 1000);
+  return h(
+    "time",
+    { datetime: at, title: stamp(at) },
+    seconds < 2 ? "just now" : `${duration(seconds)} ago`,
+  );
+}
+
+/**
+ * Turns `no_relay` into `No relay`.
+ * @param {string} word
+ */
+export const label = (word) => word.charAt(0).toUpperCase() + word.slice(1).replaceAll("_", " ");
+
+/**
+ * Shows the `commands` in a text of the server as code.
+ * @param {string} text
+ */
+export const prose = (text) =>
+  text.split("`").map((part, index) => (index % 2 ? h("code", part) : part));

@@ -1,0 +1,120 @@
+// Shows running and recent repairs above every view. They run on the server, so they survive a reload.
+
+import { call, get, href } from "./api.js";
+import { h } from "./dom.js";
+import { count, number } from "./format.js";
+import { refresh } from "./page.js";
+import { canAct } from "./session.js";
+import { button, iconButton, notice } from "./widgets.js";
+
+/** A finished job is shown for this many milliseconds, unless it is dismissed. */
+const SHOWN_FOR = 600_000;
+const DISMISSED = "outbox.dismissed";
+
+/** @type {Record<Api.JobStage, string>} */
+const STAGES = {
+  checking: "Checking the patch",
+  trying: "Trying one message first",
+  editing: "Storing the edits",
+  processing: "Done",
+  reading_outbox: "Reading the outbox",
+  reading_ledger: "Reading a ledger",
+};
+
+/** @param {Api.Job} job */
+export function progress({ progress }) {
+  const stage = progress ? STAGES[progress.stage] : "Starting";
+  const counted = progress && progress.stage !== "trying" ? progress : undefined;
+  return h(
+    "div.progress",
+    h("progress", { value: counted?.done, max: counted?.total || 1, "aria-label": "Progress" }),
+    h(
+      "small",
+      counted ? `${stage}: ${number(counted.done)} of ${number(counted.total)}` : `${stage}…`,
+    ),
+  );
+}
+
+/** @param {Api.Job} job */
+function outcome({ kind, state, result, error, target }) {
+  const where = target.consumer ? `for consumer ${target.consumer}` : `at ${target.destination}`;
+  if (!result)
+    return h("div", h("strong", `The repair ${where} has stopped.`), error && h("p", error));
+  const verb =
+    kind === "discard"
+      ? "discarded"
+      : target.consumer
+        ? "republished"
+        : kind === "resend_missing"
+          ? "resent"
+          : "delivered";
+  const parts = [
+    result.failed && `${count(result.failed)} failed again ${where}.`,
+    (result.done || !result.failed) && `${count(result.done)} ${verb} ${where}.`,
+    state === "cancelled" && "The job was cancelled.",
+    result.queued && `${number(result.queued)} still queued.`,
+    result.untouched && `${number(result.untouched)} not sent.`,
+  ];
+  const failed =
+    result.failed_message &&
+    h("a", { href: `messages/${result.failed_message}` }, "Show the message");
+  return h(
+    "div",
+    h("strong", parts.filter(Boolean).join(" ")),
+    error && h("p", error, " ", failed),
+  );
+}
+
+/** @param {import("./page.js").Page} tray */
+export function followJobs(tray) {
+  /** @type {Api.Job[]} */
+  let jobs = [];
+  const dismissed = () => sessionStorage.getItem(DISMISSED) ?? "";
+
+  /** @param {Api.Job} job */
+  const banner = (job) => {
+    const { id, kind, state, target } = job;
+    if (!job.finished_at) {
+      const verb =
+        kind === "discard" ? "Discarding" : kind === "edit" ? "Editing and resending" : "Resending";
+      const title = `${verb} ${count(job.messages ?? 0)} for ${target.consumer ?? target.destination}`;
+      // It fails only if the job has just finished, which the refresh shows.
+      const onclick = () => call("POST", `jobs/${id}/cancel`).then(refresh, refresh);
+      const text = h("div", h("strong", title), h("span.muted", ` · ${job.user}`), progress(job));
+      return notice("waiting", text, canAct() && button("Stop", null, { onclick }));
+    }
+    const dismiss = () => {
+      sessionStorage.setItem(DISMISSED, dismissed().slice(-3600) + id);
+      tray.redraw();
+    };
+    const verify =
+      state === "succeeded" && kind !== "discard" && !location.pathname.endsWith("/reconcile");
+    const tone = state === "failed" ? "error" : state === "cancelled" ? "none" : "ok";
+    const link =
+      verify &&
+      h("a.button", { href: href("reconcile", { destination: target.destination }) }, "Verify");
+    return notice(tone, outcome(job), link, iconButton("Dismiss", "close", dismiss));
+  };
+
+  tray.show(() => {
+    const isRecent = (/** @type {Api.Job} */ { id, finished_at: at }) =>
+      at && Date.now() - Date.parse(at) < SHOWN_FOR && !dismissed().includes(id);
+    return [...jobs.filter((job) => !job.finished_at), ...jobs.slice(0, 2).filter(isRecent)].map(
+      banner,
+    );
+  });
+  addEventListener("popstate", tray.redraw);
+  const finished = () =>
+    jobs
+      .filter((job) => job.finished_at)
+      .map((job) => job.id)
+      .join();
+  let isLoaded = false;
+  tray.load(async () => {
+    const before = finished();
+    const list = /** @type {Api.JobList} */ (await get("jobs"));
+    jobs = list.jobs.filter((job) => job.started_at && job.kind !== "reconcile");
+    if (isLoaded && finished() !== before) refresh();
+    isLoaded = true;
+  }, 1);
+}

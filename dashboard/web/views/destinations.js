@@ -1,0 +1,124 @@
+// The destinations, to pause and resume, and the relays that lead them.
+
+import { call, get, href, reason } from "../api.js";
+import { h } from "../dom.js";
+import { count, duration, number, prose } from "../format.js";
+import { refresh } from "../page.js";
+import { canAct, readOnlyHint } from "../session.js";
+import {
+  badge,
+  button,
+  card,
+  dialog,
+  empty,
+  facts,
+  heading,
+  healthBadge,
+  loading,
+  notice,
+  table,
+  tally,
+} from "../widgets.js";
+
+/** @param {import("../page.js").Page} page */
+export function destinations(page) {
+  /** @type {Api.Overview | undefined} */
+  let state;
+  page.show(() => [
+    heading(
+      "Destinations",
+      "Where messages go. A paused destination keeps its messages until it is resumed.",
+    ),
+    page.problems(),
+    readOnlyHint(),
+    state ? [state.destinations.map(destination), relays(state)] : loading(page),
+  ]);
+  page.load(async () => (state = await get("overview")), 2);
+}
+
+/** @param {Api.Destination} d */
+function destination(d) {
+  const counts = /** @type {const} */ ([
+    "pending",
+    "retrying",
+    "parked",
+    "scheduled",
+    "dead",
+    "expired",
+  ]).map((state) =>
+    h(
+      "div",
+      h("dt", state),
+      h(
+        "dd",
+        tally(
+          d[state],
+          href("messages", { destination: d.name, state }),
+          state === "dead" ? "error" : "plain",
+        ),
+      ),
+    ),
+  );
+  const toggle =
+    canAct() &&
+    button(d.paused ? "Resume" : "Pause", d.paused ? "play" : "pause", {
+      onclick: () => confirmToggle(d),
+    });
+  return card(
+    d.name,
+    [healthBadge(d.health), toggle],
+    h("dl.counts", h("div", h("dt", "Sent/s"), h("dd", number(d.sent_per_second))), counts),
+    facts([
+      ["State", prose(d.health.summary)],
+      ["Topics", h("span.mono", d.topics.join(", "))],
+      ["Broker", h("span.mono", d.broker)],
+      ["Led by", d.relay ?? "No relay"],
+      ["Blocked keys", d.blocked_keys ? number(d.blocked_keys) : null],
+    ]),
+  );
+}
+
+/** @param {Api.Destination} d */
+function confirmToggle({ name, paused, pending }) {
+  const [box, verb] = [dialog(), paused ? "Resume" : "Pause"];
+  const text = paused
+    ? `The relay continues where it stopped, with ${count(pending, "pending message")}.`
+    : "The relay stops sending within a second. New messages wait, and none is lost.";
+  const onclick = () =>
+    call("POST", `destinations/${name}/${verb.toLowerCase()}`)
+      .then(box.close, (error) => show(reason(error)))
+      .then(refresh);
+  const show = (problem = "") => {
+    const buttons = [
+      button("Cancel", null, { onclick: box.close }),
+      button(`${verb} ${name}`, null, { onclick, autofocus: true }, "primary"),
+    ];
+    box.show(
+      `${verb} delivery to ${name}?`,
+      problem && notice("error", problem),
+      h("p", text),
+      h("footer", buttons),
+    );
+  };
+  show();
+}
+
+/** @param {Api.Overview} state */
+function relays({ relays, destinations }) {
+  const rows = relays.map(({ name, alive, silent_seconds: silent }) => [
+    h("span.name", name),
+    alive ? badge("ok", "Running") : badge("none", "Gone"),
+    destinations.flatMap((d) => (d.relay === name ? [d.name] : [])).join(", ") || "–",
+    `${duration(Math.round(silent))} ago`,
+  ]);
+  const none = empty(
+    "warning",
+    "No relay is running",
+    prose("Nothing is delivered until you start `outbox relay`."),
+  );
+  return card(
+    "Relays",
+    null,
+    rows.length ? table(["Relay", "State", "Leads", "#Last heartbeat"], rows) : none,
+  );
+}

@@ -1,0 +1,101 @@
+// The messages of one cause.
+
+import { ApiError, get, href, reason } from "../api.js";
+import { h } from "../dom.js";
+import { ago, count, number } from "../format.js";
+import { icon } from "../icons.js";
+import { payloadView } from "../payload.js";
+import { readOnlyHint } from "../session.js";
+import { button, card, dialog, empty, facts, heading, loading, notice, table } from "../widgets.js";
+import { failureCard } from "./failures.js";
+
+/** @param {import("../page.js").Page} page */
+export function failure(page) {
+  /** @type {Api.FailurePage | null | undefined} Null if no message has this cause. */
+  let found;
+  page.show(() => {
+    const top = [
+      h("a.back", { href: "failures" }, icon("back"), "Failures"),
+      heading("Failure", "Messages that failed for the same reason."),
+    ];
+    if (found === undefined) return [top, page.problems(), loading(page)];
+    if (found === null) {
+      const others = h("a", { href: "failures" }, "Show the remaining failures");
+      return [
+        top,
+        h(
+          "div.card",
+          empty(
+            "ok",
+            "No failed message has this cause now",
+            "They may have been resent or discarded. ",
+            others,
+            ".",
+          ),
+        ),
+      ];
+    }
+    const { messages, next, examined } = found;
+    const rows = messages.map((m) => [
+      h(
+        "div",
+        m.id
+          ? h("a.mono.id", { href: href(`messages/${m.id}`, { seq: m.seq }) }, m.id)
+          : "No message ID",
+        m.key && h("div.mono.muted.clip", m.key),
+      ),
+      h("div.mono.muted.clip.preview", { title: m.error }, m.error),
+      number(m.attempts),
+      ago(m.failed_at),
+      m.letter && button("Record", null, { onclick: () => showLetter(m.letter ?? "") }),
+    ]);
+    const columns = ["Message", "Error", "#Attempts", "#Failed", "_Content"].slice(
+      0,
+      found.failure.consumer ? 5 : 4,
+    );
+    const footer = h(
+      "footer",
+      h("span.muted.grow", `Oldest first. Examined ${count(examined, "failure")} for this page.`),
+      page.query.has("after") && h("a.button", { href: page.link({ after: null }) }, "First"),
+      !!next && h("a.button", { href: page.link({ after: next }) }, "Next"),
+    );
+    const list = card(
+      "Messages",
+      null,
+      table(
+        columns,
+        rows.map((row) => row.slice(0, columns.length)),
+      ),
+      footer,
+    );
+    return [top, page.problems(), readOnlyHint(), failureCard(found.failure, false), list];
+  });
+  page.load(async () => {
+    found = await get(`failures/${page.id}`, { after: page.query.get("after"), limit: 25 }).catch(
+      (error) => {
+        if (error instanceof ApiError && error.kind === "not_found") return null;
+        throw error;
+      },
+    );
+  }, 15);
+}
+
+/** @param {string} id */
+async function showLetter(id) {
+  const box = dialog();
+  try {
+    const { letter, key, headers, payload } = /** @type {Api.Letter} */ (
+      await get(`letters/${id}`)
+    );
+    const position = `${letter.topic}, partition ${letter.partition}, offset ${letter.offset}`;
+    const details = facts([["Record", position], ["Key", key?.text], ...Object.entries(headers)]);
+    box.show(
+      "Dead letter",
+      h("p.error-text", letter.error),
+      h("div.card", details),
+      h("div.card", payloadView(payload, "Payload text")),
+    );
+  } catch (error) {
+    box.show("Dead letter", notice("error", reason(error)));
+  }
+}

@@ -1,0 +1,81 @@
+// Failures by cause, of destinations and consumers together.
+
+import { get, href } from "../api.js";
+import { h } from "../dom.js";
+import { ago, count, number } from "../format.js";
+import { failureSubject, repairButtons } from "../repair.js";
+import { readOnlyHint } from "../session.js";
+import { badge, button, empty, heading, loading, unreadInboxes } from "../widgets.js";
+
+/** @param {import("../page.js").Page} page */
+export function failures(page) {
+  /** @type {Api.FailureList | undefined} */
+  let list;
+  const [destination, consumer] = [page.query.get("destination"), page.query.get("consumer")];
+  const recount = () => page.once(async () => (list = await get("failures", { fresh: "true" })));
+  page.show(() => {
+    const again = button("Count again", "resend", { onclick: recount });
+    if (!list) return [heading("Failures", "Counting…", again), page.problems(), loading(page)];
+    const shown = list.failures.filter(
+      (f) =>
+        (!destination || f.destination === destination) && (!consumer || f.consumer === consumer),
+    );
+    const none = empty(
+      "ok",
+      "Nothing has failed",
+      "Messages that a broker rejects, or that a consumer cannot apply, appear here by cause.",
+    );
+    return [
+      heading(
+        "Failures",
+        [`${count(list.total)} in all, grouped by cause · counted `, ago(list.counted_at)],
+        again,
+      ),
+      page.problems(),
+      unreadInboxes(list.unread_inboxes),
+      (destination || consumer) &&
+        h(
+          "nav.segments",
+          { "aria-label": "Filter" },
+          h("a", { href: "failures" }, "All"),
+          h(
+            "a",
+            { href: href("failures", page.query), "aria-current": "true" },
+            destination ?? consumer,
+          ),
+        ),
+      shown.length > 0 && readOnlyHint(),
+      shown.length ? shown.map((failure) => failureCard(failure, true)) : h("div.card", none),
+    ];
+  });
+  page.load(async () => (list = await get("failures")), 3);
+}
+
+/**
+ * @param {Api.Failure} failure
+ * @param {boolean} isLinked
+ */
+export function failureCard(failure, isLinked) {
+  const { id, messages, destination, consumer, topic, cause } = failure;
+  const text = cause || "No error was recorded";
+  return h(
+    "article.card.failure",
+    { "data-key": id },
+    h(
+      "div.size",
+      h("strong", number(messages)),
+      h("small.muted", messages === 1 ? "message" : "messages"),
+    ),
+    h(
+      "div.grow.stack",
+      h("h2.mono", isLinked ? h("a", { href: `failures/${id}` }, text) : text),
+      h(
+        "div.badges",
+        badge("none", destination ? `Destination ${destination}` : `Consumer ${consumer}`),
+        badge("none", `Topic ${topic}`),
+        h("span.muted", "First ", ago(failure.first_at), ", last ", ago(failure.last_at)),
+      ),
+      repairButtons(failureSubject(failure)),
+    ),
+  );
+}

@@ -1,0 +1,150 @@
+// The way of one message from its commit through each destination to each consumer.
+
+import { get } from "../api.js";
+import { h } from "../dom.js";
+import { count, label, stamp } from "../format.js";
+import { icon } from "../icons.js";
+import { repairButtons } from "../repair.js";
+import { STATE_TONES, badge } from "../widgets.js";
+
+/** @import { Child } from "../dom.js" */
+/** @typedef {{at: string, text: string, error?: string | null}} Happening */
+
+/** @type {Record<Api.MessageState, Api.RepairAction[]>} */
+const ACTIONS = {
+  pending: [],
+  sent: ["resend"],
+  retrying: ["resend", "discard"],
+  parked: ["discard"],
+  scheduled: ["discard"],
+  dead: ["resend", "edit", "discard"],
+  expired: ["resend", "edit", "discard"],
+  discarded: ["resend"],
+};
+
+/**
+ * @param {import("../widgets.js").Tone} tone
+ * @param {Child} title
+ * @param {string} state
+ * @param {Happening[]} events
+ * @param {...Child} rest
+ */
+function stop(tone, title, state, events, ...rest) {
+  const event = (/** @type {Happening} */ { at, text, error }) =>
+    h(
+      "li",
+      h("div.event", h("span", text), h("time.muted", { datetime: at, title: at }, stamp(at))),
+      error && h("p.error-text", error),
+    );
+  const sorted = events.toSorted((a, b) => Date.parse(a.at) - Date.parse(b.at));
+  return h(
+    `li.stop.${tone}`,
+    icon(tone),
+    h(
+      "div.grow",
+      h("div.event", h("h3", title), state && badge(tone, state)),
+      h("ul", sorted.map(event)),
+      ...rest,
+    ),
+  );
+}
+
+/**
+ * @param {Api.Message} m
+ * @param {Api.Delivery} d
+ */
+function delivery(m, d) {
+  /** @type {Happening[]} */
+  const events = d.attempts.map(({ at, number, error }) => ({
+    at,
+    text: `Attempt ${number} failed`,
+    error,
+  }));
+  if (d.edit) events.push({ at: d.edit.at, text: "Edited by an operator" });
+  if (d.sent_by) events.push({ at: d.sent_by, text: "Acknowledged by the broker, no later than" });
+  if (d.since) {
+    const error = d.last_error === d.attempts.at(-1)?.error ? null : d.last_error;
+    if (error || d.state !== "retrying")
+      events.push({
+        at: d.since,
+        text: d.state === "dead" ? "Dead-lettered" : label(d.state),
+        error,
+      });
+  }
+  if (d.next_attempt_at) events.push({ at: d.next_attempt_at, text: "Next attempt" });
+  const note =
+    d.state === "parked"
+      ? "It waits for an earlier message with the same key."
+      : d.blocks_key && "Later messages with this key wait for it.";
+  const target = { message: m.id, seq: m.seq, destination: d.destination };
+  const subject = {
+    target,
+    topic: m.topic,
+    isLetter: false,
+    messages: 1,
+    error: d.last_error ?? "",
+    example: async () => d.edit ?? m,
+  };
+  const title = [h("span.muted", "Destination "), d.destination];
+  return stop(
+    STATE_TONES[d.state],
+    title,
+    label(d.state),
+    events,
+    note && h("p.muted", note),
+    ACTIONS[d.state].length > 0 && repairButtons(subject, ACTIONS[d.state]),
+  );
+}
+
+/** @param {Api.Consumption} consumption */
+function consumer({ consumer, applied_at: applied, letters }) {
+  /** @type {Happening[]} */
+  const events = letters.map(({ failed_at: at, attempts, error }) => ({
+    at,
+    text: `Dead-lettered after ${count(attempts, "attempt")}`,
+    error,
+  }));
+  const [title, last] = [[h("span.muted", "Consumer "), consumer], letters.at(-1)];
+  if (applied || !last)
+    return stop("ok", title, "Applied", [
+      ...events,
+      { at: applied ?? "", text: "Committed to its inbox" },
+    ]);
+  const example = () => get(`letters/${last.id}`);
+  const subject = {
+    target: { letter: last.id },
+    topic: last.topic,
+    isLetter: true,
+    messages: 1,
+    error: last.error,
+    example,
+  };
+  return stop("error", title, "Dead letter", events, repairButtons(subject));
+}
+
+/** @param {Api.Message} m */
+export function timeline(m) {
+  const reached = m.consumers.filter(
+    ({ applied_at: applied, letters }) => applied || letters.length,
+  );
+  const others = m.consumers.filter((one) => !reached.includes(one)).map((one) => one.consumer);
+  const absent = "Not applied yet, not a reader of this topic, or already pruned from the inbox.";
+  return h(
+    "ol.timeline",
+    stop("ok", "Committed", "", [
+      { at: m.enqueued_at, text: "Enqueued in the service's transaction" },
+    ]),
+    m.deliveries.length
+      ? m.deliveries.map((d) => delivery(m, d))
+      : stop("warning", "No destination covers this topic", "", []),
+    reached.map(consumer),
+    others.length > 0 &&
+      stop(
+        "none",
+        [h("span.muted", "No record at "), others.join(", ")],
+        "",
+        [],
+        h("p.muted", absent),
+      ),
+  );
+}
