@@ -3,7 +3,7 @@
 //! Each benchmark sets up what it needs (its own PostgreSQL with fsync on, its own folders),
 //! measures what it is compared with in the same run, and prints one JSON object last.
 //! `--quick` is a tenth of the size, for trying a change; its figures are not for quoting.
-//! `--messages N` sets the size of `reconcile`, `consume` and `failing-keys` instead.
+//! `--messages N` sets the size of `reconcile`, `consume`, `failing-keys` and `ui` instead.
 //! `--warm` fills the page cache before: see `warm`.
 #![allow(clippy::print_stdout)]
 
@@ -26,6 +26,7 @@ mod reconcile;
 mod relay_process;
 mod rig;
 mod stats;
+mod ui;
 mod warm;
 mod write_cost;
 
@@ -33,7 +34,7 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 const NAMES: &str = "debezium destinations drain latency write-cost held-xmin gaps idle flights \
-     reconcile consume adapters broker failing-keys backlog";
+     reconcile consume adapters broker failing-keys backlog ui";
 
 /// The allocator of `outbox`, for the relays and baselines that run in this process.
 #[global_allocator]
@@ -113,7 +114,7 @@ async fn main() -> anyhow::Result<()> {
     );
     ensure!(
         run.messages.is_none()
-            || ["reconcile", "consume", "debezium", "failing-keys"].contains(&name.as_str()),
+            || ["reconcile", "consume", "debezium", "failing-keys", "ui"].contains(&name.as_str()),
         "{name} takes no --messages: try --quick"
     );
     let _held_to_the_end = warm.then(warm::fill).transpose()?;
@@ -130,6 +131,7 @@ async fn main() -> anyhow::Result<()> {
         "held-xmin" => held_xmin::run(run).await?,
         "failing-keys" => failing_keys::run(run).await?,
         "backlog" => backlog::run(run).await?,
+        "ui" => ui::run(run).await?,
         "gaps" => gaps::run(run).await?,
         "idle" => idle::run(run).await?,
         "flights" => flights::run(run).await?,
