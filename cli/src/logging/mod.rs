@@ -23,6 +23,7 @@ pub fn start(command: &Command, format: LogFormat) -> Result<(), Problem> {
     let default = match command {
         // A daemon tells what it does, lapin what we tell as well; the demo's kills would only alarm.
         Command::Relay(_) | Command::Broker(_) => "warn,outbox=info,lapin=off",
+        Command::Ui(_) => "warn,outbox_dashboard=info,lapin=off",
         Command::Demo(_) => "off,outbox::demo=warn",
         // The report has the outcome of the test message's relay.
         Command::Init(_) => "warn,lapin=off,outbox_relay=off",
