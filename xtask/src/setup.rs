@@ -20,7 +20,21 @@ struct Need {
     packages: &'static [&'static str],
 }
 
-const NEEDS: [Need; 13] = [
+const NEEDS: [Need; 15] = [
+    Need {
+        used_by: "the tests of the dashboard",
+        probe: &["sh", "-c", "command -v chromium"],
+        packages: &["chromium", "fonts-dejavu-core"],
+    },
+    Need {
+        used_by: "the tests of the Debian package",
+        probe: &[
+            "sh",
+            "-c",
+            "command -v dpkg-shlibdeps && command -v ps && command -v systemd-analyze",
+        ],
+        packages: &["dpkg-dev", "binutils", "procps", "systemd"],
+    },
     Need {
         used_by: "the Diesel tests of the Rust client",
         probe: &["pkg-config", "--exists", "libpq"],

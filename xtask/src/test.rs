@@ -13,7 +13,7 @@ use crate::lanes::{self, Job, LANES, LONG_LANES};
 use crate::runner::{Ran, Show, run_tests};
 use crate::tiers::{self, LONG, NOT_QUICK, ON_NEWEST, QUICK_BUILD, Test, Tier};
 use crate::totals::Totals;
-use crate::{api, chaos, clients, fuzz, setup, siege};
+use crate::{api, chaos, clients, fuzz, pytest, setup, siege};
 
 /// Test binaries of the tests package that run once more on the newest PostgreSQL, and on any that is asked for.
 const OF_STORE: [&str; 1] = ["postgres"];
@@ -106,6 +106,9 @@ pub fn run(which: Run) -> Result<bool> {
         default_suites(&built, &all, &mut outcome)?;
         took("the Rust workspace", started);
         outcome.tests([clients::run(&built, &clients::DEFAULT, Show::Live)?]);
+        for suite in pytest::SUITES {
+            outcome.tests([pytest::run(&built, suite, &[], Show::Live)?]);
+        }
         took("the default run", started);
     }
     if which == Run::Default {
@@ -226,15 +229,18 @@ pub fn suite(name: &str, major: Option<&str>) -> Result<bool> {
     one_by_one(&built, selected, major)
 }
 
-/// The client packages and the docs site. `arguments` go to pytest.
+/// The client packages and the docs site, or one of [`pytest::SUITES`]. `arguments` go to pytest.
 ///
 /// # Errors
 /// When something could not be started; `false` when a test failed.
-pub fn clients(arguments: &[&str]) -> Result<bool> {
+pub fn with_pytest(suite: &str, arguments: &[&str]) -> Result<bool> {
     setup::provide()?;
     let mut outcome = Outcome::default();
     match build_tests()? {
-        Some(built) => outcome.tests([clients::run(&built, arguments, Show::Live)?]),
+        Some(built) => outcome.tests([match suite {
+            "clients" => clients::run(&built, arguments, Show::Live)?,
+            _ => pytest::run(&built, suite, arguments, Show::Live)?,
+        }]),
         None => outcome.step(false),
     }
     outcome.report()

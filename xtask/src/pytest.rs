@@ -1,0 +1,28 @@
+//! The pytest suites that need only the binary and PostgreSQL: the dashboard and the packages.
+
+use std::process::Command;
+
+use anyhow::Result;
+use outbox_test_servers::isolation::isolate;
+
+use crate::cargo::{Built, root};
+use crate::lanes;
+use crate::runner::{Ran, Show, run_tests};
+
+/// Each is a directory with the script `tests/run`.
+pub const SUITES: [&str; 2] = ["dashboard", "packaging"];
+
+/// Starts PostgreSQL, and runs one of [`SUITES`] with pytest's `arguments`.
+///
+/// # Errors
+/// When the server or the script could not be started.
+pub fn run(built: &Built, suite: &str, arguments: &[&str], show: Show) -> Result<Ran> {
+    let postgres = lanes::own_server(built)?;
+    let mut command = Command::new(root().join(suite).join("tests/run"));
+    isolate(&mut command)
+        .arg("--verbose")
+        .args(arguments)
+        .env("OUTBOX_TEST_BINARY", built.program("outbox")?);
+    postgres.serve(&mut command);
+    run_tests(&format!("the {suite} suite"), &mut command, show)
+}
