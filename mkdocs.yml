@@ -44,9 +44,12 @@ nav:
       - guides/prepared.md
   - Operations:
       - operations/README.md
+      - operations/dashboard.md
+      - operations/monitoring.md
       - operations/runbooks.md
       - operations/troubleshooting.md
       - operations/doctor.md
+      - operations/kubernetes.md
       - operations/roles.md
       - operations/migrations.md
       - operations/upgrading.md
@@ -81,6 +84,7 @@ nav:
       - reference/cli-broker.md
       - reference/configuration.md
       - reference/sql.md
+      - reference/api.md
       - reference/telemetry.md
       - reference/files.md
       - reference/glossary.md
