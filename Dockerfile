@@ -27,7 +27,7 @@ USER 65532:65532
 WORKDIR /outbox
 VOLUME /outbox/outbox-data
 # Probes and metrics, and the dashboard. Both stay on loopback unless configured otherwise.
-EXPOSE 9187 9188
+EXPOSE 9187 9189
 HEALTHCHECK --interval=10s --timeout=6s --start-period=20s CMD ["outbox", "health"]
 ENTRYPOINT ["outbox"]
 CMD ["relay"]

@@ -105,21 +105,21 @@ services:
       rights: { condition: service_completed_successfully }
       topics: { condition: service_completed_successfully }
 
-  # http://localhost:9188
+  # http://localhost:9189
   dashboard:
     <<: *outbox
     command: ["ui"]
     environment:
       DATABASE_URL: postgres://dashboard:local@postgres/shop
       BROKER_URL: kafka://kafka:9092
-      OUTBOX_UI_LISTEN: 0.0.0.0:9188
+      OUTBOX_UI_LISTEN: 0.0.0.0:9189
       OUTBOX_UI_USERS_FILE: /outbox/outbox-data/users
     volumes:
       - ./packaging/outbox.toml:/outbox/outbox.toml:ro
       - dashboard:/outbox/outbox-data
-    ports: ["127.0.0.1:9188:9188"]
+    ports: ["127.0.0.1:9189:9189"]
     healthcheck:
-      test: ["CMD", "outbox", "health", "--listen", "127.0.0.1:9188"]
+      test: ["CMD", "outbox", "health", "--listen", "127.0.0.1:9189"]
     restart: unless-stopped
     depends_on:
       rights: { condition: service_completed_successfully }

@@ -16,7 +16,7 @@ use crate::{HiddenPayload, UsersError};
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Options {
-    /// Default: 127.0.0.1:9188. Any address beyond loopback requires a login.
+    /// Default: 127.0.0.1:9189. Any address beyond loopback requires a login.
     pub listen: SocketAddr,
     /// The path under which everything is served, such as `/outbox`. Default: none.
     pub path_prefix: String,
@@ -43,7 +43,7 @@ pub struct Options {
 impl Default for Options {
     fn default() -> Self {
         Self {
-            listen: (Ipv4Addr::LOCALHOST, 9188).into(),
+            listen: (Ipv4Addr::LOCALHOST, 9189).into(),
             path_prefix: String::new(),
             allowed_hosts: Vec::new(),
             allow_actions: false,

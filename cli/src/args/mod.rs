@@ -148,7 +148,7 @@ pub struct Demo {
     /// Keep a shop running with failures to repair, and serve its dashboard until SIGINT
     #[arg(long, conflicts_with_all = ["broker", "incident", "orders"])]
     pub ui: bool,
-    /// With --ui: a loopback address for the dashboard [default: 127.0.0.1:9188]
+    /// With --ui: a loopback address for the dashboard [default: 127.0.0.1:9189]
     #[arg(long, value_name = "ADDRESS", requires = "ui")]
     pub listen: Option<String>,
 }

@@ -5,7 +5,7 @@ use clap::{Args, Subcommand, ValueEnum};
 /// `outbox ui`
 #[derive(Debug, Args)]
 pub struct Ui {
-    /// Listen address; one beyond loopback requires a login [default: 127.0.0.1:9188]
+    /// Listen address; one beyond loopback requires a login [default: 127.0.0.1:9189]
     #[arg(long, value_name = "ADDRESS")]
     pub listen: Option<String>,
     /// Without a login: allow resends, edits, discards and pauses [default: read-only]

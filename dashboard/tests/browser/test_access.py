@@ -121,7 +121,7 @@ def test_other_hosts_other_origins_and_unsafe_settings_are_rejected(stand: Stand
     ]:
         stand.configure(ui)
         assert text in stand.run("config", "check", status=3)["error"]
-    (stand.directory / "outbox.toml").write_text('ui.listen = "0.0.0.0:9188"')
+    (stand.directory / "outbox.toml").write_text('ui.listen = "0.0.0.0:9189"')
     assert "requires a login" in stand.run("config", "check", status=3)["error"]
 
 

@@ -141,7 +141,7 @@ ui:
     tlsSecretName: ""
     annotations: {}
 
-# Serves the API for prepared messages (docs/guides/prepared.md) on port 9189 of the relays'
+# Serves the API for prepared messages (docs/guides/prepared.md) on port 9188 of the relays'
 # Service. Add its clients to `config`. The port has no TLS.
 prepared:
   enabled: false

@@ -39,7 +39,7 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{- if $values.prepared.enabled }}
 {{- /* Only relays listen, but other commands also reject [[prepared.client]] without an address. */}}
 - name: OUTBOX_PREPARED_LISTEN
-  value: 0.0.0.0:9189
+  value: 0.0.0.0:9188
 - name: OUTBOX_PREPARED_ALLOW_REMOTE
   value: "true"
 {{- end }}

@@ -49,7 +49,7 @@ spec:
               containerPort: 9187
             {{- if .Values.prepared.enabled }}
             - name: prepared
-              containerPort: 9189
+              containerPort: 9188
             {{- end }}
           {{- pick $relay "startupProbe" "livenessProbe" "readinessProbe" "resources" | toYaml | nindent 10 }}
           terminationMessagePolicy: FallbackToLogsOnError
@@ -71,7 +71,7 @@ spec:
       targetPort: metrics
     {{- if .Values.prepared.enabled }}
     - name: prepared
-      port: 9189
+      port: 9188
       targetPort: prepared
     {{- end }}
 {{- if $relay.podDisruptionBudget.enabled }}

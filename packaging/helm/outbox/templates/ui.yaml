@@ -29,7 +29,7 @@ spec:
           env:
             {{- include "outbox.env" (list . $ui) | nindent 12 }}
             - name: OUTBOX_UI_LISTEN
-              value: 0.0.0.0:9188
+              value: 0.0.0.0:9189
             - name: OUTBOX_UI_USERS_FILE
               value: /etc/outbox/ui/users
             - name: OUTBOX_UI_ALLOWED_HOSTS
@@ -40,7 +40,7 @@ spec:
             {{- end }}
           ports:
             - name: http
-              containerPort: 9188
+              containerPort: 9189
           {{- range $probe, $failures := dict "startupProbe" 36 "livenessProbe" 6 "readinessProbe" 2 }}
           {{ $probe }}:
             httpGet:
@@ -76,7 +76,7 @@ spec:
     {{- include "outbox.selector" (list . "ui") | nindent 4 }}
   ports:
     - name: http
-      port: 9188
+      port: 9189
       targetPort: http
 {{- if $ui.ingress.enabled }}
 ---
