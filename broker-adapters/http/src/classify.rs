@@ -13,7 +13,7 @@ use reqwest::{Response, StatusCode};
 const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
 
 /// Precedes the status in the text of a refusal.
-const ANSWERED: &str = "the receiver returned";
+const ANSWERED: &str = "the receiver returned HTTP";
 
 /// A request that was not answered with 2xx.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,7 +71,8 @@ fn blame(status: StatusCode) -> Blame {
 }
 
 /// Makes a 422 permanent where the same batch shows that the receiver accepts the topic. Alone, it
-/// can also mean that the receiver expects another format or header.
+/// can also mean that the receiver expects another format or header. A single resent message
+/// is an operator's trial, which must leave it dead and thus editable.
 pub fn confirm_unprocessable(messages: &[Pending], outcomes: &mut [Outcome]) {
     let pairs = messages.iter().zip(&*outcomes);
     let sent = pairs.filter(|(_, outcome)| matches!(outcome, Outcome::Sent { .. }));
@@ -80,7 +81,7 @@ pub fn confirm_unprocessable(messages: &[Pending], outcomes: &mut [Outcome]) {
     for (message, outcome) in messages.iter().zip(outcomes) {
         if let Outcome::Failed(failure) = outcome
             && failure.text.starts_with(&unprocessable)
-            && accepted.contains(&message.topic)
+            && (accepted.contains(&message.topic) || messages.len() == 1 && message.redelivery > 0)
         {
             failure.class = Class::Permanent;
         }

@@ -201,6 +201,24 @@ async fn only_a_size_is_certainly_about_the_message() {
 }
 
 #[tokio::test]
+async fn unprocessable_trial_of_one_resent_message_is_permanent() {
+    let receiver = Receiver::start(|_: &str, _: &[u8]| StatusCode::UNPROCESSABLE_ENTITY);
+    let address = format!(
+        "http://127.0.0.1:{}/in?allow_private=true",
+        receiver.await.port
+    );
+    let broker = broker(&address, &[]).await.expect("an address");
+    for (count, expected) in [(1, Class::Permanent), (2, Class::Transient)] {
+        let mut messages: Vec<_> = (1..=count).map(|seq| pending(seq, "t", None)).collect();
+        for message in &mut messages {
+            message.redelivery = 1;
+        }
+        let answer = publish(&broker, messages).await;
+        assert_eq!(class_of(&answer.outcomes[0]), Some(expected));
+    }
+}
+
+#[tokio::test]
 async fn rejection_at_a_url_that_has_worked_may_be_about_the_message() {
     let receiver = Receiver::start(|_: &str, body: &[u8]| match body {
         b"blocked" => StatusCode::FORBIDDEN,
@@ -315,7 +333,7 @@ async fn no_error_shows_more_of_a_url_than_its_server() {
     let Some(Stopped::Outage(text)) = answer.stopped else {
         panic!("{answer:?}");
     };
-    assert_eq!(text, "the receiver returned 404 Not Found");
+    assert_eq!(text, "the receiver returned HTTP 404 Not Found");
     assert_eq!(receiver.paths(), ["/T0/hush-hush/B0?code=hush-hush"]);
     for wrong in [
         "/hush?code=hush",

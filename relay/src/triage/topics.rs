@@ -233,9 +233,11 @@ impl Topic {
             self.evidence.failed(message, baseline, now);
         }
         for n in failed {
+            let message = &batch.messages[n];
+            // An operator who tries one dead message must learn that it still fails.
+            let is_trial = message.redelivery > 0 && self.evidence.failing() == 1;
             let is_blamed = answer.stopped.is_none()
-                && deferred != Some(n)
-                && self.evidence.blames(&batch.messages[n]);
+                && (is_trial || deferred != Some(n) && self.evidence.blames(message));
             if let (Outcome::Failed(failure), false) = (&mut answer.outcomes[n], is_blamed) {
                 failure.class = Class::Outage;
                 self.last_error.clone_from(&failure.text);

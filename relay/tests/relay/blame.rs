@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox_core::{AlertKind, LeadState, Message, RetryPolicy, Seq};
+use outbox_core::{AlertKind, LeadState, Message, RequestAction, RetryPolicy, Seq};
 
 use crate::support::{Bed, Fate, ScriptedBroker, destination, pass};
 
@@ -67,6 +67,22 @@ async fn lone_bad_message_dies_only_after_another_has_passed_on_its_topic() {
     pass(LONG).await;
     assert_eq!((bed.dead(), bed.attempts()), (vec![1], 12));
     relay.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_resent_message_uses_its_attempts_without_other_traffic_but_many_do_not() {
+    for (resent, dead) in [(1, 1), (50, 0)] {
+        let bed = Bed::new(ScriptedBroker::plain());
+        bed.enqueue_distinct(50);
+        let relay = bed.start("a");
+        bed.done().await;
+        rejects(&bed, |_| true);
+        let seqs: Vec<Seq> = (1..=resent).collect();
+        bed.store.request("d", RequestAction::Resend, &seqs);
+        pass(LONG).await;
+        assert_eq!(bed.dead().len(), dead, "of {resent}");
+        relay.stop().await;
+    }
 }
 
 #[tokio::test(start_paused = true)]
