@@ -60,12 +60,15 @@ impl<T> Default for Cached<T> {
 }
 
 impl<T> Cached<T> {
-    /// Returns the latest result. It waits for a new one with `fresh`, or after an invalidation.
+    /// Returns the latest result. It waits for a new one with `fresh`, after an invalidation, or
+    /// if nobody has watched the result and it is old.
     pub async fn get(&self, fresh: bool) -> Result<Arc<Dated<T>>, Problem> {
-        if fresh {
+        let requested = std::mem::replace(&mut *lock(&self.requested), Instant::now());
+        let computed = self.latest.borrow().as_ref().map(|latest| latest.0);
+        let is_old = |at: Instant| at.elapsed() >= WATCHED_FOR;
+        if fresh || is_old(requested) && computed.is_some_and(is_old) {
             self.invalidate();
         }
-        *lock(&self.requested) = Instant::now();
         self.wake.notify_one();
         let (valid_from, mut latest) = (*lock(&self.valid_from), self.latest.subscribe());
         let is_valid =
@@ -106,6 +109,36 @@ impl<T> Cached<T> {
                     () = self.wake.notified() => {}
                 }
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn first_request_after_a_pause_gets_a_new_result() {
+        let (cached, started) = (Cached::default(), Instant::now());
+        let pace = Pace {
+            watched: 600,
+            idle: 600,
+            max: 600,
+        };
+        let computed_at = async |after: u64| {
+            tokio::time::sleep(Duration::from_secs(after)).await;
+            cached.get(false).await.ok().map(|result| result.value)
+        };
+        let requests = async {
+            [
+                computed_at(1).await,
+                computed_at(9).await,
+                computed_at(60).await,
+            ]
+        };
+        tokio::select! {
+            never = cached.run(pace, async || Ok(started.elapsed().as_secs())) => match never {},
+            seconds = requests => assert_eq!(seconds, [Some(0), Some(0), Some(70)]),
         }
     }
 }

@@ -75,7 +75,7 @@ async fn measure(app: &App) -> Result<Snapshot, Problem> {
     {
         // A read-only login is a valid setup: relays record the history too.
         let error = app.services.redact(&error.to_string());
-        tracing::info!(error, "this process cannot record the history");
+        tracing::debug!(error, "this process cannot record the history");
     }
     Ok(Snapshot { overview, inboxes })
 }
