@@ -142,12 +142,6 @@ pub(super) async fn create(
     Body(request): Body<ReconcileRequest>,
 ) -> Result<(StatusCode, Json<Job>), Problem> {
     let broker = request.broker.unwrap_or(request.consumers.is_empty());
-    if !broker && request.consumers.is_empty() {
-        return Err(invalid(
-            "ledgers",
-            "select the broker or at least one consumer",
-        ));
-    }
     let late = input::span(request.late.as_deref().unwrap_or("5m").trim());
     let late = late.and_then(|late| late.to_std().ok());
     let since = input::time("since", request.since.as_deref().or(Some("24h")))?;

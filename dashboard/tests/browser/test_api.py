@@ -79,6 +79,11 @@ def test_bad_input_and_outdated_plans_change_nothing(stand: Stand) -> None:
     api.post(f"jobs/{job['id']}/confirm", status=409)
     assert api.get("audit") == audit
 
+    # A webhook has no ledger, so only the relay's own figures are reported.
+    job = api.settled(api.post("reconciliations", {"destination": "hooks", "broker": False}, 202))
+    assert job["report"]["verdict"] == "failed" and job["report"]["ledgers"] == []
+    assert job["report"]["outbox"]["dead"] > 0
+
     # A plan keeps to the messages that it has counted.
     job = api.repair(action="discard", failure=group)
     [later] = stand.enqueue("orders.placed", [{"currency": "EURO"}])

@@ -63,7 +63,7 @@ export function reconcile(page) {
     ),
     page.problems(),
     problem && notice("error", problem),
-    job && result(job),
+    job && result(job, page.query.has("broker")),
     list ? [form(page, list, onsubmit), scheduled(list)] : loading(page),
   ]);
   page.load(async () => (list = await get("reconciliations")), 10);
@@ -77,9 +77,14 @@ export function reconcile(page) {
   });
 }
 
-/** @param {Api.Job} job */
-function result(job) {
+/**
+ * @param {Api.Job} job
+ * @param {boolean} withBroker
+ */
+function result(job, withBroker) {
   if (job.report) return report(job.report, job.id);
+  if (job.error && withBroker)
+    return notice("error", `${job.error} Or clear “The broker” below, and reconcile again.`);
   if (job.finished_at)
     return notice(job.error ? "error" : "none", job.error ?? "The reconciliation was cancelled.");
   const onclick = () => call("POST", `jobs/${job.id}/cancel`).then(refresh, refresh);
@@ -152,7 +157,7 @@ function form({ query }, { destinations, consumers }, onsubmit) {
     h(
       "div.actions",
       button("Reconcile now", "reconcile", { type: "submit" }, "primary"),
-      checkbox("These never prune, so whatever they lack is missing", {
+      checkbox("They never prune: count every absent message as missing", {
         name: "never_pruned",
         checked: flag("never_pruned"),
       }),

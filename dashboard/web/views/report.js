@@ -46,9 +46,10 @@ function verdict({ verdict, outbox, ledgers, missing }) {
   const consumers = ledgers
     .filter(({ name }) => name !== "broker")
     .map(({ name }) => name.replace("consumer ", ""));
+  const delivered = ledgers.length ? "reached the broker" : "was acknowledged to the relay";
   const end = consumers.length
     ? `was applied by ${new Intl.ListFormat("en").format(consumers)}`
-    : "reached the broker";
+    : delivered;
   return ["ok", `Every message ${end}: ${number(outbox.committed)} of ${number(outbox.committed)}`];
 }
 
