@@ -31,7 +31,7 @@ const PAYLOAD_BYTES: usize = 300;
 /// One message in this many is rolled back, and leaves a gap. No topic gets all of them.
 const ROLLED_BACK: i64 = 101;
 
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// Which topics the destinations have.
 #[derive(Clone, Copy, Debug)]
