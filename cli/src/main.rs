@@ -59,12 +59,13 @@ fn main() -> ExitCode {
 }
 
 fn run(cli: &Cli, output: Output) -> Result<Exit, Problem> {
+    logging::start(&cli.command)?;
     let overrides = cli.overrides(utf8_variables());
     let settings = match cli.command.is_configured() {
         true => config::Settings::load(&overrides)?,
         false => config::Settings::default(),
     };
-    logging::start(&cli.command, settings.log.format)?;
+    logging::set_format(settings.log.format);
     warn_about_unknown_variables(&overrides);
     settings.log_warnings();
     if let Command::Demo(demo) = &cli.command {

@@ -2,7 +2,6 @@
 
 use std::fmt::Debug;
 use std::io::Write;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use chrono::{SecondsFormat, Utc};
 use serde_json::{Map, Value};
@@ -13,14 +12,8 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::layer::Context;
 use tracing_subscriber::registry::LookupSpan;
 
+use super::is_json;
 use crate::exit::Problem;
-
-static INSTALLED: AtomicBool = AtomicBool::new(false);
-
-/// Returns whether the log output is JSON.
-pub fn is_json() -> bool {
-    INSTALLED.load(Ordering::Relaxed)
-}
 
 /// Logs why the command ended, whatever the filter is.
 pub fn write_failure(problem: &Problem) {
@@ -33,15 +26,8 @@ pub fn write_failure(problem: &Problem) {
     Fields(Map::from_iter(fields)).write(Level::ERROR, "outbox");
 }
 
-/// Writes events to stderr.
-pub struct JsonLines(());
-
-impl JsonLines {
-    pub fn install() -> Self {
-        INSTALLED.store(true, Ordering::Relaxed);
-        Self(())
-    }
-}
+/// Writes events to stderr while the format is JSON.
+pub struct JsonLines;
 
 impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for JsonLines {
     fn on_new_span(&self, attributes: &Attributes<'_>, id: &Id, context: Context<'_, S>) {
@@ -53,6 +39,9 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for JsonLines {
     }
 
     fn on_event(&self, event: &Event<'_>, context: Context<'_, S>) {
+        if !is_json() {
+            return;
+        }
         let mut fields = Fields::default();
         let scope = context.event_scope(event);
         for span in scope.into_iter().flat_map(|scope| scope.from_root()) {

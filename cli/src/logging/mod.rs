@@ -3,9 +3,12 @@
 mod flood;
 mod json;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use tracing_subscriber::field::MakeExt;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::fmt::format::debug_fn;
+use tracing_subscriber::fmt::writer::MakeWriterExt;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
@@ -13,13 +16,28 @@ use crate::args::Command;
 use crate::config::{self, LogFormat};
 use crate::exit::{Exit, Problem};
 use crate::output;
-pub use json::{is_json, write_failure};
+pub use json::write_failure;
 
-/// Installs the subscriber of the process.
+static IS_JSON: AtomicBool = AtomicBool::new(false);
+
+/// Returns whether the log output is JSON.
+pub fn is_json() -> bool {
+    IS_JSON.load(Ordering::Relaxed)
+}
+
+/// Sets the format of later events.
+pub fn set_format(format: LogFormat) {
+    IS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
+}
+
+/// Installs the subscriber of the process. Reading the settings logs too, so until [`set_format`]
+/// only the variable decides the format.
 ///
 /// # Errors
 /// [`Exit::Config`] if `OUTBOX_LOG` is not a filter.
-pub fn start(command: &Command, format: LogFormat) -> Result<(), Problem> {
+pub fn start(command: &Command) -> Result<(), Problem> {
+    let format = std::env::var(config::variable("log.format")).unwrap_or_default();
+    set_format(format.try_into().unwrap_or_default());
     let default = match command {
         // A daemon tells what it does, lapin what we tell as well; the demo's kills would only alarm.
         Command::Relay(_) | Command::Broker(_) => "warn,outbox=info,lapin=off",
@@ -52,11 +70,11 @@ pub fn start(command: &Command, format: LogFormat) -> Result<(), Problem> {
     });
     let lines = tracing_subscriber::fmt::layer()
         .fmt_fields(fields.delimited(" "))
-        .with_writer(std::io::stderr)
+        .with_writer(std::io::stderr.with_filter(|_| !is_json()))
         .with_ansi(std::io::IsTerminal::is_terminal(&std::io::stderr()));
     tracing_subscriber::registry()
-        .with((format == LogFormat::Text).then_some(lines))
-        .with((format == LogFormat::Json).then(json::JsonLines::install))
+        .with(lines)
+        .with(json::JsonLines)
         .with(flood::Flood::default())
         .with(filter)
         .init();
