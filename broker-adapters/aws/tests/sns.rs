@@ -46,12 +46,15 @@ impl Stand for Moto {
             .region(Region::new("eu-central-1"))
             .endpoint_url(server.url())
             .credentials_provider(Credentials::new("reader", "reader", None, None, "test"));
+        let topics = Client::from_conf(config.build());
+        // Moto loads a service on its first request, which can outlast the adapter's timeout.
+        topics.list_topics().send().await.expect("moto serves SNS");
         Self {
             folder: server.folder().to_owned(),
             process: Process::new(server),
             proxy,
             reader,
-            topics: Client::from_conf(config.build()),
+            topics,
         }
     }
 
