@@ -6,7 +6,7 @@ from typing import Any
 
 import commitsend
 import psycopg
-from commitsend.consumer import Consumer, Database
+from commitsend.consumer import Consumer, Database, ReceivedMessage
 from opentelemetry.exporter.otlp.proto.http.trace_exporter import OTLPSpanExporter
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -17,7 +17,7 @@ tracer = provider.get_tracer("shop")
 role, url, topic = sys.argv[1], os.environ["DATABASE_URL"], os.environ["SOURCE"]
 
 
-def handle(message: commitsend.ReceivedMessage, tx: psycopg.Connection[Any]) -> None:
+def handle(message: ReceivedMessage, tx: psycopg.Connection[Any]) -> None:
     with tracer.start_as_current_span("create invoice"):
         tx.execute("insert into invoice values (%s)", [message.id])
 
