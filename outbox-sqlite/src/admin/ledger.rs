@@ -117,9 +117,12 @@ async fn retained_since(
     tx: &mut SqliteConnection,
     last: Seq,
 ) -> Result<Option<DateTime<Utc>>, StoreError> {
-    let oldest = sqlx::query(OLDEST).fetch_optional(tx).await;
+    let oldest = sqlx::query(OLDEST).fetch_optional(&mut *tx).await;
     let Some(row) = oldest.map_err(|e| failed(CONTEXT, e))? else {
-        return Ok((last > 0).then(Utc::now));
+        // Every message has a delivery record, which need not mean that others were deleted.
+        let row = sqlx::query("SELECT count(*) FROM outbox_message").fetch_one(tx);
+        let count: Seq = get(&row.await.map_err(|e| failed(CONTEXT, e))?, 0)?;
+        return Ok((count < last).then(Utc::now));
     };
     let is_whole = get::<Seq>(&row, 0)? == get::<Seq>(&row, 2)?;
     match is_whole {
