@@ -21,7 +21,8 @@ impl RelayProcess {
         let server = Server::empty("relay", kafka::GREETING)?;
         let config = format!(
             "[store]\nurl = \"{}\"\n\
-             [[destination]]\nname = \"{destination}\"\ntopics = [\"*\"]\nbroker = \"{broker}\"\n",
+             [[destination]]\nname = \"{destination}\"\ntopics = [\"*\"]\nbroker = \"{broker}\"\n\
+             start = \"beginning\"\n",
             rig.url
         );
         std::fs::write(server.folder().join("outbox.toml"), config)?;
