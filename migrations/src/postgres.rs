@@ -117,10 +117,15 @@ const POSTGRES: &[(i64, &str, &str)] = &[
         "dashboard",
         include_str!("../postgres/0026_dashboard.sql"),
     ),
+    (
+        27,
+        "progress",
+        include_str!("../postgres/0027_progress.sql"),
+    ),
 ];
 
 /// The migrations that older binaries can ignore (see `README.md`). All others are breaking.
-const ADDITIVE: &[i64] = &[22, 23, 24, 25, 26];
+const ADDITIVE: &[i64] = &[22, 23, 24, 25, 26, 27];
 
 /// The text that release 3d6b46d had for migrations 2 to 5. Stores that it created have these
 /// checksums until migration [`REPAIR`].
