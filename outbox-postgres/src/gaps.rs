@@ -67,6 +67,21 @@ impl Gap {
     }
 }
 
+/// A fence for seqs that may not have been read yet: the sequence had reached `through` before `xid`
+/// was allocated. Every transaction that took one of those seqs thus has a lower xid.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct EarlyFence {
+    pub(crate) through: Seq,
+    pub(crate) xid: u64,
+}
+
+impl EarlyFence {
+    /// Returns whether no row can appear up to `hi` that a snapshot with this `xmin` does not show.
+    pub(crate) fn closes(self, hi: Seq, xmin: u64) -> bool {
+        hi <= self.through && self.xid <= xmin
+    }
+}
+
 /// Single seqs that are looked up in the same snapshot as new ones are read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LookUp {
@@ -259,6 +274,14 @@ impl Gaps {
     pub(crate) fn fence(&mut self, xid: u64) {
         for gap in self.open.values_mut() {
             gap.fence.get_or_insert(xid);
+        }
+    }
+
+    /// Fences the gaps that `early` covers, and that have no fence yet.
+    pub(crate) fn fence_early(&mut self, early: EarlyFence) {
+        let gaps = self.open.values_mut();
+        for gap in gaps.take_while(|gap| gap.hi <= early.through) {
+            gap.fence.get_or_insert(early.xid);
         }
     }
 }

@@ -42,8 +42,12 @@ pub(crate) async fn read(
         true => session.counted,
         false => 0,
     };
-    if let Some(xid) = session.member.fence() {
-        session.reading.fence(xid);
+    if let Some(fence) = session.member.fence() {
+        session.reading.fence(fence.xid);
+        // The session notices a reset only below the last seq that it knows.
+        if fence.through <= last_taken {
+            session.reading.fence_early(fence);
+        }
     }
     // A cancelled call loses it, and the session must be dropped then anyway.
     let mut reading = std::mem::take(&mut session.reading);

@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use outbox_core::{PageLimit, Pending, Seq, StoreError, Unrouted};
 
-use crate::gaps::{GAPS_STORED_MAX, Gaps, LookUp, join, look_period};
+use crate::gaps::{EarlyFence, GAPS_STORED_MAX, Gaps, LookUp, join, look_period};
 use crate::snapshot::Snapshot;
 use crate::to_come::ToCome;
 use crate::unsettled::{Look, Unsettled};
@@ -164,6 +164,7 @@ pub(crate) struct Reading {
     /// `None`: no row of a gap was handed out yet, whatever snapshots show.
     snapshot: Option<Snapshot>,
     gaps: Gaps,
+    early_fence: EarlyFence,
     tail: Option<Tail>,
     held: Option<Held>,
     unsettled: Unsettled,
@@ -179,6 +180,7 @@ impl Reading {
             tail: None,
             held: look.map(|look| Held::rest_of(look, &gaps, stored.cursor)),
             gaps,
+            early_fence: EarlyFence::default(),
             snapshot: stored.snapshot.clone(),
             unsettled: Unsettled::load(stored.cursor, stored.snapshot, stored.look),
         }
@@ -376,7 +378,11 @@ impl Reading {
         if found.last < through {
             gaps.push((found.last + 1, through));
         }
+        // The rollbacks of a backlog would otherwise make each page read the last one's range again.
+        let early = self.early_fence;
+        gaps.retain(|&(_, hi)| !early.closes(hi, found.snapshot.xmin()));
         self.gaps.discover(&gaps, now);
+        self.gaps.fence_early(early);
         let from = self.position + 1;
         self.position = through;
         self.unsettled
@@ -463,6 +469,14 @@ impl Reading {
     /// Another session has allocated `xid` after the snapshot of the last page.
     pub(crate) fn fence(&mut self, xid: u64) {
         self.gaps.fence(xid);
+    }
+
+    /// Keeps `fence` for the next pages, unless an older one still covers some: a lower xid closes
+    /// gaps sooner.
+    pub(crate) fn fence_early(&mut self, fence: EarlyFence) {
+        if self.early_fence.through <= self.position {
+            self.early_fence = fence;
+        }
     }
 }
 

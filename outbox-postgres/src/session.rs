@@ -19,6 +19,7 @@ use uuid::Uuid;
 
 use crate::due_floor::DueFloor;
 use crate::error::{OrStoreError, damaged};
+use crate::gaps::EarlyFence;
 use crate::identity::Identity;
 use crate::page_rows::Interner;
 use crate::pool::{Lane, Loan, Watch};
@@ -127,6 +128,15 @@ impl PostgresSession {
             let began = Tick::now();
             member.routes_read(began, AllRoutes::read(connection, statements).await?);
         }
+        let mut reading = Reading::load(state.reading);
+        // Behind a pooler this is all one transaction, whose xid may be older than `last_seq`.
+        if !store.pooled() {
+            let xid: i64 = row.try_get(1).or_store("open the session")?;
+            reading.fence_early(EarlyFence {
+                through: state.last_seq,
+                xid: xid.cast_unsigned(),
+            });
+        }
         Ok(Self {
             store: store.clone(),
             connection: Loan::default(),
@@ -138,11 +148,12 @@ impl PostgresSession {
             member,
             counted: state.counted,
             others_count: None,
-            reading: Reading::load(state.reading),
+            reading,
             cursor: state.cursor,
             high_water: state.high_water,
             sequence: Sequence {
-                last: state.cursor,
+                // A reset below this would void the early fence, so it must end the session.
+                last: state.last_seq,
                 fresh: false,
             },
             resets,

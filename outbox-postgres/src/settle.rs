@@ -7,6 +7,7 @@ use sqlx::Row;
 
 use crate::charset::{Charset, truncated};
 use crate::error::{OrStoreError, damaged};
+use crate::gaps::EarlyFence;
 use crate::reading::Stored;
 use crate::recovery::went_back;
 use crate::session::{PostgresSession, write_ranges};
@@ -42,7 +43,9 @@ pub(crate) async fn settle(
     };
     session.reading.settled(xid);
     // Behind a pooler the xid is allocated here too: `BEGIN` and the checks before write nothing.
-    session.member.xid_allocated(began, xid);
+    let through = session.sequence.last;
+    let fence = EarlyFence { through, xid };
+    session.member.xid_allocated(began, fence);
     session.resets.settled();
     session.unrouted.retain(|(through, _)| *through > cursor);
     session.high_water = session.high_water.max(position);

@@ -35,6 +35,8 @@ pub(super) enum Fault {
     // The session.
     /// The fence is the `xmax` of the page's snapshot, not an xid taken later.
     FenceIsXmax,
+    /// An early fence covers seqs that were taken after its xid.
+    EarlyFenceCoversLaterSeqs,
     /// The lock table is read before the page instead of behind it.
     LocksBeforePage,
     /// Late rows go out behind newer ones.
@@ -50,7 +52,7 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    pub(super) const ALL: [Self; 18] = [
+    pub(super) const ALL: [Self; 19] = [
         Self::SeqBeforeXid,
         Self::RowsCarryTheSavepointsXid,
         Self::PreparedHoldNoLock,
@@ -63,6 +65,7 @@ impl Fault {
         Self::MarkersReadAll,
         Self::MarkersSkipGaps,
         Self::FenceIsXmax,
+        Self::EarlyFenceCoversLaterSeqs,
         Self::LocksBeforePage,
         Self::LateBehindNewer,
         Self::NotFlushed,

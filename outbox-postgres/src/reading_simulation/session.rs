@@ -12,7 +12,7 @@ use super::log::World;
 use super::promises::Broken;
 use super::server::Visible;
 use super::shared::{Shared, SharedLog};
-use crate::gaps::{GAPS_MAX, GAPS_STORED_MAX};
+use crate::gaps::{EarlyFence, GAPS_MAX, GAPS_STORED_MAX};
 use crate::reading::{Part, Reading, Stored};
 use crate::sharing::{Reader, Tick};
 use crate::snapshot::Snapshot;
@@ -371,9 +371,13 @@ impl Session {
         if world.has(Fault::LookForgotten) {
             stored.look = None;
         }
+        let mut through = world.server.last_value();
         let transaction = world.server.begin();
         let fence = world.server.take_xid(transaction);
         world.others_run();
+        if world.has(Fault::EarlyFenceCoversLaterSeqs) {
+            through = world.server.last_value();
+        }
         if world.random.one_in(self.habits.crashes) {
             world.server.end(transaction, false);
             return self.crash(world);
@@ -392,6 +396,10 @@ impl Session {
                 (true, Some(seen)) => seen.xmax,
                 _ => fence,
             });
+        self.reading.fence_early(EarlyFence {
+            through,
+            xid: fence,
+        });
     }
 
     /// Everybody else has ended: reads and settles until nothing is left to do.

@@ -9,6 +9,7 @@ use outbox_core::{Seq, TopicPattern};
 use super::cache::{Cache, Fetched, Lacking, Reader};
 use super::flights::{Boarding, Flights, Subject};
 use super::{Origin, Tick, lock};
+use crate::gaps::EarlyFence;
 use crate::reading::{Ask, Found};
 use crate::routes::{AllRoutes, Routes};
 
@@ -47,7 +48,7 @@ struct Presence {
 struct Latest {
     sequence: Stamped<Seq>,
     holders: Stamped<Arc<[u32]>>,
-    fence: Stamped<u64>,
+    fence: Stamped<EarlyFence>,
     routes: Stamped<Arc<AllRoutes>>,
 }
 
@@ -229,13 +230,13 @@ impl Member {
         lock(&self.group.latest).holders.set(began, holders);
     }
 
-    /// Returns an xid that was allocated after the session's last snapshot.
-    pub(crate) fn fence(&self) -> Option<u64> {
+    /// Returns a fence whose xid was allocated after the session's last snapshot.
+    pub(crate) fn fence(&self) -> Option<EarlyFence> {
         lock(&self.group.latest).fence.since(self.reader.horizon())
     }
 
-    pub(crate) fn xid_allocated(&self, began: Tick, xid: u64) {
-        lock(&self.group.latest).fence.set(began, xid);
+    pub(crate) fn xid_allocated(&self, began: Tick, fence: EarlyFence) {
+        lock(&self.group.latest).fence.set(began, fence);
     }
 
     /// Returns the routes of all destinations, as last read.

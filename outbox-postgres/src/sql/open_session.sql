@@ -3,4 +3,4 @@
 insert into {schema}.session as s (destination, token, epoch) values ($1, $2, $3)
     on conflict (destination) do update
        set token = $2, epoch = $3, started_at = pg_postmaster_start_time()
-    returning started_at
+    returning started_at, pg_current_xact_id()::text::int8
