@@ -40,6 +40,7 @@ statements! {
     RELAYS = "relays";
     LEASES = "leases";
     BACKLOG = "backlog";
+    BACKLOG_LARGE = "backlog_large";
     CLAIM = "claim";
     RELEASE = "release";
     RING = "ring";

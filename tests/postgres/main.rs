@@ -19,6 +19,7 @@ mod idle;
 mod incarnation;
 mod leases;
 mod managed;
+mod many_destinations;
 mod migrating;
 mod operating;
 mod partitions;

@@ -12,7 +12,9 @@ use sqlx::{PgConnection, Row};
 use super::{Desk, declare::last_seq, request::known};
 use crate::charset::storable_json;
 use crate::error::OrStoreError;
-use crate::sql::{ADMIN_RECONCILED, ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED, BACKLOG};
+use crate::sql::{
+    ADMIN_RECONCILED, ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED, BACKLOG, BACKLOG_LARGE,
+};
 
 const CONTEXT: &str = "read the status";
 
@@ -21,6 +23,13 @@ const ROWS_ASKED: i64 = 10_000;
 
 /// The same for a relay, which asks all the time: some milliseconds.
 const ROWS_MEASURED: i64 = 1_000;
+
+/// This many destinations with a large backlog get those rows each, and more divide them. A row costs
+/// about 3 µs, so a thousand full samples would keep a backend busy for half a minute.
+const FULL_SAMPLES: i64 = 20;
+
+/// A sample shrinks by at most this factor. A smaller one would say little about a rare topic.
+const SAMPLE_DIVISOR_MAX: i64 = 10;
 
 /// Backlog, age, rate and exceptions of each destination, and what no route covers.
 pub(super) async fn status(desk: &Desk<'_>) -> Result<Status, StoreError> {
@@ -91,6 +100,11 @@ async fn read_backlogs(
     tx: &mut PgConnection,
     rows_max: i64,
 ) -> Result<Vec<Backlog>, StoreError> {
+    let rows_min = rows_max / SAMPLE_DIVISOR_MAX;
+    let large = desk.query(BACKLOG_LARGE).bind(rows_min);
+    let large = large.fetch_one(&mut *tx).await.or_store(CONTEXT)?;
+    let large: i64 = large.try_get(0).or_store(CONTEXT)?;
+    let rows_max = (rows_max * FULL_SAMPLES / large.max(FULL_SAMPLES)).max(rows_min);
     let rows = desk.query(BACKLOG).bind(rows_max).fetch_all(tx).await;
     let rows = rows.or_store(CONTEXT)?;
     rows.iter()

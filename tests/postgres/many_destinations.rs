@@ -1,0 +1,96 @@
+//! What PostgreSQL does for one destination does not grow with the number of the others.
+
+use outbox_core::{Admin, PageLimit, Store};
+use outbox_postgres::{Outbox, PostgresOptions, PostgresStore};
+use outbox_tests::conformance::stage::{destination, keyed, lead, messages, through};
+use outbox_tests::postgres::{Meter, Server, ServerOptions, TestDb};
+
+use crate::stage::Stage;
+
+async fn declare(store: &PostgresStore, count: usize) {
+    let named = |n| destination(&format!("d{n}"), &["*"]);
+    let destinations: Vec<_> = (0..count).map(named).collect();
+    store.declare(&destinations).await.expect("declare");
+}
+
+/// Every settle, and every session that opens, reads its destination's progress.
+#[tokio::test]
+async fn progress_of_one_destination_is_read_without_that_of_the_others() {
+    let stage = Stage::new().await;
+    declare(&stage.store, 30).await;
+    let explain = "explain (analyze) select cursor from outbox.progress where destination = 'd7'";
+    let plan = sqlx::query_scalar(explain).fetch_all(stage.pool()).await;
+    let plan: Vec<String> = plan.expect("explain");
+    let scan = plan.iter().find(|line| line.contains(" on progress_0 "));
+    assert!(scan.expect("a scan").ends_with("loops=1)"), "{plan:#?}");
+}
+
+#[tokio::test]
+async fn backlog_samples_shrink_only_while_many_destinations_have_a_large_backlog() {
+    let stage = Stage::new().await;
+    declare(&stage.store, 40).await;
+    stage.enqueue(messages("t", 900)).await;
+    let exact = async || {
+        let backlogs = stage.store.backlogs().await.expect("backlogs");
+        let waiting = backlogs.iter().filter(|backlog| backlog.pending == 900);
+        waiting.map(|backlog| backlog.exact).collect::<Vec<_>>()
+    };
+    assert_eq!(exact().await, [false; 40]);
+    for n in 0..20 {
+        let mut session = lead(&stage.store, &format!("d{n}"), "first").await;
+        let page = session.page(PageLimit::default()).await.expect("page");
+        let settlement = through(page.through);
+        session.settle(&settlement).await.expect("settle");
+    }
+    assert_eq!(exact().await, [true; 20]);
+}
+
+/// Each page has more missing seqs than are looked up singly, and other transactions end between
+/// the pages. As ordinary gaps, they would make each page read the previous range again.
+#[tokio::test]
+async fn rollbacks_in_a_backlog_cost_no_further_statement() {
+    let server = Server::start(ServerOptions::default()).await;
+    let server = server.expect("a server on which nothing holds xmin back");
+    let mut statements = Vec::new();
+    for rolled_back in [0, 300] {
+        let database = TestDb::on(&server).await;
+        let database = database.expect("a database");
+        let meter = Meter::before(database.url(), "key").await.expect("a meter");
+        let options = PostgresOptions {
+            url: meter.url().to_owned(),
+            ..PostgresOptions::default()
+        };
+        let store = PostgresStore::connect(options).await.expect("connect");
+        store.migrate().await.expect("migrate");
+        declare(&store, 1).await;
+        let enqueue = async |count| {
+            let mut tx = database.pool().begin().await.expect("begin");
+            let outbox = Outbox::default();
+            let enqueued = outbox.enqueue_all(&mut tx, keyed("t", "key", count)).await;
+            enqueued.expect("enqueue");
+            tx
+        };
+        for _ in 0..5 {
+            enqueue(rolled_back)
+                .await
+                .rollback()
+                .await
+                .expect("rollback");
+            enqueue(1).await.commit().await.expect("commit");
+        }
+        let mut session = lead(&store, "d0", "first").await;
+        let limit = PageLimit {
+            rows: 1,
+            ..PageLimit::default()
+        };
+        let before = meter.statements();
+        for _ in 0..5 {
+            let page = session.page(limit).await.expect("page");
+            assert_eq!(page.messages.len(), 1);
+            let settlement = through(page.through);
+            session.settle(&settlement).await.expect("settle");
+        }
+        statements.push(meter.statements() - before);
+    }
+    assert!(statements[1] <= statements[0], "{statements:?}");
+}
