@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use outbox_core::{AlertKind, Class, Lease, LeaseRow, Store, StoreError};
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use crate::engine::{Context, Ended, Engine, bounded_by};
 use crate::health::Led;
@@ -34,6 +34,28 @@ pub(crate) enum LeadEnd {
     NeedsPerson,
 }
 
+/// The claims that one heartbeat has started. Each holds a clone until it has ended.
+#[derive(Clone)]
+pub(crate) struct Claims {
+    all: watch::Sender<()>,
+    own: watch::Receiver<()>,
+    deadline: Instant,
+}
+
+impl Claims {
+    pub(crate) fn begin() -> Self {
+        let (all, own) = watch::channel(());
+        let deadline = Instant::now() + limits::CLAIMS_WAIT_MAX;
+        Self { all, own, deadline }
+    }
+
+    /// Ends this claim, and waits for the others.
+    async fn end(self) {
+        drop(self.own);
+        timeout_at(self.deadline, self.all.closed()).await.ok();
+    }
+}
+
 /// Everything a lead needs.
 pub(crate) struct Leader {
     pub store: Arc<dyn Store>,
@@ -47,7 +69,7 @@ pub(crate) struct Leader {
 
 impl Leader {
     /// Claims the lease as it was `seen`, leads, and gives it back.
-    pub(crate) async fn lead(mut self, seen: LeaseRow) -> LeadEnd {
+    pub(crate) async fn lead(mut self, seen: LeaseRow, claims: Claims) -> LeadEnd {
         let lease = match self.claim(&seen).await {
             Ok(lease) => lease,
             Err(end) => return end,
@@ -56,6 +78,14 @@ impl Leader {
         let (name, epoch) = (&lease.destination, lease.epoch);
         tracing::info!(destination = %name, epoch, "leading");
         self.context.meters.leading.set(1.0);
+        // Sessions that open together share their checks and rows. One that opens later reads the
+        // whole backlog again. All arms are cancel-safe, and `sessions` checks the last two again.
+        tokio::select! {
+            biased;
+            () = claims.end() => {}
+            () = self.context.stop.cancelled() => {}
+            () = self.context.deadline.over() => {}
+        }
         let end = loop {
             let end = self.sessions(&lease).await;
             let newest = self.newest.borrow().clone();

@@ -164,6 +164,10 @@ pub const STORE_CALLS_AT_ONCE: usize = 128;
 /// Claims and releases in progress. A heartbeat waits for all of them.
 pub const LEASE_CALLS_AT_ONCE: usize = 4;
 
+/// How long a new leader waits for the claims that began with its own. It can delay a takeover of
+/// many destinations by that much.
+pub const CLAIMS_WAIT_MAX: Duration = Duration::from_secs(5);
+
 /// The pause between two surveys is at least this many times what the last one took.
 pub const SURVEY_PAUSE_FACTOR: u32 = 20;
 

@@ -25,7 +25,7 @@ use crate::engine::{Commons, Context, Lead, Progress, bounded_by};
 use crate::error::RelayError;
 use crate::health::{Health, Watched};
 use crate::http::HttpServer;
-use crate::lead::{LeadEnd, Leader, TOLD_BY_LEADS};
+use crate::lead::{Claims, LeadEnd, Leader, TOLD_BY_LEADS};
 use crate::lease::Deadline;
 use crate::limits;
 use crate::maintenance::Housekeeper;
@@ -476,12 +476,13 @@ impl<'a> Supervisor<'a> {
                 led.stop.cancel();
             }
         }
+        let claims = Claims::begin();
         for seen in plan.take {
-            self.take(seen, sent);
+            self.take(seen, sent, claims.clone());
         }
     }
 
-    fn take(&mut self, seen: LeaseRow, sent: Duration) {
+    fn take(&mut self, seen: LeaseRow, sent: Duration, claims: Claims) {
         let options = &self.relay.options;
         let name = seen.destination.clone();
         let Some(broker) = self.brokers.get(&name) else {
@@ -524,7 +525,7 @@ impl<'a> Supervisor<'a> {
             epoch: led.epoch.clone(),
         };
         let span = tracing::info_span!("lead", destination = %name);
-        let task = self.leads.spawn(leader.lead(seen).instrument(span));
+        let task = self.leads.spawn(leader.lead(seen, claims).instrument(span));
         self.names.insert(task.id(), name.clone());
         self.led.insert(name, led);
     }

@@ -54,6 +54,22 @@ async fn a_hundred_destinations_poll_as_often_as_one() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn no_destination_reads_before_all_are_claimed() {
+    let bed = bed(100);
+    bed.store.tables().claim_time = Duration::from_millis(50);
+    for destination in 0..100 {
+        enqueue(&bed, destination);
+    }
+    let relay = bed.start("a");
+    let sent = || bed.broker.seqs().len();
+    bed.until("one is sent", || sent() > 0).await;
+    let claimed = bed.store.owners().values().flatten().count();
+    assert_eq!(claimed, 100);
+    bed.until("all are sent", || sent() == 100).await;
+    relay.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn one_poll_wakes_every_destination() {
     let bed = bed(100);
     let options = bed.options("a");

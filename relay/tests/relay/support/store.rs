@@ -71,6 +71,8 @@ pub struct Tables {
     pub silent_polls: u32,
     /// How long a page takes.
     pub page_time: Duration,
+    /// How long a claim takes.
+    pub claim_time: Duration,
     /// Every round of maintenance fails.
     pub maintenance_fails: bool,
     /// Every call fails.
@@ -375,6 +377,10 @@ impl Store for MemoryStore {
     }
 
     async fn claim(&self, seen: &LeaseRow, instance: &str) -> Result<Option<Lease>, StoreError> {
+        let time = self.tables().claim_time;
+        if !time.is_zero() {
+            tokio::time::sleep(time).await;
+        }
         let mut tables = self.tables();
         let rows = tables
             .destinations
