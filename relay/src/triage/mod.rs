@@ -27,6 +27,10 @@ use isolation::{Disconnect, Isolation};
 use topics::Topics;
 use window::Window;
 
+/// A page gets further probes only if its first ones failed within this time. A target that is slow
+/// to fail would otherwise delay every later page.
+const QUICK_PROBES: Duration = Duration::from_millis(100);
+
 /// A [`Broker`] that applies the relay's failure policy to an adapter.
 ///
 /// A [`crate::Relay`] wraps each broker in one. Use it directly to test an adapter without a store.
@@ -133,24 +137,48 @@ impl Triage {
             outcomes: vec![Outcome::Untried; batch.messages.len()],
             stopped: None,
         };
-        if !picked.is_empty() {
-            let part = Batch {
-                messages: picked.iter().map(|n| batch.messages[*n].clone()).collect(),
-                fence: batch.fence.clone(),
-                ..*batch
+        let began = Instant::now();
+        self.publish_picked(batch, &picked, lane, &mut answer).await;
+        let is_quick = began.elapsed() < QUICK_PROBES;
+        if lane == Lane::Pages && is_quick && answer.stopped.is_none() {
+            let probes = {
+                let state = self.state();
+                let now = Instant::now();
+                let mut probes = state.topics.earned_probes(batch, &answer.outcomes, now);
+                state.isolation.narrow(batch, &mut probes);
+                state.window.cut(&batch.messages, &mut probes);
+                probes
             };
-            let answered = self.publish_part(&part, lane, false).await;
-            answer.stopped = answered.stopped;
-            for (n, outcome) in picked.iter().zip(answered.outcomes) {
-                answer.outcomes[*n] = outcome;
-            }
+            self.publish_picked(batch, &probes, lane, &mut answer).await;
         }
         if answer.stopped.is_none() {
-            self.state()
-                .topics
-                .hold_rest(batch, lane, &mut answer.outcomes);
+            let topics = &mut self.state().topics;
+            topics.hold_rest(batch, lane, &mut answer.outcomes, Instant::now());
         }
         answer
+    }
+
+    /// Publishes the messages of `batch` at the indexes `picked`, and adds the result to `answer`.
+    async fn publish_picked(
+        &self,
+        batch: &Batch,
+        picked: &[usize],
+        lane: Lane,
+        answer: &mut Answer,
+    ) {
+        if picked.is_empty() {
+            return;
+        }
+        let part = Batch {
+            messages: picked.iter().map(|n| batch.messages[*n].clone()).collect(),
+            fence: batch.fence.clone(),
+            ..*batch
+        };
+        let answered = self.publish_part(&part, lane, false).await;
+        answer.stopped = answered.stopped;
+        for (n, outcome) in picked.iter().zip(answered.outcomes) {
+            answer.outcomes[*n] = outcome;
+        }
     }
 
     /// Publishes `part`, and classifies its failures.

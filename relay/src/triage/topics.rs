@@ -19,8 +19,8 @@ use crate::limits;
 /// reach the first good one after it, and an outage still gets few requests.
 const HELD_PER_PROBE: usize = 100;
 
-/// Most probes that can be saved up in that way.
-const EARNED_PROBES_MAX: usize = 32;
+/// Most probes that can be saved up in that way. An outage gets that many requests at once.
+const EARNED_PROBES_MAX: usize = 512;
 
 /// The topics of one destination that have suspects.
 #[derive(Debug, Default)]
@@ -46,6 +46,8 @@ struct Topic {
     /// When a suspect last failed again. Suspects have their own probes, so that retries of bad
     /// messages cannot starve new ones.
     suspect_failed: Option<Instant>,
+    /// When a message last passed.
+    passed: Option<Instant>,
 }
 
 impl Topics {
@@ -58,7 +60,7 @@ impl Topics {
         }
         let topic_of = |n: usize| &*batch.messages[n].topic;
         let mut candidates: HashMap<&str, Vec<usize>> = HashMap::new();
-        for n in heads(batch).filter(|n| self.holds(topic_of(*n), lane)) {
+        for n in heads(batch).filter(|n| self.holds(topic_of(*n), lane, now)) {
             candidates.entry(topic_of(n)).or_default().push(n);
         }
         let probes: HashSet<usize> = candidates
@@ -69,14 +71,50 @@ impl Topics {
             .collect()
     }
 
+    /// Returns the indexes of the earned probes of a page whose first probes have failed, in order.
+    ///
+    /// They are the newest untried messages. Late ones get none, so a large transaction of bad
+    /// messages saves its probes for its end, where it is mixed with the messages of other writers.
+    pub(super) fn earned_probes(
+        &self,
+        batch: &Batch,
+        outcomes: &[Outcome],
+        now: Instant,
+    ) -> Vec<usize> {
+        let mut left: HashMap<&str, usize> = (self.topics.iter())
+            .filter(|(_, topic)| topic.holds(Lane::Pages, now))
+            .map(|(name, topic)| (&**name, topic.spare_probes()))
+            .collect();
+        if left.is_empty() {
+            return Vec::new();
+        }
+        let is_candidate = |n: &usize| outcomes[*n] == Outcome::Untried && !batch.messages[*n].late;
+        let candidates: Vec<usize> = heads(batch).filter(is_candidate).collect();
+        let mut probes = Vec::new();
+        for n in candidates.into_iter().rev() {
+            if let Some(left @ 1..) = left.get_mut(&*batch.messages[n].topic) {
+                *left -= 1;
+                probes.push(n);
+            }
+        }
+        probes.reverse();
+        probes
+    }
+
     /// Holds the untried messages of topics whose breaker is open.
-    pub(super) fn hold_rest(&mut self, batch: &Batch, lane: Lane, outcomes: &mut [Outcome]) {
+    pub(super) fn hold_rest(
+        &mut self,
+        batch: &Batch,
+        lane: Lane,
+        outcomes: &mut [Outcome],
+        now: Instant,
+    ) {
         if self.topics.is_empty() {
             return;
         }
         for n in heads(batch) {
             if let Some(topic) = self.topics.get_mut(&batch.messages[n].topic)
-                && topic.holds(lane)
+                && topic.holds(lane, now)
                 && outcomes[n] == Outcome::Untried
             {
                 let held = topic.page_held + usize::from(lane == Lane::Pages);
@@ -133,8 +171,10 @@ impl Topics {
         self.rejecting_since
     }
 
-    fn holds(&self, name: &str, lane: Lane) -> bool {
-        self.topics.get(name).is_some_and(|topic| topic.holds(lane))
+    fn holds(&self, name: &str, lane: Lane, now: Instant) -> bool {
+        self.topics
+            .get(name)
+            .is_some_and(|topic| topic.holds(lane, now))
     }
 
     fn prune(&mut self, now: Instant) {
@@ -150,9 +190,18 @@ impl Topics {
 
 impl Topic {
     /// Returns whether the breaker is open for `lane`.
-    fn holds(&self, lane: Lane) -> bool {
-        self.evidence.down_since().is_some()
-            && (lane != Lane::Pages || self.page_failures >= limits::BREAKER_FAILURES)
+    ///
+    /// Failing retries do not open it for turns while other messages pass. A good message that was
+    /// held then would wait for all those retries again.
+    fn holds(&self, lane: Lane, now: Instant) -> bool {
+        let pages_fail = self.page_failures >= limits::BREAKER_FAILURES;
+        let none_passes = (self.passed).is_none_or(|at| now - at >= limits::PROBE_INTERVAL);
+        self.evidence.down_since().is_some() && (pages_fail || lane != Lane::Pages && none_passes)
+    }
+
+    /// Returns the earned probes, without those that the next page begins with.
+    fn spare_probes(&self) -> usize {
+        (self.page_held / HELD_PER_PROBE).saturating_sub(limits::PROBES)
     }
 
     /// Picks probes: the newest untried messages, which are the farthest from a run of bad ones,
@@ -199,10 +248,10 @@ impl Topic {
             matching.copied().collect()
         };
         let (sent, failed) = (with(is_sent), with(is_unexplained));
-        let before = self.evidence.passes();
+        let (before, were_probes) = (self.evidence.passes(), self.holds(Lane::Pages, now));
         for n in &sent {
             self.evidence.passed(&batch.messages[*n]);
-            self.page_failures = 0;
+            (self.page_failures, self.passed) = (0, Some(now));
         }
         let last_sent = sent.last().copied();
         let trailing = &failed[failed.partition_point(|n| Some(*n) < last_sent)..];
@@ -231,6 +280,10 @@ impl Topic {
                 }
             }
             self.evidence.failed(message, baseline, now);
+        }
+        if were_probes && !sent.is_empty() {
+            // One pass closes the breaker, however many probes have failed beside it.
+            self.page_failures = 0;
         }
         for n in failed {
             let message = &batch.messages[n];
