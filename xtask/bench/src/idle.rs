@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use outbox_core::Start;
 use serde_json::{Value, json};
 use sqlx::Connection;
@@ -10,7 +9,7 @@ use sqlx::postgres::PgConnection;
 use tokio_util::sync::CancellationToken;
 
 use crate::Run;
-use crate::probe::{cpu_seconds, parent, with_children};
+use crate::probe::{cpu_seconds, with_children};
 use crate::rig::{Rig, Running};
 use crate::stats::round;
 
@@ -118,16 +117,10 @@ async fn reading(rig: &Rig) -> anyhow::Result<Reading> {
         .await?;
     Ok(Reading {
         at: Instant::now(),
-        postgres: cpu_seconds(&with_children(postmaster(rig).await?)),
+        postgres: cpu_seconds(&with_children(rig.postmaster().await?)),
         own: cpu_seconds(&[std::process::id()]),
         transactions,
     })
-}
-
-/// The server's first process: the parent of any backend.
-async fn postmaster(rig: &Rig) -> anyhow::Result<u32> {
-    let backend = rig.number("select pg_backend_pid()::bigint").await?;
-    parent(u32::try_from(backend)?).context("the server runs as a process of this machine")
 }
 
 /// Attaches partitions far ahead, as a long retention would leave them behind.

@@ -56,6 +56,12 @@ impl RelayProcess {
         Ok(query.fetch_one(&rig.pool).await?)
     }
 
+    /// Returns its process id.
+    pub fn pid(&self) -> Result<u32> {
+        let pid = self.server.pid();
+        pid.with_context(|| format!("the relay has exited:\n{}", self.log_tail()))
+    }
+
     /// Returns its peak resident memory.
     pub fn peak_mib(&self) -> Result<f64> {
         let peak = self.server.pid().and_then(|pid| memory_mib(pid, "VmHWM"));

@@ -183,6 +183,13 @@ impl Rig {
         Ok(sqlx::query_scalar(sql).fetch_one(&self.pool).await?)
     }
 
+    /// Returns the server's first process: the parent of any backend.
+    pub async fn postmaster(&self) -> anyhow::Result<u32> {
+        let backend = self.number("select pg_backend_pid()::bigint").await?;
+        crate::probe::parent(u32::try_from(backend)?)
+            .context("the server runs as a process of this machine")
+    }
+
     /// Removes the logs of relays that were stopped: of a long run they would fill the disk.
     pub fn forget_logs(&self) -> anyhow::Result<()> {
         for entry in std::fs::read_dir(self.dir.path())? {
