@@ -7,6 +7,11 @@
 //! | Operation | Rule |
 //! |---|---|
 //! | Match a message to a destination | [`Route`] |
+//! | Read a page | [`PageFill`], [`MessageRow`] |
+//! | Open a session | [`blocked_keys`] |
+//! | Settle | [`error_text`], [`is_attempt`] |
+//! | Show a message | [`message_status`] |
+//! | Doctor | [`dead_finding`], [`unrouted_finding`], [`destinations_finding`] |
 //! | Any call that names a destination | [`check_exists`] |
 //! | Declare | [`check_destination`], [`Declaration`] |
 //! | Rename, remove | [`check_rename`], [`check_not_led`] |
@@ -16,15 +21,23 @@
 //! | Import | [`import_position`], [`import_conflict`] |
 
 mod declare;
+mod delivery;
 mod destination;
 mod exceptions;
+mod findings;
 mod import;
+mod message;
+mod page;
 mod request;
 mod route;
 
 pub use declare::{Declaration, check_destination};
+pub use delivery::{blocked_keys, error_text, is_attempt, message_status};
 pub use destination::{check_exists, check_log, check_not_led, check_rename};
 pub use exceptions::{exception_limit, exception_page};
+pub use findings::{dead_finding, destinations_finding, finding, unrouted_finding};
 pub use import::{import_conflict, import_position};
+pub use message::{DEFAULT_CONTENT_TYPE, Interner, MessageRow};
+pub use page::PageFill;
 pub use request::{RequestPlan, selected};
 pub use route::Route;

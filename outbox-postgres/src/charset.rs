@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-use outbox_core::limits::ERROR_TEXT_BYTES_MAX;
+use outbox_core::store_rules::error_text;
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
@@ -70,7 +70,7 @@ impl Charset {
 
     /// Like [`Self::text`], and truncated to the limit for error texts.
     pub(crate) fn error(&self, text: &str) -> String {
-        truncated(&self.text(truncated(text))).to_owned()
+        error_text(&self.text(error_text(text))).to_owned()
     }
 
     fn json(&self, value: &Value) -> Value {
@@ -103,11 +103,6 @@ pub(crate) async fn storable_json(
     Ok(charset.json(&value))
 }
 
-/// Returns the first [`ERROR_TEXT_BYTES_MAX`] bytes of `text`, in whole characters.
-pub(crate) fn truncated(text: &str) -> &str {
-    &text[..text.floor_char_boundary(ERROR_TEXT_BYTES_MAX)]
-}
-
 fn without_nul(character: char) -> char {
     match character {
         '\0' => char::REPLACEMENT_CHARACTER,
@@ -125,6 +120,8 @@ fn hex(character: char) -> String {
 
 #[cfg(test)]
 mod tests {
+    use outbox_core::limits::ERROR_TEXT_BYTES_MAX;
+
     use super::*;
 
     #[test]
@@ -139,8 +136,8 @@ mod tests {
     #[test]
     fn an_error_text_is_cut_at_a_character() {
         let long = "é".repeat(ERROR_TEXT_BYTES_MAX);
-        assert_eq!(truncated(&long).len(), ERROR_TEXT_BYTES_MAX);
+        assert_eq!(error_text(&long).len(), ERROR_TEXT_BYTES_MAX);
         let odd = format!("x{long}");
-        assert_eq!(truncated(&odd).len(), ERROR_TEXT_BYTES_MAX - 1);
+        assert_eq!(error_text(&odd).len(), ERROR_TEXT_BYTES_MAX - 1);
     }
 }

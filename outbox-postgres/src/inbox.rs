@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use outbox_core::store_rules::error_text;
 use outbox_core::{ConsumerReport, Inbox, InboxError, Record};
 use outbox_migrations::{POSTGRES_INBOX, POSTGRES_INBOX_LOCKS, in_schema, quote_literal};
 use sqlx::postgres::{PgArguments, PgPool, Postgres};
@@ -16,7 +17,7 @@ use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Executor, PgConnection, Row, SqlSafeStr, SqlStr, Transaction};
 use uuid::Uuid;
 
-use crate::charset::{Charset, truncated};
+use crate::charset::Charset;
 use crate::inbox_pool::{self, OwnTx};
 use crate::lock_wait::{LockWait, is_lock_timeout};
 use crate::pool::Pool;
@@ -351,7 +352,7 @@ impl Inbox for PostgresInbox {
         attempts: u32,
         error: &str,
     ) -> Result<(), InboxError> {
-        let mut texts = vec![truncated(error), &record.partition.topic];
+        let mut texts = vec![error_text(error), &record.partition.topic];
         texts.extend(record.content_type.as_deref());
         for (name, value) in &record.headers {
             texts.extend([name.as_str(), value.as_str()]);

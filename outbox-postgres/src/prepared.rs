@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use async_trait::async_trait;
+use outbox_core::store_rules::error_text;
 use outbox_core::{
     Preparation, Prepare, PreparedStore, PutOff, Question, StoreError, Undecided, Verdict,
 };
@@ -14,7 +15,7 @@ use sqlx::{Postgres, Row};
 use uuid::Uuid;
 
 use crate::PostgresStore;
-use crate::charset::{storable, truncated};
+use crate::charset::storable;
 use crate::error::{OrStoreError, damaged, store_error};
 use crate::role::{RELAY, Takes};
 use crate::sql::{PREPARE, PREPARED_CLAIM, PREPARED_DECIDE, PREPARED_PUT_OFF, PREPARED_UNDECIDED};
@@ -86,7 +87,7 @@ impl PreparedStore for PostgresStore {
     async fn put_off(&self, id: Uuid, put_off: &PutOff) -> Result<(), StoreError> {
         const CONTEXT: &str = "record a check URL's response";
         let mut tx = self.desk().begin_anywhere().await?;
-        let answer = storable(&mut tx, truncated(&put_off.answer)).await;
+        let answer = storable(&mut tx, error_text(&put_off.answer)).await;
         let answer = answer.or_store(CONTEXT)?;
         tx.commit().await.or_store(CONTEXT)?;
         let query = self

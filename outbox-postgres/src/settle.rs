@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use outbox_core::store_rules::error_text;
 use outbox_core::{Exception, Seq, Settlement, StoreError, Unrouted};
 use sqlx::Row;
 
-use crate::charset::{Charset, truncated};
+use crate::charset::Charset;
 use crate::error::{OrStoreError, damaged};
 use crate::gaps::EarlyFence;
 use crate::reading::Stored;
@@ -225,7 +226,7 @@ impl<'a> Upserts<'a> {
             .push(exception.attempts.min(i32::MAX as u32).cast_signed());
         self.next_attempts.push(exception.next_attempt);
         self.errors
-            .push(exception.last_error.as_deref().map(truncated));
+            .push(exception.last_error.as_deref().map(error_text));
         self.redeliveries
             .push(exception.redelivery.min(i32::MAX as u32).cast_signed());
         self.block.push(exception.blocks_key);

@@ -1,6 +1,7 @@
 //! What is known to hurt, looked for.
 
-use outbox_core::{Finding, Seq, Served, Severity, StoreError, delivery_findings};
+use outbox_core::store_rules::{dead_finding, destinations_finding, finding, unrouted_finding};
+use outbox_core::{Finding, Seq, Severity, StoreError, delivery_findings};
 use sqlx::SqliteConnection;
 
 use crate::admin::operate::served;
@@ -48,25 +49,15 @@ pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreEr
         sequence(&mut tx, handed_out).await?,
         wal(wal_bytes(store)),
         orphans(count(&mut tx, ORPHANS).await?),
-        dead(count(&mut tx, DEAD).await?),
-        unrouted(count(&mut tx, UNROUTED).await?),
-        destinations(&served(&mut tx).await?),
+        dead_finding(count(&mut tx, DEAD).await?),
+        unrouted_finding(count(&mut tx, UNROUTED).await?),
+        destinations_finding(&served(&mut tx).await?),
     ];
     findings.extend(delivery_findings(&status::status(&mut tx).await?));
     Ok(findings)
 }
 
-fn finding(check: &str, text: &str, bad: Option<(Severity, String)>) -> Finding {
-    let (severity, cure) = bad.unwrap_or((Severity::Ok, String::new()));
-    Finding {
-        severity,
-        check: check.to_owned(),
-        text: text.to_owned(),
-        cure,
-    }
-}
-
-async fn count(tx: &mut SqliteConnection, sql: &'static str) -> Result<i64, StoreError> {
+async fn count(tx: &mut SqliteConnection, sql: &'static str) -> Result<u64, StoreError> {
     let row = sqlx::query(sql).fetch_one(tx).await;
     get(&row.map_err(|e| failed(CONTEXT, e))?, 0)
 }
@@ -118,7 +109,7 @@ fn wal(bytes: u64) -> Finding {
     finding("wal_size", &text, bad)
 }
 
-fn orphans(count: i64) -> Finding {
+fn orphans(count: u64) -> Finding {
     let text = format!("{count} delivery records refer to missing messages");
     let bad = (count > 0).then(|| {
         let cure = "restore the messages from a backup, or delete the records: DELETE FROM \
@@ -126,47 +117,4 @@ fn orphans(count: i64) -> Finding {
         (Severity::Error, cure.to_owned())
     });
     finding("orphans", &text, bad)
-}
-
-fn dead(count: i64) -> Finding {
-    let text = format!("{count} messages are dead");
-    let bad = (count > 0).then(|| {
-        let cure = "run `outbox dead list`, then resend or discard them";
-        (Severity::Warning, cure.to_owned())
-    });
-    finding("dead", &text, bad)
-}
-
-fn unrouted(count: i64) -> Finding {
-    let text = format!("{count} messages matched no destination");
-    let bad = (count > 0).then(|| {
-        let cure = "run `outbox status` to see their topics. Add a matching pattern to a \
-             destination, or correct the topic in the code that enqueues it";
-        (Severity::Warning, cure.to_owned())
-    });
-    finding("unrouted", &text, bad)
-}
-
-/// Relays hand a destination over within seconds.
-const IDLE_SECONDS_MAX: f64 = 60.0;
-
-/// One that nobody serves: its messages wait, and retention keeps everything for it.
-fn destinations(all: &[Served]) -> Finding {
-    let idle = |d: &&Served| !d.paused && d.idle_seconds.is_some_and(|s| s > IDLE_SECONDS_MAX);
-    let Some(one) = all.iter().find(idle) else {
-        let text = format!("{} destinations, all served or paused", all.len());
-        return finding("destinations", &text, None);
-    };
-    let name = &one.name;
-    let minutes = one.idle_seconds.unwrap_or_default() / 60.0;
-    let text = format!(
-        "no relay has served destination {name:?} for {minutes:.0} min: no running relay has it \
-         in its configuration. Its messages are waiting, and retention cannot delete them"
-    );
-    let cure = format!(
-        "start a relay with {name:?} in its configuration. If it has a new name there, run \
-         `outbox destination rename {name} NEW`. If it is no longer needed, run `outbox \
-         destination remove {name}`"
-    );
-    finding("destinations", &text, Some((Severity::Warning, cure)))
 }

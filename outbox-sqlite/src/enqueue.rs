@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
+use outbox_core::store_rules::DEFAULT_CONTENT_TYPE;
 use outbox_core::{Headers, Message, StoreError, TraceContext};
 use sqlx::sqlite::SqliteArguments;
 use sqlx::{Sqlite, SqliteConnection};
@@ -9,7 +10,7 @@ use uuid::Uuid;
 
 use crate::error::{failed, is_busy, other};
 use crate::limits::INSERT_ROWS;
-use crate::row::{USUAL_CONTENT_TYPE, now, to_micros};
+use crate::row::{now, to_micros};
 use crate::transaction::{TransactionCheck, not_a_writer};
 
 /// Columns of one insert, and its parameters.
@@ -135,7 +136,7 @@ fn bind(query: Query, message: &Message, created_at: i64) -> Result<Query, Store
         .bind(message.id.as_bytes().to_vec())
         .bind(message.topic.clone())
         .bind(message.key.clone())
-        .bind((content_type != USUAL_CONTENT_TYPE).then(|| content_type.to_owned()))
+        .bind((content_type != DEFAULT_CONTENT_TYPE).then(|| content_type.to_owned()))
         .bind(headers)
         .bind(created_at)
         .bind(message.deliver_after.map(to_micros))

@@ -40,7 +40,6 @@ mod witness;
 
 mod store;
 
-mod filling;
 mod opening;
 mod parking;
 mod recovery;

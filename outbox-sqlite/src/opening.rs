@@ -1,7 +1,6 @@
 //! What a session starts from.
 
-use std::collections::BTreeMap;
-
+use outbox_core::store_rules::blocked_keys;
 use outbox_core::{BlockedKey, Destination, KeyRef, Lease, Opened, Seq, StoreError};
 use sqlx::SqliteConnection;
 
@@ -120,23 +119,15 @@ async fn keys(tx: &mut SqliteConnection, destination: &str) -> Result<Vec<Blocke
         .bind(destination.to_owned())
         .fetch_all(tx)
         .await;
-    let mut keys: BTreeMap<KeyRef, BlockedKey> = BTreeMap::new();
-    let bare = |key: KeyRef| BlockedKey {
-        key,
-        blockers: 0,
-        parked: 0,
-        marker: None,
-    };
+    let (mut records, mut marked) = (Vec::new(), Vec::new());
     for row in rows.map_err(|e| failed(CONTEXT, e))? {
         let key = key_ref(get(&row, 0)?, get(&row, 1)?);
-        let found = keys.entry(key.clone()).or_insert_with(|| bare(key));
-        (found.blockers, found.parked) = (get(&row, 2)?, get(&row, 3)?);
+        records.push((key, get(&row, 2)?, get(&row, 3)?));
     }
     for row in markers.map_err(|e| failed(CONTEXT, e))? {
-        let key = key_ref(get(&row, 0)?, get(&row, 1)?);
-        keys.entry(key.clone()).or_insert_with(|| bare(key)).marker = Some(get(&row, 2)?);
+        marked.push((key_ref(get(&row, 0)?, get(&row, 1)?), get(&row, 2)?));
     }
-    Ok(keys.into_values().collect())
+    Ok(blocked_keys(records, marked))
 }
 
 fn key_ref(topic: &str, key: &str) -> KeyRef {

@@ -1,13 +1,13 @@
 //! Parked messages: those with a row each, and the followers behind a marker.
 
 use futures_util::TryStreamExt;
+use outbox_core::store_rules::{Interner, PageFill};
 use outbox_core::{KeyRef, PageLimit, Parked, Seq, StoreError};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use crate::error::failed;
-use crate::filling::Filling;
 use crate::limits::MARKER_SCAN_SEQS;
-use crate::row::{Strings, delivery_columns, get, message_columns, pending, with_row};
+use crate::row::{delivery_columns, get, message_columns, pending, with_row};
 
 /// The followers of a key from a seq on that have no row of their own.
 fn followers_sql(covered: &str) -> AssertSqlSafe<String> {
@@ -40,14 +40,14 @@ pub(crate) async fn parked_rows(
     destination: &str,
     key: &KeyRef,
     limit: PageLimit,
-    strings: &mut Strings,
+    strings: &mut Interner,
 ) -> Result<Parked, StoreError> {
-    let (mut parked, mut filling) = (Parked::default(), Filling::new(limit));
+    let (mut parked, mut filling) = (Parked::default(), PageFill::new(limit));
     let mut rows = sqlx::query(PARKED)
         .bind(destination.to_owned())
         .bind(key.topic.to_string())
         .bind(key.key.to_string())
-        .bind(filling.ask())
+        .bind(filling.rows_to_read())
         .fetch(tx);
     while let Some(row) = rows
         .try_next()
@@ -95,7 +95,7 @@ pub(crate) async fn followers(
     tx: &mut SqliteConnection,
     behind: Behind<'_>,
     limit: PageLimit,
-    strings: &mut Strings,
+    strings: &mut Interner,
 ) -> Result<Parked, StoreError> {
     let end = behind
         .to
@@ -105,14 +105,14 @@ pub(crate) async fn followers(
         more: end < behind.to,
         ..Parked::default()
     };
-    let mut filling = Filling::new(limit);
+    let mut filling = PageFill::new(limit);
     let mut rows = sqlx::query(followers_sql(behind.covered))
         .bind(behind.destination.to_owned())
         .bind(behind.from)
         .bind(end)
         .bind(behind.key.topic.to_string())
         .bind(behind.key.key.to_string())
-        .bind(filling.ask())
+        .bind(filling.rows_to_read())
         .fetch(tx);
     while let Some(row) = rows
         .try_next()

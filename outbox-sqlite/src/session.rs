@@ -3,6 +3,7 @@
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use futures_util::TryStreamExt;
+use outbox_core::store_rules::{Interner, PageFill};
 use outbox_core::{
     Due, KeyRef, Lease, Opened, Page, PageLimit, Parked, Request, Seq, Session, Settlement,
     StoreError, Waiting,
@@ -12,15 +13,13 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 use crate::admin::{edit, migrate};
 use crate::connect::options;
 use crate::error::failed;
-use crate::filling::Filling;
 use crate::opening::load;
 use crate::parking::{Behind, followers, marker, parked_rows};
 use crate::recovery::{Anchor, recover};
 use crate::requested::requests;
 use crate::routes::Routes;
 use crate::row::{
-    DELIVERY, Strings, delivery_columns, from_micros, get, message_columns, pending, to_micros,
-    with_row,
+    DELIVERY, delivery_columns, from_micros, get, message_columns, pending, to_micros, with_row,
 };
 use crate::settle;
 use crate::store::SqliteStore;
@@ -39,7 +38,7 @@ pub(crate) struct SqliteSession {
     settled: Seq,
     routes: Routes,
     uncovered: Uncovered,
-    strings: Strings,
+    strings: Interner,
 }
 
 impl SqliteSession {
@@ -69,7 +68,7 @@ impl SqliteSession {
             uncovered: Uncovered::behind(opened.cursor),
             opened,
             routes,
-            strings: Strings::default(),
+            strings: Interner::default(),
         })
     }
 }
@@ -127,10 +126,10 @@ impl Session for SqliteSession {
             through: self.read_to,
             ..Page::default()
         };
-        let mut filling = Filling::new(limit);
+        let mut filling = PageFill::new(limit);
         let mut rows = sqlx::query(page_sql(&self.routes.condition(destination)))
             .bind(self.read_to)
-            .bind(filling.ask())
+            .bind(filling.rows_to_read())
             .fetch(&mut *tx);
         while let Some(row) = rows.try_next().await.map_err(|e| failed(CONTEXT, e))? {
             let message = pending(&row, &mut self.strings)?;
@@ -158,10 +157,10 @@ impl Session for SqliteSession {
 
     async fn due(&mut self, now: DateTime<Utc>, limit: PageLimit) -> Result<Due, StoreError> {
         let (mut due, now) = (Due::default(), to_micros(now));
-        let mut filling = Filling::new(limit);
+        let mut filling = PageFill::new(limit);
         let mut rows = sqlx::query(DUE)
             .bind(self.lease.destination.clone())
-            .bind(filling.ask())
+            .bind(filling.rows_to_read())
             .fetch(&mut self.connection);
         while let Some(row) = rows
             .try_next()

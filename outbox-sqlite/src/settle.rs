@@ -1,9 +1,7 @@
 //! Settlements: one write transaction, guarded by the lease.
 
-use outbox_core::limits::ERROR_TEXT_BYTES_MAX;
-use outbox_core::{
-    DeliveryEvent, DeliveryState, Exception, KeyRef, Lease, Seq, Settlement, StoreError,
-};
+use outbox_core::store_rules::{error_text, is_attempt};
+use outbox_core::{Exception, KeyRef, Lease, Seq, Settlement, StoreError};
 use serde_json::{Value, json};
 use sqlx::SqliteConnection;
 
@@ -163,25 +161,11 @@ fn values(row: &Exception) -> Value {
         row.state.as_str(),
         row.attempts,
         row.next_attempt.map(to_micros),
-        row.last_error.as_deref().map(truncated),
+        row.last_error.as_deref().map(error_text),
         row.redelivery,
         row.blocks_key,
         now(),
     ])
-}
-
-/// Returns whether `row` reports a failed attempt that the message's timeline keeps.
-fn is_attempt(row: &Exception) -> bool {
-    let is_kept = match row.state {
-        DeliveryState::Dead => true,
-        DeliveryState::Retrying => row.attempts <= DeliveryEvent::ATTEMPTS_MAX,
-        _ => false,
-    };
-    is_kept && row.attempts > 0 && row.last_error.is_some()
-}
-
-fn truncated(error: &str) -> &str {
-    &error[..error.floor_char_boundary(ERROR_TEXT_BYTES_MAX)]
 }
 
 async fn mark(

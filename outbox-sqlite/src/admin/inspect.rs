@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
+use outbox_core::store_rules::Interner;
 use outbox_core::{
     Admin, DeliveryEvent, DeliveryState, Inspect, Scan, Scanned, Seq, StoreError, StoredMessage,
 };
@@ -15,7 +16,7 @@ use sqlx::{AssertSqlSafe, SqliteConnection};
 use super::{audit, look};
 use crate::error::failed;
 use crate::routes::Routes;
-use crate::row::{Strings, from_micros, get, message_columns, now, pending, to_micros};
+use crate::row::{from_micros, get, message_columns, now, pending, to_micros};
 use crate::store::{SqliteStore, commit, last_seq};
 
 const SEARCH: &str = "search the message table";
@@ -129,7 +130,7 @@ impl Inspect for SqliteStore {
         let query = sqlx::query(MESSAGES).bind(serde_json::json!(seqs).to_string());
         let query = query.bind(payload_max.min(i32::MAX.cast_unsigned()));
         let rows = query.fetch_all(&mut *tx).await;
-        let (mut messages, mut strings) = (Vec::new(), Strings::default());
+        let (mut messages, mut strings) = (Vec::new(), Interner::default());
         for row in rows.map_err(|e| failed("read messages", e))? {
             let found = pending(&row, &mut strings)?;
             let times = (found.deliver_after, found.expires_at);

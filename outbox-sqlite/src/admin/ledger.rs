@@ -2,6 +2,7 @@
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
+use outbox_core::store_rules::Interner;
 use outbox_core::{CommitLedger, Committed, Extent, Fate, Seq, StoreError};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
@@ -9,7 +10,7 @@ use sqlx::{AssertSqlSafe, SqliteConnection};
 use super::request::check_name;
 use crate::error::{corrupt, failed};
 use crate::routes::Routes;
-use crate::row::{Strings, from_micros, get, shown, to_micros, uuid};
+use crate::row::{from_micros, get, shown, to_micros, uuid};
 use crate::store::{SqliteStore, last_seq};
 
 const CONTEXT: &str = "read committed messages";
@@ -84,13 +85,13 @@ impl CommitLedger for SqliteStore {
             .bind(to_micros(sent_by))
             .fetch_all(&mut *tx)
             .await;
-        let mut topics = Strings::default();
+        let mut topics = Interner::default();
         let rows = rows.map_err(|e| failed(CONTEXT, e))?;
         rows.iter().map(|row| committed(row, &mut topics)).collect()
     }
 }
 
-fn committed(row: &SqliteRow, topics: &mut Strings) -> Result<Committed, StoreError> {
+fn committed(row: &SqliteRow, topics: &mut Interner) -> Result<Committed, StoreError> {
     let word: &str = get(row, 4)?;
     Ok(Committed {
         seq: get(row, 0)?,

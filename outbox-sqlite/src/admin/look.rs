@@ -1,6 +1,6 @@
 //! Lists delivery records, and finds a message by its id.
 
-use outbox_core::store_rules::{exception_limit, exception_page};
+use outbox_core::store_rules::{Interner, exception_limit, exception_page, message_status};
 use outbox_core::{
     ExceptionFilter, ExceptionPage, ExceptionRow, MessageDetail, Pending, Seq, StoreError,
 };
@@ -12,7 +12,7 @@ use super::edit::edits;
 use super::request::check_name;
 use crate::error::failed;
 use crate::routes::Routes;
-use crate::row::{Strings, from_micros, get, message_columns, pending, state, uuid};
+use crate::row::{from_micros, get, message_columns, pending, state, uuid};
 
 const EXCEPTIONS: &str = "SELECT d.destination, d.seq, m.id, d.topic, d.key, d.state, d.attempts, \
      d.next_attempt, d.last_error, d.blocks_key, m.created_at, d.updated_at \
@@ -88,7 +88,7 @@ pub(crate) async fn message(
     let Some(row) = row.map_err(|e| failed("read a message", e))? else {
         return Ok(None);
     };
-    let found = pending(&row, &mut Strings::default())?;
+    let found = pending(&row, &mut Interner::default())?;
     let routes = Routes::read(tx, 0).await?;
     detail(tx, &routes, found).await.map(Some)
 }
@@ -131,14 +131,7 @@ async fn statuses(
         let (name, cursor): (String, Seq) = (get(&row, 0)?, get(&row, 1)?);
         let (state, marked): (Option<&str>, bool) = (get(&row, 2)?, get(&row, 3)?);
         let covered = routes.cover_for(&name, &message.topic, message.seq);
-        let status = match state {
-            Some(state) => state,
-            None if !covered => "unrouted",
-            None if message.seq > cursor => "pending",
-            None if marked => "parked",
-            None => "sent",
-        };
-        let status = status.to_owned();
+        let status = message_status(state, covered, message.seq <= cursor, marked).to_owned();
         statuses.push((name, status));
     }
     Ok(statuses)

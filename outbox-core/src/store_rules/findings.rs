@@ -1,0 +1,63 @@
+//! The findings of `outbox doctor` that do not depend on the database.
+
+use crate::{Finding, Served, Severity};
+
+/// Returns a finding. `bad` is its severity and its hint, or `None` if the check passed.
+pub fn finding(check: &str, text: &str, bad: Option<(Severity, String)>) -> Finding {
+    let (severity, cure) = bad.unwrap_or((Severity::Ok, String::new()));
+    Finding {
+        severity,
+        check: check.to_owned(),
+        text: text.to_owned(),
+        cure,
+    }
+}
+
+/// Reports the number of dead messages.
+pub fn dead_finding(count: u64) -> Finding {
+    let text = match count {
+        1 => "1 message is dead".to_owned(),
+        _ => format!("{count} messages are dead"),
+    };
+    let bad = (count > 0).then(|| {
+        let cure = "run `outbox dead list`, then resend or discard them";
+        (Severity::Warning, cure.to_owned())
+    });
+    finding("dead", &text, bad)
+}
+
+/// Reports the number of messages that no route covered.
+pub fn unrouted_finding(count: u64) -> Finding {
+    let noun = if count == 1 { "message" } else { "messages" };
+    let text = format!("{count} {noun} matched no destination");
+    let bad = (count > 0).then(|| {
+        let cure = "run `outbox status` to see their topics. Add a matching pattern to a \
+             destination, or correct the topic in the code that enqueues it";
+        (Severity::Warning, cure.to_owned())
+    });
+    finding("unrouted", &text, bad)
+}
+
+/// Relays hand a destination over within seconds.
+const IDLE_SECONDS_MAX: f64 = 60.0;
+
+/// Reports a destination that no relay serves. Its messages wait, and retention keeps them.
+pub fn destinations_finding(all: &[Served]) -> Finding {
+    let idle = |d: &&Served| !d.paused && d.idle_seconds.is_some_and(|s| s > IDLE_SECONDS_MAX);
+    let Some(one) = all.iter().find(idle) else {
+        let text = format!("{} destinations, all served or paused", all.len());
+        return finding("destinations", &text, None);
+    };
+    let name = &one.name;
+    let minutes = one.idle_seconds.unwrap_or_default() / 60.0;
+    let text = format!(
+        "no relay has served destination {name:?} for {minutes:.0} min: no running relay has it \
+         in its configuration. Its messages are waiting, and retention cannot delete them"
+    );
+    let cure = format!(
+        "start a relay with {name:?} in its configuration. If it has a new name there, run \
+         `outbox destination rename {name} NEW`. If it is no longer needed, run `outbox \
+         destination remove {name}`"
+    );
+    finding("destinations", &text, Some((Severity::Warning, cure)))
+}
