@@ -22,6 +22,18 @@ pub struct Login {
     pub database: String,
 }
 
+impl Login {
+    /// Returns a login.
+    pub fn new(host: &str, port: u16, user: &str, database: &str) -> Self {
+        Self {
+            host: host.to_owned(),
+            port,
+            user: user.to_owned(),
+            database: database.to_owned(),
+        }
+    }
+}
+
 /// A source of short-lived passwords.
 ///
 /// A connector reuses a password for up to 60 s, and asks again at once if the server rejects it.
