@@ -4,6 +4,7 @@
 //! `schema/` holds the current tables and functions as readable files.
 
 mod history;
+mod mysql;
 #[cfg(test)]
 mod pinned;
 mod postgres;
@@ -12,6 +13,7 @@ mod postgres_script;
 mod sqlite;
 
 pub use history::{Compatibility, History};
+pub use mysql::{MYSQL_SETUP, MYSQL_VERSION, MySqlMigration, mysql, mysql_script};
 pub use postgres::{
     MIGRATIONS_TABLE, POSTGRES_INBOX_LOCKS, POSTGRES_VERSION, PostgresMigration, postgres,
     postgres_checksums, postgres_prepare, postgres_step,

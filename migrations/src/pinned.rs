@@ -2,7 +2,7 @@
 
 use crate::postgres::{checksum, hex};
 use crate::{
-    POSTGRES_INBOX, SQLITE_INBOX, SQLITE_INBOX_LETTERS, postgres, postgres_checksums, sqlite,
+    POSTGRES_INBOX, SQLITE_INBOX, SQLITE_INBOX_LETTERS, mysql, postgres, postgres_checksums, sqlite,
 };
 
 /// Returns the lines that `checksums.txt` must have.
@@ -28,6 +28,10 @@ fn current() -> Vec<String> {
             script.version,
             sum(script.sql)
         ));
+    }
+    for migration in mysql() {
+        let (version, kind) = (migration.version, kind(migration.additive));
+        lines.push(format!("mysql {version} {kind} {}", migration.checksum()));
     }
     lines.push(format!("inbox postgres {}", sum(POSTGRES_INBOX)));
     lines.push(format!("inbox sqlite {}", sum(SQLITE_INBOX)));

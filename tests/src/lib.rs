@@ -1,6 +1,7 @@
 //! What the tests share: real servers, ledgers and the conformance suites.
 //!
 //! - [`postgres`]: PostgreSQL servers that may be filled, killed, copied and promoted.
+//! - [`mysql`]: databases on MySQL and MariaDB.
 //! - [`conformance`]: the contract of a store, case by case.
 //! - [`node`]: relay, log and consumer in one process that a test may kill.
 //! - [`flights`]: real events end to end, with kills on the way.
@@ -15,6 +16,7 @@ pub mod conformance;
 pub mod flights;
 pub mod ledger;
 pub mod librdkafka;
+pub mod mysql;
 pub mod node;
 pub mod postgres;
 pub mod seed;

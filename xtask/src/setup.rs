@@ -20,7 +20,12 @@ struct Need {
     packages: &'static [&'static str],
 }
 
-const NEEDS: [Need; 15] = [
+const NEEDS: [Need; 16] = [
+    Need {
+        used_by: "the tests with MariaDB",
+        probe: &["sh", "-c", "command -v mariadbd && command -v mariadb"],
+        packages: &["mariadb-server-core", "mariadb-client-core"],
+    },
     Need {
         used_by: "the tests of the dashboard",
         probe: &["sh", "-c", "command -v chromium"],

@@ -23,6 +23,7 @@ mod jars;
 pub mod kafka;
 pub mod mosquitto;
 pub mod moto;
+pub mod mysql;
 pub mod nats;
 mod net;
 pub mod pubsub;

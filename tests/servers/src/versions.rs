@@ -61,3 +61,8 @@ pub(crate) const DEBEZIUM: &[&str] = &[
     "io.debezium:debezium-connector-postgres:3.7.1.Final",
     "org.slf4j:slf4j-simple:1.7.36",
 ];
+
+/// MySQL, from conda-forge.
+pub(crate) const MYSQL: &str = "8.4.2";
+pub(crate) const MYSQL_OLDEST: &str = "8.0.33";
+pub(crate) const MYSQL_NEWEST: &str = "9.6.0";

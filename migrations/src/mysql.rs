@@ -1,0 +1,148 @@
+//! The MySQL and MariaDB migrations.
+//!
+//! DDL commits implicitly, so every statement can be repeated. A migration is recorded after its
+//! last statement, and one that was interrupted runs again from its first.
+
+use crate::postgres::{checksum, hex};
+
+/// One step of the MySQL schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MySqlMigration {
+    /// Versions count up from 1 without a hole.
+    pub version: i64,
+    /// What it creates, in a word.
+    pub description: &'static str,
+    /// Whether binaries that lack it can keep using the store.
+    pub additive: bool,
+    /// Its statements, as the `mysql` client reads them.
+    pub sql: &'static str,
+}
+
+const MYSQL: &[MySqlMigration] = &[
+    MySqlMigration {
+        version: 1,
+        description: "inbox",
+        additive: false,
+        sql: include_str!("../mysql/0001_inbox.sql"),
+    },
+    MySqlMigration {
+        version: 2,
+        description: "enqueue",
+        additive: false,
+        sql: include_str!("../mysql/0002_enqueue.sql"),
+    },
+    MySqlMigration {
+        version: 3,
+        description: "delivery",
+        additive: false,
+        sql: include_str!("../mysql/0003_delivery.sql"),
+    },
+];
+
+/// The MySQL schema version that this binary is written for.
+pub const MYSQL_VERSION: i64 = MYSQL[MYSQL.len() - 1].version;
+
+/// Statements that precede the migrations. A procedure keeps the `sql_mode` and the collation of
+/// the session that created it.
+pub const MYSQL_SETUP: [&str; 3] = [
+    "set names utf8mb4 collate utf8mb4_bin",
+    "set session sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_DATE,NO_ZERO_IN_DATE,NO_ENGINE_SUBSTITUTION'",
+    "create table if not exists outbox_migrations (
+    version     bigint        not null primary key,
+    description varbinary(63) not null,
+    additive    bool          not null,
+    checksum    varbinary(96) not null,
+    applied_at  datetime(6)   not null
+) engine = InnoDB",
+];
+
+/// Returns the migrations in order. The first is the inbox, which can be installed alone.
+pub fn mysql() -> &'static [MySqlMigration] {
+    MYSQL
+}
+
+/// Returns a script for the `mysql` client that installs or upgrades the schema in the current
+/// database. It can be run again.
+pub fn mysql_script() -> String {
+    let mut script =
+        format!("-- The outbox schema for MySQL and MariaDB, version {MYSQL_VERSION}.\n");
+    for statement in MYSQL_SETUP {
+        script += &format!("{statement};\n");
+    }
+    for migration in MYSQL {
+        script += &format!("\n{}\n{};\n", migration.sql, migration.record());
+    }
+    script + "commit;\n"
+}
+
+impl MySqlMigration {
+    /// Returns the SHA-384 of its text, in hex.
+    pub fn checksum(&self) -> String {
+        hex(&checksum(self.sql))
+    }
+
+    /// Returns its statements, without delimiters and the comments between them.
+    pub fn statements(&self) -> Vec<String> {
+        let (mut statements, mut statement, mut delimiter) = (Vec::new(), String::new(), ";");
+        for line in self.sql.lines() {
+            if statement.is_empty() && (line.is_empty() || line.starts_with("--")) {
+                continue;
+            }
+            if let Some(next) = line.strip_prefix("delimiter ") {
+                delimiter = next;
+            } else if let Some(last) = line.strip_suffix(delimiter) {
+                statements.push(std::mem::take(&mut statement) + last);
+            } else {
+                statement += line;
+                statement.push('\n');
+            }
+        }
+        statements
+    }
+
+    /// Returns the names of the objects of one kind that it creates: `table` or `procedure`.
+    pub fn creates(&self, kind: &str) -> Vec<&'static str> {
+        let start = format!("create {kind} if not exists ");
+        let names = self
+            .sql
+            .lines()
+            .filter_map(|line| line.strip_prefix(&start));
+        names
+            .filter_map(|rest| rest.split([' ', '(']).next())
+            .collect()
+    }
+
+    /// Returns the statement that records it.
+    pub fn record(&self) -> String {
+        format!(
+            "insert ignore into outbox_migrations values ({}, '{}', {},\n    '{}',\n    \
+             utc_timestamp(6))",
+            self.version,
+            self.description,
+            self.additive,
+            self.checksum()
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_statement_can_be_repeated() {
+        let repeatable = [
+            "create table if not exists outbox_",
+            "create procedure if not exists outbox_",
+            "insert ignore into outbox_",
+        ];
+        for statement in MYSQL.iter().flat_map(MySqlMigration::statements) {
+            let is_repeatable = repeatable.iter().any(|start| statement.starts_with(start));
+            assert!(
+                is_repeatable && !statement.contains("\ncreate "),
+                "{statement}"
+            );
+        }
+    }
+}

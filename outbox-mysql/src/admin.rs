@@ -1,0 +1,122 @@
+//! The operator's side.
+
+mod adopt;
+mod audit;
+mod declare;
+mod edit;
+mod import;
+mod inspect;
+mod ledger;
+mod logs;
+mod look;
+pub(crate) mod migrate;
+pub(crate) mod operate;
+mod request;
+mod selection;
+pub(crate) mod status;
+
+use async_trait::async_trait;
+use outbox_core::{
+    Admin, Adoption, AuditFilter, Decision, Destination, Edit, ExceptionFilter, ExceptionPage,
+    Finding, Inspect, Message, MessageDetail, Reconciled, RequestAction, Selection, Status,
+    StoreError,
+};
+use uuid::Uuid;
+
+use crate::doctor;
+use crate::sequencer::Purpose;
+use crate::store::MySqlStore;
+
+#[async_trait]
+impl Admin for MySqlStore {
+    async fn migrate(&self) -> Result<u32, StoreError> {
+        migrate::run(self).await
+    }
+
+    async fn declare(&self, destinations: &[Destination]) -> Result<(), StoreError> {
+        declare::declare(self, destinations).await
+    }
+
+    async fn declared(&self) -> Result<Vec<Destination>, StoreError> {
+        let declared = declare::declared(&mut self.db("read the destinations").await?).await?;
+        Ok(declared
+            .into_iter()
+            .map(|(destination, _)| destination)
+            .collect())
+    }
+
+    async fn status(&self) -> Result<Status, StoreError> {
+        // One round keeps the last seq current. The backlog also counts messages without a seq.
+        if let Err(error) = self.sequencer().advance(Purpose::Inspect).await {
+            tracing::debug!(%error, "the last seq may lag");
+        }
+        status::status(&mut self.read("read the status").await?).await
+    }
+
+    async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError> {
+        look::exceptions(&mut self.db("list delivery records").await?, filter).await
+    }
+
+    async fn message(&self, id: Uuid) -> Result<Option<MessageDetail>, StoreError> {
+        look::message(&mut self.read_messages("read a message").await?, id).await
+    }
+
+    async fn request(
+        &self,
+        destination: &str,
+        action: RequestAction,
+        selection: &Selection,
+    ) -> Result<u64, StoreError> {
+        request::leave(self, destination, action, selection, None).await
+    }
+
+    async fn edit(&self, destination: &str, edits: &[Edit]) -> Result<u64, StoreError> {
+        edit::edit(self, destination, edits).await
+    }
+
+    async fn adoption(&self) -> Result<Adoption, StoreError> {
+        adopt::adoption(self).await
+    }
+
+    async fn adopt(&self) -> Result<Vec<String>, StoreError> {
+        adopt::adopt(self).await
+    }
+
+    async fn note_log(&self, destination: &str, log: Uuid) -> Result<(), StoreError> {
+        logs::note_log(self, destination, log).await
+    }
+
+    async fn audit(&self, filter: &AuditFilter) -> Result<Vec<Decision>, StoreError> {
+        audit::read(&mut self.db("read the audit log").await?, filter).await
+    }
+
+    async fn note_reconciled(
+        &self,
+        destination: &str,
+        found: &Reconciled,
+    ) -> Result<(), StoreError> {
+        ledger::note_reconciled(self, destination, found).await
+    }
+
+    async fn doctor(&self) -> Result<Vec<Finding>, StoreError> {
+        doctor::examine(self).await
+    }
+
+    async fn import(
+        &self,
+        source: &str,
+        from: u64,
+        to: u64,
+        messages: &[Message],
+    ) -> Result<(), StoreError> {
+        import::import(self, source, from, to, messages).await
+    }
+
+    async fn import_position(&self, source: &str) -> Result<u64, StoreError> {
+        import::position(&mut self.db("read the import's position").await?, source).await
+    }
+
+    fn inspect(&self) -> Option<&dyn Inspect> {
+        Some(self)
+    }
+}

@@ -1,0 +1,113 @@
+//! An operator's transaction, and its audit records.
+
+use std::ops::{Deref, DerefMut};
+use std::sync::Arc;
+
+use outbox_core::{AuditFilter, Decision, StoreError};
+
+use crate::error::missing_row;
+use crate::pool::Db;
+use crate::row::get;
+use crate::sql::sql;
+use crate::store::MySqlStore;
+
+/// A transaction that holds the operators' lock. Such transactions and retention take turns, so
+/// each statement sees the destinations and the requests as they stay. Settles do not wait for it.
+pub(super) struct Deciding {
+    db: Db,
+    actor: Option<Arc<str>>,
+}
+
+impl Deciding {
+    pub(super) async fn begin(
+        store: &MySqlStore,
+        context: &'static str,
+    ) -> Result<Self, StoreError> {
+        let mut db = store.db(context).await?;
+        db.begin().await?;
+        let lock = sql!("select name from outbox_lock where name = 'operator' for update");
+        db.optional::<String>(lock)
+            .await?
+            .ok_or_else(|| missing_row("outbox_lock"))?;
+        let actor = store.actor.clone();
+        Ok(Self { db, actor })
+    }
+
+    /// Writes an audit record.
+    pub(super) async fn note(
+        &mut self,
+        action: &str,
+        subject: &str,
+        messages: u64,
+    ) -> Result<(), StoreError> {
+        let call = sql!(
+            "call outbox_note_decision({action}, {subject}, {messages}, {actor})",
+            action,
+            subject,
+            messages,
+            actor = self.actor
+        );
+        self.db.run(call).await.map(drop)
+    }
+
+    /// Writes an audit record if the action affected any message.
+    pub(super) async fn note_any(
+        &mut self,
+        action: &str,
+        subject: &str,
+        messages: u64,
+    ) -> Result<(), StoreError> {
+        match messages {
+            0 => Ok(()),
+            _ => self.note(action, subject, messages).await,
+        }
+    }
+
+    pub(super) async fn note_pause(
+        &mut self,
+        destination: &str,
+        paused: bool,
+    ) -> Result<(), StoreError> {
+        self.note(if paused { "pause" } else { "resume" }, destination, 0)
+            .await
+    }
+}
+
+impl Deref for Deciding {
+    type Target = Db;
+
+    fn deref(&self) -> &Db {
+        &self.db
+    }
+}
+
+impl DerefMut for Deciding {
+    fn deref_mut(&mut self) -> &mut Db {
+        &mut self.db
+    }
+}
+
+/// Returns the newest decisions that match.
+pub(super) async fn read(db: &mut Db, filter: &AuditFilter) -> Result<Vec<Decision>, StoreError> {
+    let query = sql!(
+        "select id, decided_at, login, action, subject, messages from outbox_audit \
+          where decided_at >= {since} and id < {before} order by id desc limit {limit}",
+        since = filter.since.unwrap_or_default(),
+        before = filter.before.unwrap_or(i64::MAX),
+        limit = filter.limit
+    );
+    db.map(query, |row| {
+        let login: String = get(row, 2)?;
+        let (user, host) = login.rsplit_once('@').unwrap_or((&login, "localhost"));
+        Ok(Decision {
+            id: get(row, 0)?,
+            at: get(row, 1)?,
+            login: Some(user.to_owned()),
+            address: (host != "localhost").then(|| host.to_owned()),
+            action: get(row, 3)?,
+            subject: get(row, 4)?,
+            messages: get(row, 5)?,
+        })
+    })
+    .await
+}

@@ -1,0 +1,201 @@
+//! Declares destinations and their routes.
+
+use outbox_core::store_rules::{Declaration, check_destination};
+use outbox_core::{Destination, Seq, Start, StoreError, TopicPattern};
+use uuid::Uuid;
+
+use super::audit::Deciding;
+use crate::error::other;
+use crate::opening::config;
+use crate::pool::Db;
+use crate::row::get;
+use crate::sql::{Sql, sql};
+use crate::store::MySqlStore;
+use crate::{routes, runs};
+
+const CONTEXT: &str = "declare the destinations";
+
+/// Creates or updates destinations, in one transaction.
+pub(super) async fn declare(
+    store: &MySqlStore,
+    destinations: &[Destination],
+) -> Result<(), StoreError> {
+    for destination in destinations {
+        check_destination(destination)?;
+    }
+    let known = declared(&mut store.db(CONTEXT).await?).await?;
+    let depends_on_last_seq = |new: &Destination| match find(&known, new) {
+        Some((old, _)) => old.patterns != new.patterns,
+        None => new.start != Start::Beginning,
+    };
+    // A message that was committed before a change must have its seq before it, too.
+    if destinations.iter().any(depends_on_last_seq) {
+        store.sequencer().catch_up().await?;
+    }
+    let mut tx = Deciding::begin(store, CONTEXT).await?;
+    let mut known = declared(&mut tx).await?;
+    // Searching for a start takes time, so it comes before the sequencer is locked out.
+    let mut starts = Vec::new();
+    for destination in destinations {
+        starts.push(match find(&known, destination) {
+            None => start(&mut tx, destination.start).await?,
+            Some(_) => 0,
+        });
+    }
+    for (destination, cursor) in destinations.iter().zip(starts) {
+        match find(&known, destination) {
+            Some((old, paused)) => change(&mut tx, old, *paused, destination).await?,
+            None => {
+                create(&mut tx, destination, cursor).await?;
+                known.push((destination.clone(), destination.paused));
+            }
+        }
+    }
+    tx.commit().await
+}
+
+fn find<'a>(
+    known: &'a [(Destination, bool)],
+    wanted: &Destination,
+) -> Option<&'a (Destination, bool)> {
+    known.iter().find(|(old, _)| old.name == wanted.name)
+}
+
+/// Returns each destination as it was declared, and whether it is paused, by name.
+pub(super) async fn declared(db: &mut Db) -> Result<Vec<(Destination, bool)>, StoreError> {
+    let query = sql!("select config, paused from outbox_destination order by name");
+    db.map(query, |row| {
+        Ok((config(&get::<String>(row, 0)?)?, get(row, 1)?))
+    })
+    .await
+}
+
+/// Returns the last epoch of a name that a destination had, and the destination's present name.
+pub(super) async fn former(
+    db: &mut Db,
+    name: &str,
+) -> Result<Option<(i64, Option<String>)>, StoreError> {
+    db.optional(sql!(
+        "select epoch, renamed_to from outbox_former_name where name = {name}",
+        name
+    ))
+    .await
+}
+
+/// Returns the cursor of a new destination.
+async fn start(db: &mut Db, start: Start) -> Result<Seq, StoreError> {
+    let last = runs::last_seq(db).await?;
+    Ok(match start {
+        Start::End => last,
+        Start::At(time) => runs::first_since(db, time).await? - 1,
+        Start::Beginning => runs::first(db, 1, sql!("true"))
+            .await?
+            .map_or(last, |(seq, _)| seq - 1),
+    })
+}
+
+async fn create(
+    tx: &mut Deciding,
+    destination: &Destination,
+    cursor: Seq,
+) -> Result<(), StoreError> {
+    let name = &destination.name;
+    let (epoch, renamed_to) = former(tx, name).await?.unzip();
+    let plan = Declaration::create(destination, renamed_to.flatten().as_deref())?;
+    // Brokers must not take what an earlier destination of this name sent for this one's.
+    let publisher = match epoch {
+        Some(_) => format!("{name}.{:08x}", Uuid::now_v7().as_u128() as u32),
+        None => name.clone(),
+    };
+    tx.note("declare", name, 0).await?;
+    tx.run(sql!(
+        "insert into outbox_destination (name, config, paused, publisher) \
+         values ({name}, {config}, {paused}, {publisher}); \
+         insert into outbox_lease (destination, epoch, changed_at) \
+         values ({name}, {epoch}, utc_timestamp(6)); \
+         insert into outbox_progress (destination, start_seq, cursor_seq, settled_at) \
+         values ({name}, {cursor}, {cursor}, utc_timestamp(6))",
+        name,
+        config = json(&plan.config)?,
+        paused = plan.paused,
+        publisher,
+        epoch = epoch.unwrap_or(0),
+        cursor
+    ))
+    .await?;
+    // What the new destination covers and will read is no longer unrouted.
+    let covered = plan
+        .open
+        .iter()
+        .map(|pattern| sql!("topic like {like}", like = pattern.to_like()));
+    let covered = Sql::join(covered, " or ", "false");
+    tx.run(sql!(
+        "delete from outbox_unrouted where first_seq > {cursor} and ({covered})",
+        cursor,
+        covered
+    ))
+    .await?;
+    routes::begin_change(tx).await?;
+    open_routes(tx, name, &plan.open, cursor + 1).await
+}
+
+async fn change(
+    tx: &mut Deciding,
+    old: &Destination,
+    paused: bool,
+    new: &Destination,
+) -> Result<(), StoreError> {
+    let routed: Vec<String> = old.patterns.iter().map(ToString::to_string).collect();
+    let Some(plan) = Declaration::update(new, old, paused, &routed) else {
+        return Ok(());
+    };
+    let name = &new.name;
+    tx.note("declare", name, 0).await?;
+    if plan.paused != paused {
+        tx.note_pause(name, plan.paused).await?;
+    }
+    tx.run(sql!(
+        "update outbox_destination \
+            set config = {config}, paused = {paused}, control_version = control_version + 1 \
+          where name = {name}",
+        config = json(&plan.config)?,
+        paused = plan.paused,
+        name
+    ))
+    .await?;
+    if plan.close.is_empty() && plan.open.is_empty() {
+        return Ok(());
+    }
+    let last = routes::begin_change(tx).await?;
+    tx.run(sql!(
+        "update outbox_route set to_seq = {last} \
+          where destination = {name} and to_seq is null and pattern in ({patterns}); \
+         delete from outbox_route where destination = {name} and to_seq < from_seq",
+        last,
+        name,
+        patterns = Sql::list(&plan.close)
+    ))
+    .await?;
+    open_routes(tx, name, &plan.open, last + 1).await
+}
+
+async fn open_routes(
+    db: &mut Db,
+    name: &str,
+    patterns: &[TopicPattern],
+    from: Seq,
+) -> Result<(), StoreError> {
+    let inserts = patterns.iter().map(|pattern| {
+        sql!(
+            "insert into outbox_route (destination, pattern, from_seq) values ({name}, {pattern}, {from})",
+            name,
+            pattern = pattern.as_str(),
+            from
+        )
+    });
+    db.run_all(inserts.collect()).await
+}
+
+pub(super) fn json(destination: &Destination) -> Result<String, StoreError> {
+    serde_json::to_string(destination).map_err(|e| other(CONTEXT, e))
+}

@@ -1,0 +1,135 @@
+//! The outbox as a ledger for reconciliation: what was committed, and what became of it.
+
+use async_trait::async_trait;
+use chrono::{DateTime, Utc};
+use outbox_core::{CommitLedger, Committed, Extent, Fate, Reconciled, Seq, StoreError};
+
+use super::audit::Deciding;
+use super::request::check_name;
+use crate::error::{corrupt, other};
+use crate::pool::Db;
+use crate::routes::Routes;
+use crate::row::get;
+use crate::runs::{self, IN_ORDER, SEQ};
+use crate::sql::sql;
+use crate::store::MySqlStore;
+
+const CONTEXT: &str = "read committed messages";
+
+#[async_trait]
+impl CommitLedger for MySqlStore {
+    /// It ends at the last seq, because a long transaction's message can have any later seq.
+    async fn extent(
+        &self,
+        since: DateTime<Utc>,
+        _until: DateTime<Utc>,
+    ) -> Result<Extent, StoreError> {
+        let mut db = self.read_messages(CONTEXT).await?;
+        let (to, now) = (
+            runs::last_seq(&mut db).await?,
+            db.one(sql!("select utc_timestamp(6)")).await?,
+        );
+        Ok(Extent {
+            from: runs::first_since(&mut db, since).await?,
+            to,
+            now,
+            retained_since: retained_since(&mut db, to, now).await?,
+        })
+    }
+
+    async fn committed(
+        &self,
+        name: &str,
+        from: Seq,
+        to: Seq,
+        sent_by: DateTime<Utc>,
+        limit: u32,
+    ) -> Result<Vec<Committed>, StoreError> {
+        let mut db = self.read_messages(CONTEXT).await?;
+        check_name(&mut db, name).await?;
+        let routes = Routes::read(&mut db).await?.of(name);
+        let cursors = sql!(
+            "select cursor_seq, if(settled_at <= {sent_by}, cursor_seq, coalesce( \
+                    (select cursor_seq from outbox_progress_history \
+                      where destination = {name} and settled_at <= {sent_by} \
+                      order by settled_at desc limit 1), 0)) \
+               from outbox_progress where destination = {name}",
+            sent_by,
+            name
+        );
+        let (cursor, sent): (Seq, Seq) = db.one(cursors).await?;
+        let query = sql!(
+            "select {SEQ}, m.id, m.topic, m.created_at, coalesce( \
+                 (select max('waiting') from outbox_request_message q \
+                         straight_join outbox_request o on o.id = q.request \
+                   where q.seq = {SEQ} and o.destination = {name} and o.action = 'resend'), \
+                 (select if(d.state in ('dead', 'expired', 'discarded'), d.state, 'waiting') \
+                    from outbox_delivery d where d.destination = {name} and d.seq = {SEQ}), \
+                 case when not {covered} then 'elsewhere' \
+                      when {SEQ} > {cursor} or {SEQ} >= (select k.from_seq from outbox_parked_key k \
+                            where k.destination = {name} and k.topic = m.topic \
+                              and k.message_key = m.message_key) then 'waiting' \
+                      when {SEQ} > {sent} or {sent_by} < (select l.sent_at from outbox_sent_late l \
+                            where l.destination = {name} and l.seq = {SEQ}) then 'sent_lately' \
+                      else 'sent' end) \
+               from {messages} {IN_ORDER} limit {limit}",
+            SEQ,
+            name,
+            covered = routes.condition(from),
+            cursor,
+            sent,
+            sent_by,
+            messages = runs::between(from, to),
+            IN_ORDER,
+            limit
+        );
+        let mut last = 0;
+        db.map(query, |row| {
+            runs::check_order(&mut last, get(row, 0)?)?;
+            Ok(Committed {
+                seq: last,
+                id: get(row, 1)?,
+                topic: get(row, 2)?,
+                created_at: get(row, 3).unwrap_or_default(),
+                fate: Fate::from_word(&get::<String>(row, 4)?).ok_or_else(|| corrupt("state"))?,
+            })
+        })
+        .await
+    }
+}
+
+/// Returns the age of the first message that is retained for its age alone, unless none was deleted.
+async fn retained_since(
+    db: &mut Db,
+    last: Seq,
+    now: DateTime<Utc>,
+) -> Result<Option<DateTime<Utc>>, StoreError> {
+    let unneeded = sql!(
+        "(select count(*) from outbox_delivery d where d.seq = {SEQ}) = 0",
+        SEQ
+    );
+    let (seq, since) = runs::first(db, 1, unneeded).await?.unwrap_or((last, now));
+    let before = sql!(
+        "select count(*) from {messages}",
+        messages = runs::between(1, seq)
+    );
+    Ok((db.one::<Seq>(before).await? < seq).then_some(since))
+}
+
+pub(super) async fn note_reconciled(
+    store: &MySqlStore,
+    name: &str,
+    found: &Reconciled,
+) -> Result<(), StoreError> {
+    const CONTEXT: &str = "record the reconciliation result";
+    let found = serde_json::to_string(found).map_err(|e| other(CONTEXT, e))?;
+    let mut tx = Deciding::begin(store, CONTEXT).await?;
+    check_name(&mut tx, name).await?;
+    tx.run(sql!(
+        "update outbox_destination set reconciled = {found} where name = {name}",
+        found,
+        name
+    ))
+    .await?;
+    tx.commit().await
+}

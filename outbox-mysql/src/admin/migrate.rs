@@ -1,0 +1,169 @@
+//! Creates the schema, and checks it before use.
+
+use outbox_core::StoreError;
+use outbox_migrations::{Compatibility, History, MYSQL_SETUP, MYSQL_VERSION, mysql};
+
+use crate::error::{MIGRATE, failed, has_state, is_denied, number, outage, refused};
+use crate::pool::Db;
+use crate::roles::Role;
+use crate::sql::{Sql, sql};
+use crate::store::MySqlStore;
+
+const CONTEXT: &str = "migrate";
+
+/// Calls a procedure without changing anything: no head has this version.
+pub(crate) const PROBE: Sql = Sql::fixed("call outbox_sequence(-1, '[]', 0, 0, null)");
+
+/// Runs the migrations unless the schema is complete. Two processes take turns.
+///
+/// Every statement can be repeated, so all of them run. That also restores what a dump without
+/// routines or without data lacks.
+pub(super) async fn run(store: &MySqlStore) -> Result<u32, StoreError> {
+    let mut db = store.db(CONTEXT).await?;
+    let migrated = migrate(&mut db).await;
+    // This releases the lock.
+    db.close().await;
+    migrated
+}
+
+async fn migrate(db: &mut Db) -> Result<u32, StoreError> {
+    let lock = sql!("select get_lock(left(sha2(concat('outbox ', database()), 256), 64), 300)");
+    if db.one::<Option<bool>>(lock).await? != Some(true) {
+        return Err(outage("another process has been migrating for 5 minutes"));
+    }
+    let tables =
+        sql!("select table_name from information_schema.tables where table_schema = database()");
+    let tables: Vec<String> = db.all(tables).await?;
+    let found = match tables.iter().any(|table| table == "outbox_migrations") {
+        true => version(db).await?,
+        false => check_names_are_free(&tables).map(|()| 0)?,
+    };
+    if found < MYSQL_VERSION || !is_complete(db).await? {
+        let mut statements = MYSQL_SETUP.map(Sql::fixed).to_vec();
+        for migration in mysql() {
+            statements.extend(migration.statements().into_iter().map(Sql::trusted));
+            statements.push(Sql::trusted(migration.record()));
+        }
+        for statement in statements {
+            db.try_fetch(statement).await.map_err(|error| {
+                denied(
+                    error,
+                    "migrate as a login that has ALL PRIVILEGES on the database",
+                )
+            })?;
+        }
+    }
+    Ok(u32::try_from(found.max(MYSQL_VERSION)).unwrap_or(u32::MAX))
+}
+
+/// `CREATE TABLE IF NOT EXISTS` would silently accept an application's own table.
+fn check_names_are_free(tables: &[String]) -> Result<(), StoreError> {
+    let mut ours = mysql()[1..]
+        .iter()
+        .flat_map(|migration| migration.creates("table"));
+    match ours.find(|name| tables.iter().any(|table| table == name)) {
+        None => Ok(()),
+        Some(name) => Err(refused(
+            format!("the database has a table {name} that outbox did not create"),
+            "rename that table, or install the outbox in another database of the same server",
+        )),
+    }
+}
+
+/// Returns whether the procedures and the initial rows exist.
+async fn is_complete(db: &mut Db) -> Result<bool, StoreError> {
+    let names = sql!(
+        "select routine_name from information_schema.routines where routine_schema = database()"
+    );
+    let names: Vec<String> = db.all(names).await?;
+    let mut needed = mysql()
+        .iter()
+        .flat_map(|migration| migration.creates("procedure"));
+    let has_procedures = needed.all(|needed| names.iter().any(|name| name == needed));
+    let rows = sql!(
+        "select (select count(*) from outbox_head) + (select count(*) from outbox_store) \
+                + (select count(*) from outbox_lock) >= 4"
+    );
+    Ok(has_procedures && db.one(rows).await?)
+}
+
+pub(crate) async fn create_roles(store: &MySqlStore) -> Result<(), StoreError> {
+    let statements = Role::statements(store.database())
+        .into_iter()
+        .map(Sql::trusted)
+        .collect();
+    let created = store.db(CONTEXT).await?.try_run_all(statements).await;
+    created.map_err(|error| denied(error, "use a login that has CREATE USER and GRANT OPTION"))
+}
+
+fn denied(error: sqlx::Error, cure: &str) -> StoreError {
+    // MariaDB denies the grant of a role as it denies a login.
+    let is_denied = is_denied(&error) || matches!(number(&error), Some(1045 | 1698));
+    match error.as_database_error() {
+        Some(cause) if is_denied => refused(cause.message(), cure),
+        _ => failed(CONTEXT, error),
+    }
+}
+
+/// Returns the schema's version, if this binary can use the schema or upgrade it.
+async fn version(db: &mut Db) -> Result<i64, StoreError> {
+    let mut history = History::default();
+    let recorded = sql!("select version, additive, checksum from outbox_migrations");
+    for (version, additive, checksum) in db.all::<(i64, bool, String)>(recorded).await? {
+        if mysql()
+            .iter()
+            .any(|m| m.version == version && m.checksum() != checksum)
+        {
+            return Err(schema(
+                format!(
+                    "checksum mismatch in migration {version}: it was applied from different SQL \
+                     than this binary contains"
+                ),
+                "use the build that created the schema, or create a new database",
+            ));
+        }
+        match additive {
+            true => history.additive.push(version),
+            false => history.breaking.push(version),
+        }
+    }
+    let found = history.version();
+    match history.compatibility(MYSQL_VERSION) {
+        Compatibility::Newer => Err(schema(
+            format!(
+                "the schema is at version {found}, but this binary supports only up to version \
+                 {MYSQL_VERSION}"
+            ),
+            "upgrade to a newer outbox release",
+        )),
+        Compatibility::Missing(version) => Ok(version - 1),
+        _ => Ok(found),
+    }
+}
+
+/// Rejects a schema that is missing, older, or newer by a breaking migration.
+pub(crate) async fn check_version(db: &mut Db) -> Result<(), StoreError> {
+    match version(db).await? {
+        MYSQL_VERSION.. => Ok(()),
+        found => Err(schema(
+            format!(
+                "the schema is at version {found}, but this binary needs version {MYSQL_VERSION}"
+            ),
+            MIGRATE,
+        )),
+    }
+}
+
+/// Checks that this login can run the sequencer.
+pub(crate) async fn check_procedures(db: &mut Db) -> Result<(), StoreError> {
+    match db.try_fetch(PROBE).await {
+        // The first session repairs a sequence that was reset.
+        Err(error) if !has_state(&error, "45") => Err(failed("check the store", error)),
+        _ => Ok(()),
+    }
+}
+
+fn schema(problem: String, cure: &str) -> StoreError {
+    let cure = cure.to_owned();
+    StoreError::Schema { problem, cure }
+}

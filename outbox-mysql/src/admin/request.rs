@@ -1,0 +1,145 @@
+//! What operators ask for. Only the leader applies it.
+
+use std::collections::{BTreeMap, HashSet};
+
+use outbox_core::store_rules::{RequestPlan, check_exists};
+use outbox_core::{RequestAction, Selection, Seq, StoreError};
+
+use super::audit::Deciding;
+use super::selection;
+use crate::pool::Db;
+use crate::sql::{Sql, sql};
+use crate::store::MySqlStore;
+
+/// Queues a request for the selected messages, and returns how many they are.
+pub(super) async fn leave(
+    store: &MySqlStore,
+    name: &str,
+    action: RequestAction,
+    selection: &Selection,
+    rate: Option<u32>,
+) -> Result<u64, StoreError> {
+    let seqs = selection::find(store, name, selection).await?;
+    if !seqs.is_empty() {
+        let mut tx = Deciding::begin(store, "queue an operator request").await?;
+        check_name(&mut tx, name).await?;
+        write(&mut tx, name, action, &seqs, rate).await?;
+        tx.commit().await?;
+    }
+    Ok(seqs.len() as u64)
+}
+
+/// Writes the request's rows, and notifies the leader.
+pub(super) async fn write(
+    tx: &mut Deciding,
+    name: &str,
+    action: RequestAction,
+    seqs: &[Seq],
+    rate: Option<u32>,
+) -> Result<(), StoreError> {
+    let mut queued = HashSet::new();
+    if action == RequestAction::Resend {
+        let resends = queued_resends(tx, name).await?.into_iter();
+        let resends = resends.filter(|(_, _, slow)| rate.is_some() || slow.is_none());
+        queued.extend(resends.map(|(_, seq, _)| seq));
+    }
+    let plan = RequestPlan::new(action, seqs, rate, &queued);
+    let inserts = plan
+        .parts
+        .iter()
+        .map(|part| insert(name, action, part, plan.rate));
+    tx.run_all(inserts.collect()).await?;
+    notify(tx, name).await?;
+    if action == RequestAction::Discard {
+        // An earlier resend may have a low rate, and would send them after all.
+        take_back(tx, name, seqs).await?;
+    }
+    let written: usize = plan.parts.iter().map(Vec::len).sum();
+    tx.note_any(action.as_str(), name, written as u64).await
+}
+
+fn insert(name: &str, action: RequestAction, seqs: &[Seq], rate: Option<i32>) -> Sql {
+    sql!(
+        "insert into outbox_request (destination, action, messages, rate) \
+         values ({name}, {action}, {count}, {rate}); \
+         insert into outbox_request_message (request, seq) values {rows}",
+        name,
+        action = action.as_str(),
+        count = seqs.len(),
+        rate,
+        rows = Sql::list(
+            seqs.iter()
+                .map(|seq| sql!("(last_insert_id(), {seq})", seq))
+        )
+    )
+}
+
+/// Makes the leader read its requests again. Its settles wait until this transaction ends.
+pub(super) async fn notify(db: &mut Db, name: &str) -> Result<(), StoreError> {
+    let bump = sql!(
+        "update outbox_destination set control_version = control_version + 1 where name = {name}",
+        name
+    );
+    db.run(bump).await.map(drop)
+}
+
+/// Returns the request id, the seq and the rate of each message that is to be sent again.
+async fn queued_resends(
+    db: &mut Db,
+    name: &str,
+) -> Result<Vec<(i64, Seq, Option<i32>)>, StoreError> {
+    db.all(sql!(
+        "select o.id, q.seq, o.rate from outbox_request o \
+                join outbox_request_message q on q.request = o.id \
+          where o.destination = {name} and o.action = 'resend'",
+        name
+    ))
+    .await
+}
+
+pub(super) async fn resends(db: &mut Db, name: &str) -> Result<u64, StoreError> {
+    db.one(sql!(
+        "select coalesce(sum(messages), 0) from outbox_request \
+          where destination = {name} and action = 'resend'",
+        name
+    ))
+    .await
+}
+
+/// Removes messages from the queued resends, and returns how many. The rest of a request gets a new
+/// id, so that the leader cannot settle the request as it was. Call [`notify`] first.
+pub(super) async fn take_back(db: &mut Db, name: &str, seqs: &[Seq]) -> Result<u64, StoreError> {
+    let named: HashSet<Seq> = seqs.iter().copied().collect();
+    let mut requests: BTreeMap<(i64, Option<i32>), Vec<Seq>> = BTreeMap::new();
+    for (id, seq, rate) in queued_resends(db, name).await? {
+        requests.entry((id, rate)).or_default().push(seq);
+    }
+    let (mut statements, mut taken) = (Vec::new(), 0);
+    for ((id, rate), all) in requests {
+        let rest: Vec<Seq> = all
+            .iter()
+            .copied()
+            .filter(|seq| !named.contains(seq))
+            .collect();
+        if rest.len() < all.len() {
+            taken += all.len() - rest.len();
+            statements.push(sql!("delete from outbox_request where id = {id}", id));
+            statements.extend(
+                (!rest.is_empty()).then(|| insert(name, RequestAction::Resend, &rest, rate)),
+            );
+        }
+    }
+    db.run_all(statements).await?;
+    Ok(taken as u64)
+}
+
+/// # Errors
+/// [`StoreError::NotFound`], with the names that exist.
+pub(super) async fn check_name(db: &mut Db, name: &str) -> Result<(), StoreError> {
+    check_exists(name, &names(db).await?)
+}
+
+pub(super) async fn names(db: &mut Db) -> Result<Vec<String>, StoreError> {
+    db.all(sql!("select name from outbox_destination order by name"))
+        .await
+}

@@ -1,0 +1,119 @@
+//! Finds the messages that a request names.
+
+use outbox_core::store_rules::selected;
+use outbox_core::{Selection, Seq, StoreError};
+
+use super::request::check_name;
+use crate::limits::LIST_MAX;
+use crate::pool::Db;
+use crate::routes::Routes;
+use crate::runs::{self, SEQ};
+use crate::sql::{Sql, sql};
+use crate::store::MySqlStore;
+
+/// Selects in a snapshot of its own, without the operators' lock.
+pub(super) async fn find(
+    store: &MySqlStore,
+    name: &str,
+    selection: &Selection,
+) -> Result<Vec<Seq>, StoreError> {
+    let mut db = store.read_messages("select messages").await?;
+    check_name(&mut db, name).await?;
+    select(&mut db, name, selection).await
+}
+
+/// Returns the selected seqs, sorted.
+pub(super) async fn select(
+    db: &mut Db,
+    name: &str,
+    selection: &Selection,
+) -> Result<Vec<Seq>, StoreError> {
+    let covered = Routes::read(db).await?.of(name).condition(0);
+    // A discard counts from when it is requested, before the leader has applied it.
+    let not_discarded = sql!(
+        "(select count(*) from outbox_request_message q \
+                 straight_join outbox_request o on o.id = q.request \
+           where q.seq = d.seq and o.destination = {name} and o.action = 'discard') = 0",
+        name
+    );
+    let queries: Vec<Sql> = match selection {
+        Selection::Ids(ids) | Selection::Open(ids) => {
+            let open = matches!(selection, Selection::Open(_));
+            let query = |ids: &[uuid::Uuid]| {
+                sql!(
+                    "select {SEQ} from {messages} where m.id in ({ids}) \
+                        and ({covered} and not {open} or (select count(*) from outbox_delivery d \
+                              where d.destination = {name} and d.seq = {SEQ} \
+                                and not ({open} and d.state = 'discarded')) > 0)",
+                    SEQ,
+                    messages = runs::scanned(),
+                    ids = Sql::list(ids),
+                    covered,
+                    open,
+                    name
+                )
+            };
+            ids.chunks(LIST_MAX).map(query).collect()
+        }
+        Selection::Seqs(seqs) => {
+            let query =
+                |seqs: &[Seq]| sql!("select j.seq from {messages}", messages = runs::among(seqs));
+            seqs.chunks(LIST_MAX).map(query).collect()
+        }
+        Selection::Still(seqs) => {
+            let query = |seqs: &[Seq]| {
+                sql!(
+                    "select d.seq from outbox_delivery d \
+                      where d.destination = {name} and d.seq in ({seqs}) \
+                        and d.state in ('dead', 'expired') and {not_discarded}",
+                    name,
+                    seqs = Sql::list(seqs),
+                    not_discarded
+                )
+            };
+            seqs.chunks(LIST_MAX).map(query).collect()
+        }
+        Selection::Dead {
+            since,
+            until,
+            expired,
+        } => vec![sql!(
+            "select d.seq from outbox_delivery d {message} \
+              where d.destination = {name} and (d.state = 'dead' or {expired} and d.state = 'expired') \
+                and ({since} is null or m.created_at >= {since}) \
+                and ({until} is null or m.created_at < {until}) and {not_discarded}",
+            message = runs::at("d.seq"),
+            name,
+            expired,
+            since,
+            until,
+            not_discarded
+        )],
+        Selection::Window {
+            since,
+            until,
+            topic,
+            key,
+        } => {
+            let from = runs::first_since(db, *since).await?;
+            vec![sql!(
+                "select {SEQ} from {messages} \
+                    and m.created_at >= {since} and m.created_at < {until} and {covered} \
+                    and ({topic} is null or m.topic like {topic}) \
+                    and ({key} is null or m.message_key = {key})",
+                SEQ,
+                messages = runs::between(from, Seq::MAX),
+                since,
+                until,
+                covered,
+                topic = topic.as_ref().map(|pattern| pattern.to_like()),
+                key
+            )]
+        }
+    };
+    let mut seqs = Vec::new();
+    for query in queries {
+        seqs.extend(db.all::<Seq>(query).await?);
+    }
+    Ok(selected(seqs))
+}

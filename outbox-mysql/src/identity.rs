@@ -1,0 +1,187 @@
+//! Which store this is: a copy must not publish, and no two may publish under one history.
+//!
+//! Brokers know a message by the store's history and its seq. The store records where it was last
+//! opened, and each session compares that with what it finds:
+//!
+//! | found | means | then |
+//! |---|---|---|
+//! | no record | no relay has opened it yet | a history starts |
+//! | another database name | a dump was loaded elsewhere | stop until `outbox adopt` |
+//! | the same running server | nothing changed | continue; a new address is recorded |
+//! | a new start, at a known address | a restart | continue |
+//! | another server, at a known address | a failover | a new history starts |
+//! | a new start or server, at a new address | moved, or a copy | stop until `outbox adopt` |
+//!
+//! A promoted replica may give seqs to other messages than its source did, so it cannot keep the
+//! history.
+
+use outbox_core::StoreError;
+use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::error::{corrupt, missing_row, other};
+use crate::head::Origin;
+use crate::pool::Db;
+use crate::server::SERVER;
+use crate::sql::sql;
+
+/// Addresses that are remembered. A relay behind a local proxy has a new one on each machine.
+const PLACES_MAX: usize = 32;
+
+/// Relays that find a restarted store at the same time write one after the other.
+const ATTEMPTS_MAX: usize = 100;
+
+/// Where a store runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Home {
+    database: String,
+    server: String,
+    /// The server's start time, which is a part of `UUID_SHORT()`.
+    started: u64,
+    /// How relays reached it, the latest last.
+    places: Vec<String>,
+}
+
+impl std::fmt::Display for Home {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let places = self.places.join(", ");
+        write!(
+            f,
+            "database {:?} of server {}, at {places}",
+            self.database, self.server
+        )
+    }
+}
+
+/// What the store has recorded, and what is found now.
+pub(crate) struct Identity {
+    /// The history, the home, and the home's JSON as it is stored.
+    known: Option<(String, Home, String)>,
+    pub here: Home,
+}
+
+impl Identity {
+    pub(crate) async fn read(db: &mut Db, place: String) -> Result<Self, StoreError> {
+        let query = sql!(
+            "select history, home, database(), {SERVER}, uuid_short() >> 24 from outbox_store",
+            SERVER
+        );
+        let row: Option<(Option<String>, Option<String>, _, _, _)> = db.optional(query).await?;
+        let (history, home, database, server, started) =
+            row.ok_or_else(|| missing_row("outbox_store"))?;
+        let known = history.zip(home).map(|(history, json)| {
+            let home = serde_json::from_str(&json).map_err(|_| corrupt("store identity"))?;
+            Ok::<_, StoreError>((history, home, json))
+        });
+        let here = Home {
+            database,
+            server,
+            started,
+            places: vec![place],
+        };
+        Ok(Self {
+            known: known.transpose()?,
+            here,
+        })
+    }
+
+    /// Returns where the store was last opened.
+    pub(crate) fn was(&self) -> Option<&Home> {
+        self.known.as_ref().map(|(_, home, _)| home)
+    }
+
+    /// Returns the history and the home from now on, or why a relay must not open the store here.
+    pub(crate) fn resolve(&self) -> Result<(String, Home), String> {
+        let here = &self.here;
+        let Some((history, was, _)) = &self.known else {
+            return Ok((new_history(), here.clone()));
+        };
+        let is_known_place = was.places.contains(&here.places[0]);
+        let is_same_run = (&was.server, was.started) == (&here.server, here.started);
+        if was.database != here.database || !(is_known_place || is_same_run) {
+            return Err(format!(
+                "the store was last opened in {was}, but this is {here}. Either this is a copy, or \
+                 the store has moved"
+            ));
+        }
+        let mut home = here.clone();
+        home.places.clone_from(&was.places);
+        if !is_known_place || !is_same_run {
+            home.places.retain(|place| *place != here.places[0]);
+            home.places.push(here.places[0].clone());
+            home.places
+                .drain(..home.places.len().saturating_sub(PLACES_MAX));
+        }
+        match was.server == here.server {
+            true => Ok((history.clone(), home)),
+            false => Ok((new_history(), home)),
+        }
+    }
+
+    /// Records a history and a home. Returns `false` if another process has written meanwhile.
+    pub(crate) async fn record(
+        &self,
+        db: &mut Db,
+        history: &str,
+        home: &Home,
+    ) -> Result<bool, StoreError> {
+        if self
+            .known
+            .as_ref()
+            .is_some_and(|(h, was, _)| h == history && was == home)
+        {
+            return Ok(true);
+        }
+        let update = sql!(
+            "update outbox_store set history = {history}, home = {home} \
+              where one = 1 and history <=> {old_history} and home <=> {old_home}",
+            history,
+            home =
+                serde_json::to_string(home).map_err(|e| other("record the store's location", e))?,
+            old_history = self.known.as_ref().map(|known| &known.0),
+            old_home = self.known.as_ref().map(|known| &known.2)
+        );
+        Ok(db.run(update).await? > 0)
+    }
+}
+
+pub(crate) fn new_history() -> String {
+    Uuid::now_v7().to_string()
+}
+
+/// Opens the store for `destination`.
+///
+/// # Errors
+/// [`StoreError::Foreign`] for a copy.
+pub(crate) async fn enter(
+    db: &mut Db,
+    place: &str,
+    destination: &str,
+) -> Result<Origin, StoreError> {
+    for _ in 0..ATTEMPTS_MAX {
+        let found = Identity::read(db, place.to_owned()).await?;
+        let (history, home) = found.resolve().map_err(|problem| StoreError::Foreign {
+            destination: destination.to_owned(),
+            problem,
+        })?;
+        if found.record(db, &history, &home).await? {
+            return Ok(Origin {
+                server: home.server,
+                history: Some(history),
+            });
+        }
+    }
+    Err(other(
+        "record the store's location",
+        "other sessions keep changing it",
+    ))
+}
+
+/// Records the address of a relay that leads nothing, so that it can take over after a failover.
+pub(crate) async fn refresh(db: &mut Db, place: String) -> Result<(), StoreError> {
+    let found = Identity::read(db, place).await?;
+    if let (Some(_), Ok((history, home))) = (found.was(), found.resolve()) {
+        found.record(db, &history, &home).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,281 @@
+//! The operator's port to an inbox, over a consumer's pool or a store's.
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use chrono::{DateTime, Utc};
+use outbox_core::{
+    ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, InboxAdmin, InboxAdminError,
+    Sighting, StoreError,
+};
+use sqlx::Executor;
+use sqlx::mysql::{MySqlPool, MySqlRow};
+use uuid::Uuid;
+
+use crate::error::{is_denied, is_missing, is_outage};
+use crate::inbox::MySqlInbox;
+use crate::row::{Columns, get};
+use crate::sql::{Sql, sql};
+use crate::store::MySqlStore;
+
+const LETTER: Sql = Sql::fixed(
+    "d.id, d.consumer, nullif(d.message_id, ''), d.topic, d.record_partition, d.record_offset, \
+     d.attempts, d.error, d.dead_at",
+);
+
+/// Ids that one call of `outbox_prune_inbox` deletes.
+const PRUNE_ROWS: u64 = 10_000;
+
+/// Runs statements outside a transaction.
+#[async_trait]
+pub trait Connections: Send + Sync {
+    async fn rows(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError>;
+}
+
+#[async_trait]
+impl Connections for MySqlPool {
+    async fn rows(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError> {
+        self.fetch_all(sql.into_query()).await.map_err(classify)
+    }
+}
+
+#[async_trait]
+impl Connections for MySqlStore {
+    async fn rows(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError> {
+        let mut db = self
+            .db("use the inbox")
+            .await
+            .map_err(|error| match error {
+                StoreError::Outage(cause) => InboxAdminError::Outage(cause),
+                error => InboxAdminError::Other(error.into()),
+            })?;
+        db.try_fetch(sql).await.map_err(classify)
+    }
+}
+
+fn classify(error: sqlx::Error) -> InboxAdminError {
+    if is_outage(&error) {
+        InboxAdminError::Outage(error.into())
+    } else if is_missing(&error) {
+        InboxAdminError::Missing(error.into())
+    } else if is_denied(&error) {
+        InboxAdminError::Denied(error.into())
+    } else {
+        InboxAdminError::Other(error.into())
+    }
+}
+
+impl<P: Connections> MySqlInbox<P> {
+    async fn map<T>(
+        &self,
+        sql: Sql,
+        read: fn(&MySqlRow) -> Result<T, StoreError>,
+    ) -> Result<Vec<T>, InboxAdminError> {
+        let rows = self.pool.rows(sql).await?;
+        let all: Result<Vec<T>, _> = rows.iter().map(read).collect();
+        all.map_err(|error| InboxAdminError::Other(error.into()))
+    }
+
+    async fn optional<T: Columns>(&self, sql: Sql) -> Result<Option<T>, InboxAdminError> {
+        Ok(self.map(sql, T::read).await?.pop())
+    }
+}
+
+#[async_trait]
+impl<P: Connections> InboxAdmin for MySqlInbox<P> {
+    async fn dead_letters(
+        &self,
+        filter: &DeadLetterFilter,
+    ) -> Result<Vec<DeadLetter>, InboxAdminError> {
+        let query = sql!(
+            "select {LETTER} from outbox_inbox_dead d \
+              where ({consumer} is null or d.consumer = {consumer}) and d.id > {after} \
+                and ({applied} or (select count(*) from outbox_inbox i \
+                      where i.consumer = d.consumer and i.message_id = d.message_id) = 0) \
+              order by d.id limit {limit}",
+            LETTER,
+            consumer = filter.consumer,
+            after = filter.after,
+            applied = filter.applied_since,
+            limit = filter.limit
+        );
+        self.map(query, letter).await
+    }
+
+    async fn dead_letters_of(
+        &self,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<Vec<DeadLetter>, InboxAdminError> {
+        let query = sql!(
+            "select {LETTER} from outbox_inbox_dead d \
+              where d.consumer = {consumer} and d.message_id = {id} order by d.id",
+            LETTER,
+            consumer,
+            id
+        );
+        self.map(query, letter).await
+    }
+
+    async fn dead_letter_content(
+        &self,
+        id: i64,
+    ) -> Result<Option<DeadLetterContent>, InboxAdminError> {
+        let query = sql!(
+            "select {LETTER}, d.record_key, d.content_type, d.headers, d.payload \
+               from outbox_inbox_dead d where d.id = {id}",
+            LETTER,
+            id
+        );
+        let found = self.map(query, |row| {
+            Ok(DeadLetterContent {
+                letter: letter(row)?,
+                key: get(row, 9)?,
+                content_type: get(row, 10)?,
+                headers: get(row, 11)?,
+                payload: get(row, 12)?,
+            })
+        });
+        Ok(found.await?.pop())
+    }
+
+    async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxAdminError> {
+        let delete = sql!(
+            "delete from outbox_inbox_dead where id = {id}; select row_count() > 0",
+            id
+        );
+        Ok(self.optional(delete).await?.unwrap_or(false))
+    }
+
+    async fn prune(&self, age: Duration) -> Result<u64, InboxAdminError> {
+        let seconds = age.max(Duration::from_micros(1)).as_secs_f64();
+        let mut pruned = 0;
+        for consumer in self.consumers().await? {
+            let call = sql!(
+                "call outbox_prune_inbox({consumer}, {seconds}, {PRUNE_ROWS})",
+                consumer,
+                seconds,
+                PRUNE_ROWS
+            );
+            loop {
+                let deleted: u64 = self.optional(call.clone()).await?.unwrap_or(0);
+                pruned += deleted;
+                if deleted < PRUNE_ROWS {
+                    break;
+                }
+            }
+        }
+        Ok(pruned)
+    }
+
+    /// A process that has stopped counts for 30 s beside the others.
+    async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxAdminError> {
+        let query = sql!(
+            "select consumer, timestampdiff(microsecond, max(reported_at), utc_timestamp(6)) / 1e6, \
+                    timestampdiff(microsecond, min(waits_since), utc_timestamp(6)) / 1e6, \
+                    least(sum(waiting), 9000000000000000000), sum(applied_per_second), \
+                    sum(arrived_per_second) \
+               from (select c.*, max(reported_at) over (partition by consumer) as latest \
+                       from outbox_inbox_consumer c) reports \
+              where reported_at > latest - interval 30 second \
+              group by consumer \
+              order by least(max(reported_at), coalesce(min(waits_since), utc_timestamp(6))), consumer \
+              limit 10000"
+        );
+        self.map(query, |row| {
+            Ok(ConsumerStatus {
+                waiting: get(row, 3)?,
+                applied_per_second: get(row, 4)?,
+                arrived_per_second: get(row, 5)?,
+                ..ConsumerStatus::new(get(row, 0)?, get(row, 1)?, get(row, 2)?)
+            })
+        })
+        .await
+    }
+
+    /// Steps from one consumer to the next, because the inbox has a row for each message.
+    async fn consumers(&self) -> Result<Vec<String>, InboxAdminError> {
+        let mut names = self
+            .map(
+                sql!("select distinct consumer from outbox_inbox_dead"),
+                String::read,
+            )
+            .await?;
+        let mut last = Vec::new();
+        loop {
+            let next = sql!(
+                "select consumer from outbox_inbox where consumer > {last} order by consumer limit 1",
+                last = last[..]
+            );
+            let Some(name) = self.optional::<Vec<u8>>(next).await? else {
+                break;
+            };
+            names.push(String::from_utf8_lossy(&name).into_owned());
+            last = name;
+        }
+        names.sort_unstable();
+        names.dedup();
+        Ok(names)
+    }
+
+    async fn applied(
+        &self,
+        consumer: &str,
+        since: DateTime<Utc>,
+        after: Uuid,
+        limit: u32,
+    ) -> Result<Vec<Sighting>, InboxAdminError> {
+        let query = sql!(
+            "select message_id, accepted_at from outbox_inbox \
+              where consumer = {consumer} and message_id > {after} and accepted_at >= {since} \
+              order by message_id limit {limit}",
+            consumer,
+            after,
+            since,
+            limit
+        );
+        self.map(query, |row| {
+            Ok(Sighting {
+                id: get(row, 0)?,
+                arrived_at: get(row, 1)?,
+                dead: false,
+            })
+        })
+        .await
+    }
+
+    async fn reaches_back(
+        &self,
+        consumer: &str,
+        time: DateTime<Utc>,
+    ) -> Result<bool, InboxAdminError> {
+        let query = sql!(
+            "select true from outbox_inbox where consumer = {consumer} and accepted_at < {time} limit 1",
+            consumer,
+            time
+        );
+        Ok(self.optional(query).await?.unwrap_or(false))
+    }
+
+    async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxAdminError> {
+        self.optional(sql!(
+            "select up_to from outbox_inbox_pruned where consumer = {consumer}",
+            consumer
+        ))
+        .await
+    }
+}
+
+fn letter(row: &MySqlRow) -> Result<DeadLetter, StoreError> {
+    Ok(DeadLetter {
+        id: get(row, 0)?,
+        consumer: get(row, 1)?,
+        message_id: get(row, 2)?,
+        topic: get(row, 3)?,
+        partition: get(row, 4)?,
+        offset: get(row, 5)?,
+        attempts: get(row, 6)?,
+        error: get(row, 7)?,
+        dead_at: get(row, 8)?,
+    })
+}

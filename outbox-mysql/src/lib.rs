@@ -1,0 +1,60 @@
+//! The outbox and the inbox on MySQL 8.0.29 or later, and MariaDB 10.11 or later.
+//!
+//! - [`Outbox`]: enqueues inside the caller's own transaction.
+//! - [`MySqlStore`]: the [`Store`](outbox_core::Store) that relays lead, and the
+//!   [`Admin`](outbox_core::Admin) that operators use.
+//! - [`MySqlInbox`]: what a consumer has applied, in its own database.
+//! - [`Role`]: the privileges that each kind of login needs.
+//!
+//! The tables and procedures are named `outbox_…`, and are in the connection's database.
+//!
+//! # How it differs from PostgreSQL
+//! A writer's row has an auto-increment number, but no seq. A sequencer inside the relay gives seqs
+//! to committed rows only, so destinations see no gaps and no late commits. It reads no binary log
+//! and locks no writer's row. `docs/internals/mysql.md` explains why this loses nothing.
+
+mod connect;
+mod error;
+mod limits;
+mod pool;
+mod row;
+mod server;
+mod sql;
+
+mod enqueue;
+mod roles;
+
+mod gaps;
+mod head;
+mod recovery;
+mod runs;
+mod sequencer;
+mod sweep;
+
+mod identity;
+mod lease;
+mod listing;
+mod opening;
+mod parking;
+mod requested;
+mod routes;
+mod session;
+mod settle;
+mod store;
+mod unrouted;
+
+mod admin;
+mod backlog;
+mod doctor;
+mod maintain;
+mod prepared;
+mod report;
+
+mod inbox;
+mod inbox_admin;
+
+pub use connect::{ConnectionSettings, Login, PasswordProvider, check_url, is_url};
+pub use enqueue::Outbox;
+pub use inbox::MySqlInbox;
+pub use roles::Role;
+pub use store::MySqlStore;

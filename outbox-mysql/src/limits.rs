@@ -1,0 +1,58 @@
+//! The bounds of this store.
+
+use std::time::Duration;
+
+/// How long a gap stays open without a row. A row takes its number within 1 s after its
+/// `created_at`, and exists within 1 s more. The rest is a margin.
+pub(crate) const GAP_GRACE: Duration = Duration::from_secs(4);
+
+/// The shortest time between two checks for gaps that can close.
+pub(crate) const GAP_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Rows that get their seqs in one transaction.
+pub(crate) const SEQUENCE_ROWS: usize = 16_384;
+
+/// Ranges in one condition. With many more, the optimizer scans the whole table.
+pub(crate) const RANGES_MAX: usize = 1_000;
+
+/// Runs that the sweep checks in one round of maintenance.
+pub(crate) const SWEEP_RUNS: usize = 10_000;
+
+/// A connection is replaced after this long, so that it follows an address that has moved.
+pub(crate) const CONNECTION_LIFETIME: Duration = Duration::from_secs(20);
+
+/// How long a connection attempt may take, unless the URL says otherwise.
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// While a statement runs, another connection checks this often that the server still has it.
+pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(4);
+
+/// Rows of one multi-row statement.
+pub(crate) const STATEMENT_ROWS: usize = 500;
+
+/// Seqs or ids in one statement's list.
+pub(crate) const LIST_MAX: usize = 50_000;
+
+/// Statements are sent together up to this size.
+pub(crate) const PACKET_BYTES: usize = 1024 * 1024;
+
+/// The least `max_allowed_packet`, which is MariaDB's default.
+pub(crate) const ALLOWED_PACKET_MIN: u64 = 16 * 1024 * 1024;
+
+/// Seqs that one read after a marker examines.
+pub(crate) const MARKER_SCAN_SEQS: i64 = 100_000;
+
+/// Messages that retention examines in one transaction.
+pub(crate) const RETENTION_CHUNK: i64 = 2_000;
+
+/// A round of retention stops after this long.
+pub(crate) const RETENTION_ROUND: Duration = Duration::from_secs(20);
+
+/// Messages that are read for each destination to count its backlog for an operator.
+pub(crate) const BACKLOG_ROWS_ASKED: u32 = 10_000;
+
+/// The same for a relay's gauges.
+pub(crate) const BACKLOG_ROWS_MEASURED: u32 = 1_000;
+
+/// Operators see a relay as gone after this many seconds without a heartbeat.
+pub(crate) const RELAY_SILENCE_SECONDS: u32 = 60;

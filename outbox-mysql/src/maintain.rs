@@ -1,0 +1,146 @@
+//! Maintenance: the sweep, retention in small transactions, and old records.
+
+use std::time::Instant;
+
+use chrono::{DateTime, TimeDelta, Utc};
+use outbox_core::{Maintained, Maintenance, Seq, StoreError};
+
+use crate::limits::{RETENTION_CHUNK, RETENTION_ROUND, STATEMENT_ROWS};
+use crate::pool::Db;
+use crate::runs::{self, IN_ORDER, SEQ};
+use crate::sql::{Sql, sql};
+use crate::store::MySqlStore;
+use crate::{recovery, sweep};
+
+const CONTEXT: &str = "run maintenance";
+
+/// Records that are kept for the retention, each with the column of its time.
+const RECORDS: [(&str, &str); 4] = [
+    ("outbox_progress_history", "settled_at"),
+    ("outbox_sent_late", "sent_at"),
+    ("outbox_attempt", "failed_at"),
+    ("outbox_prepared", "decided_at"),
+];
+
+/// Records that one statement deletes.
+const RECORDS_CHUNK: u64 = 5_000;
+
+pub(crate) async fn round(
+    store: &MySqlStore,
+    policy: &Maintenance,
+) -> Result<Maintained, StoreError> {
+    let deadline = Instant::now() + RETENTION_ROUND;
+    let mut db = store.db(CONTEXT).await?;
+    recovery::ensure(&mut db, None).await?;
+    sweep::sweep(&mut db).await?;
+    prune_strict_keys(&mut db, deadline).await?;
+    let gone = sql!(
+        "select instance from outbox_relay where beat_at < utc_timestamp(6) - interval 7 day \
+            and instance not in (select owner from outbox_lease where owner is not null)"
+    );
+    for instance in db.all::<String>(gone).await? {
+        crate::report::gone(&mut db, &instance).await?;
+    }
+    let now: DateTime<Utc> = db.one(sql!("select utc_timestamp(6)")).await?;
+    let retention = TimeDelta::from_std(policy.retention).ok();
+    let before = retention.and_then(|retention| now.checked_sub_signed(retention));
+    let mut done = Maintained::default();
+    let Some(before) = before.filter(|_| policy.removes) else {
+        return Ok(done);
+    };
+    db.run(sql!("call outbox_prune_audit({before})", before))
+        .await?;
+    for (table, column) in RECORDS {
+        let delete = sql!(
+            "delete from {table} where {column} < {before} order by {column} limit {RECORDS_CHUNK}",
+            table = Sql::fixed(table),
+            column = Sql::fixed(column),
+            before,
+            RECORDS_CHUNK
+        );
+        while db.run(delete.clone()).await? == RECORDS_CHUNK && Instant::now() < deadline {}
+    }
+    drop(db);
+    retain(store, before, deadline, &mut done).await?;
+    Ok(done)
+}
+
+/// Deletes old messages below every cursor. Without a destination, nothing has been passed.
+async fn retain(
+    store: &MySqlStore,
+    before: DateTime<Utc>,
+    deadline: Instant,
+    done: &mut Maintained,
+) -> Result<(), StoreError> {
+    let mut from: Seq = 1;
+    loop {
+        // A connection for each chunk, so that delivery gets its turn in a small pool.
+        let mut db = store.db(CONTEXT).await?;
+        let passed: Option<Seq> = db
+            .one(sql!("select min(cursor_seq) from outbox_progress"))
+            .await?;
+        let chunk = sql!(
+            "select min(seq), max(seq), min(created_at) < {before} from ( \
+                 select {SEQ} as seq, m.created_at from {messages} {IN_ORDER} \
+                  limit {RETENTION_CHUNK}) chunk",
+            before,
+            SEQ,
+            messages = runs::between(from, passed.unwrap_or(0)),
+            IN_ORDER,
+            RETENTION_CHUNK
+        );
+        let (Some(first), Some(last), Some(true)) =
+            db.one::<(Option<Seq>, Option<Seq>, _)>(chunk).await?
+        else {
+            return Ok(());
+        };
+        // `outbox_prune` examines 10,000 seqs at most.
+        let last = last.min(first + 9_999);
+        let prune = sql!(
+            "call outbox_prune({first}, {last}, {before})",
+            first,
+            last,
+            before
+        );
+        match db.one::<Option<u64>>(prune).await? {
+            Some(deleted) => done.partitions_emptied += u32::from(deleted > 0),
+            None => done.put_off += 1,
+        }
+        if done.put_off > 0 || Instant::now() >= deadline {
+            done.more = true;
+            return Ok(());
+        }
+        from = last + 1;
+    }
+}
+
+/// Deletes old lock rows of strict keys, except those that a writer holds. A key's next message
+/// inserts its row again.
+async fn prune_strict_keys(db: &mut Db, deadline: Instant) -> Result<(), StoreError> {
+    let mut after = DateTime::<Utc>::UNIX_EPOCH;
+    while Instant::now() < deadline {
+        let old = sql!(
+            "select hash, created_at from outbox_strict_key \
+              where created_at > {after} and created_at < utc_timestamp(6) - interval 1 day \
+              order by created_at limit {STATEMENT_ROWS}",
+            after,
+            STATEMENT_ROWS
+        );
+        let old: Vec<(uuid::Uuid, DateTime<Utc>)> = db.all(old).await?;
+        let Some((_, last)) = old.last() else { break };
+        after = *last;
+        // One packet, so that a relay that freezes holds no lock that a writer needs.
+        let deletes = old.iter().map(|(hash, _)| {
+            sql!(
+                "select count(*) into @free from outbox_strict_key \
+                  where hash = {hash} for update skip locked; \
+                 delete from outbox_strict_key where hash = if(@free, {hash}, null)",
+                hash
+            )
+        });
+        let deletes = Sql::join(deletes, "; ", "");
+        db.run(sql!("start transaction; {deletes}; commit", deletes))
+            .await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,206 @@
+//! A bounded pool whose connections follow a failover.
+//!
+//! sqlx's pool pings a connection that comes back, without a timeout. A silent server would keep
+//! its slots forever.
+
+mod db;
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
+
+use outbox_core::StoreError;
+use sqlx::{Connection, Executor, MySqlConnection};
+use tokio::sync::Semaphore;
+
+use crate::connect::Connector;
+use crate::error::{failed, outage};
+use crate::limits::{CONNECT_TIMEOUT, CONNECTION_LIFETIME, WATCH_INTERVAL};
+use crate::row::Columns;
+use crate::server::{self, SERVER};
+use crate::sql::{Sql, sql};
+pub(crate) use db::Db;
+
+/// Settings that a server's defaults must not change. `wait_timeout` ends the transaction of a
+/// frozen process, and exceeds [`CONNECTION_LIFETIME`].
+const SETTINGS: Sql = Sql::fixed(
+    "set names utf8mb4 collate utf8mb4_bin; \
+     set session transaction isolation level read committed; \
+     set session autocommit = 1, completion_type = 0, foreign_key_checks = 1, unique_checks = 1, \
+     sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_DATE,NO_ZERO_IN_DATE,NO_ENGINE_SUBSTITUTION', \
+     sql_safe_updates = 0, sql_big_selects = 1, sql_select_limit = 18446744073709551615, \
+     wait_timeout = 30, innodb_lock_wait_timeout = 40, lock_wait_timeout = 40 \
+     /*!80000 , max_execution_time = 0, range_optimizer_max_mem_size = 0 */ \
+     /*M! , max_statement_time = 0 */",
+);
+
+/// Who a connection is for. The first three have one each, so that nothing else can delay them.
+#[derive(Clone, Copy)]
+pub(crate) enum Lane {
+    Heartbeat,
+    Sequencer,
+    Watch,
+    General,
+}
+
+pub(crate) struct Pool {
+    pub(crate) connector: Connector,
+    lanes: [Arc<Semaphore>; 4],
+    state: Mutex<State>,
+}
+
+#[derive(Default)]
+struct State {
+    idle: Vec<Open>,
+    /// Connections of an earlier generation are not used again.
+    generation: u64,
+    /// The server and the address of the newest connection.
+    server: String,
+    place: String,
+}
+
+/// An open connection.
+struct Open {
+    connection: MySqlConnection,
+    id: u64,
+    server: String,
+    generation: u64,
+    since: Instant,
+}
+
+impl Pool {
+    pub(crate) fn new(connector: Connector) -> Arc<Self> {
+        let general = connector.settings.connections_max.max(4) as usize - 3;
+        Arc::new(Self {
+            connector,
+            lanes: [1, 1, 1, general].map(|slots| Arc::new(Semaphore::new(slots))),
+            state: Mutex::default(),
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the address by which the server was last reached.
+    pub(crate) fn place(&self) -> String {
+        self.state().place.clone()
+    }
+
+    /// Borrows a connection. `context` completes "failed to …" in its errors. A caller must not
+    /// hold another connection of the same lane.
+    pub(crate) async fn get(
+        self: &Arc<Self>,
+        lane: Lane,
+        context: &'static str,
+    ) -> Result<Db, StoreError> {
+        let slot = self.lanes[lane as usize].clone().acquire_owned().await;
+        let slot = slot.map_err(|_| outage("the store was closed"))?;
+        self.close_stale().await;
+        let idle = self.state().idle.pop();
+        let open = match idle {
+            Some(open) => open,
+            None => self.open().await?,
+        };
+        Ok(Db::new(self.clone(), open, slot, context))
+    }
+
+    /// Replaces every connection, because the server has failed or changed.
+    pub(crate) fn retire_all(&self) {
+        self.state().generation += 1;
+    }
+
+    /// Closes the idle connections, and lends no more.
+    pub(crate) async fn close(&self) {
+        self.lanes.iter().for_each(|lane| lane.close());
+        self.retire_all();
+        self.close_stale().await;
+    }
+
+    async fn close_stale(&self) {
+        let stale: Vec<Open> = {
+            let mut state = self.state();
+            let generation = state.generation;
+            let is_stale = |open: &mut Open| {
+                open.generation != generation || open.since.elapsed() > CONNECTION_LIFETIME
+            };
+            state.idle.extract_if(.., is_stale).collect()
+        };
+        for open in stale {
+            // It only writes a few bytes. An error means that the connection is closed already.
+            let _ = tokio::time::timeout(WATCH_INTERVAL, open.connection.close()).await;
+        }
+    }
+
+    async fn open(&self) -> Result<Open, StoreError> {
+        let (mut connection, place) = self.connector.connect().await?;
+        let prepare = async {
+            let fail = |error| failed("set up the connection", error);
+            let version = connection
+                .fetch_one(sql!("select version()").into_query())
+                .await;
+            server::check_version(&String::read(&version.map_err(fail)?)?)?;
+            let setup = sql!(
+                "{SETTINGS}; select connection_id(), {SERVER}",
+                SETTINGS,
+                SERVER
+            );
+            let row = connection.fetch_one(setup.into_query()).await;
+            <(u64, String)>::read(&row.map_err(fail)?)
+        };
+        let prepared = tokio::time::timeout(CONNECT_TIMEOUT, prepare).await;
+        let (id, server) = prepared.map_err(|_| outage("the server did not respond"))??;
+        let mut state = self.state();
+        if state.server != server {
+            state.generation += 1;
+            state.server.clone_from(&server);
+        }
+        state.place = place;
+        Ok(Open {
+            connection,
+            id,
+            server,
+            generation: state.generation,
+            since: Instant::now(),
+        })
+    }
+
+    /// Returns when the statement on connection `id` can no longer finish. A statement may take any
+    /// time, as long as a new connection finds it running on the same server.
+    async fn watch(&self, id: u64, server: &str) -> String {
+        let mut misses = 0;
+        loop {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            let Ok(_slot) = self.lanes[Lane::Watch as usize].acquire().await else {
+                continue;
+            };
+            match self.probe(id).await {
+                Some((now, _)) if now != server => {
+                    return "the address leads to another server".to_owned();
+                }
+                Some((_, true)) => misses = 0,
+                // The result may still be on its way, so one miss proves nothing.
+                _ => misses += 1,
+            }
+            if misses == 3 {
+                return "the server did not respond".to_owned();
+            }
+        }
+    }
+
+    /// Returns the server at the store's address, and whether it runs a statement for `id`.
+    async fn probe(&self, id: u64) -> Option<(String, bool)> {
+        let query = sql!(
+            "select {SERVER}, count(*) from information_schema.processlist \
+             where id = {id} and command <> 'Sleep'",
+            SERVER,
+            id
+        );
+        let probe = async {
+            let mut open = self.open().await.ok()?;
+            let row = open.connection.fetch_one(query.into_query()).await.ok()?;
+            let _ = open.connection.close().await;
+            Columns::read(&row).ok()
+        };
+        tokio::time::timeout(WATCH_INTERVAL, probe).await.ok()?
+    }
+}

@@ -1,0 +1,62 @@
+//! Operators' requests, as the leader reads them.
+
+use outbox_core::limits::REQUEST_MESSAGES_MAX;
+use outbox_core::{Request, RequestAction, Requested, StoreError};
+
+use crate::error::corrupt;
+use crate::pool::Db;
+use crate::row::{DELIVERY, exception, get};
+use crate::runs;
+use crate::sql::{Sql, sql};
+
+/// Returns whole requests up to the limit: oldest first, and those with a rate last.
+pub(crate) async fn requests(db: &mut Db, destination: &str) -> Result<Vec<Request>, StoreError> {
+    let oldest = sql!(
+        "select id, action, messages, rate from outbox_request where destination = {destination} \
+          order by rate is not null, id limit {REQUEST_MESSAGES_MAX}",
+        destination,
+        REQUEST_MESSAGES_MAX
+    );
+    let (mut requests, mut named) = (Vec::new(), 0);
+    for (id, action, messages, rate) in db.all::<(i64, String, u32, _)>(oldest).await? {
+        named += messages as usize;
+        if named > REQUEST_MESSAGES_MAX && !requests.is_empty() {
+            break;
+        }
+        requests.push(Request {
+            id,
+            action: RequestAction::from_word(&action).ok_or_else(|| corrupt("request action"))?,
+            messages: Vec::new(),
+            rate,
+        });
+    }
+    if requests.is_empty() {
+        return Ok(requests);
+    }
+    // A request that is cancelled meanwhile comes without messages, and its settle is rejected.
+    let messages = sql!(
+        "select q.request, q.seq, m.topic, m.message_key, {DELIVERY} \
+           from outbox_request_message q {message} \
+                left join outbox_delivery d on d.destination = {destination} and d.seq = q.seq \
+          where q.request in ({ids}) order by q.request, q.seq",
+        DELIVERY,
+        message = runs::at("q.seq"),
+        destination,
+        ids = Sql::list(requests.iter().map(|request| request.id))
+    );
+    let messages = db.map(messages, |row| {
+        let message = Requested {
+            seq: get(row, 1)?,
+            topic: get(row, 2)?,
+            key: get(row, 3)?,
+            exception: exception(row, 4)?,
+        };
+        Ok((get::<i64>(row, 0)?, message))
+    });
+    for (id, message) in messages.await? {
+        if let Some(request) = requests.iter_mut().find(|request| request.id == id) {
+            request.messages.push(message);
+        }
+    }
+    Ok(requests)
+}

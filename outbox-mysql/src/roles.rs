@@ -1,0 +1,145 @@
+//! The roles, and what each may do.
+
+use uuid::Uuid;
+
+use Role::{Operator, Reader, Relay, Writer};
+
+/// A set of privileges on one database's outbox. Each of reader, relay and operator includes the
+/// one before it, because MariaDB activates only one role for a login.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Role {
+    /// Services and consumers: enqueue and use the inbox. Cannot read any message.
+    Writer,
+    /// People and dashboards: read everything except the content of consumers' dead letters.
+    Reader,
+    /// Relays: deliver and run maintenance. Cannot change a message, or move a cursor backward.
+    Relay,
+    /// Operators, and relays that declare destinations.
+    Operator,
+}
+
+/// The longest role name on MySQL.
+const NAME_CHARS_MAX: usize = 32;
+
+/// Privileges on tables, besides the reader's SELECT.
+const TABLES: &[(Role, &str, &str)] = &[
+    (Writer, "insert", "inbox"),
+    (Reader, "select", "migrations"),
+    (
+        Reader,
+        "select (id, consumer, message_id, topic, record_partition, record_offset, attempts, \
+         error, dead_at)",
+        "inbox_dead",
+    ),
+    (Relay, "update", "store lock lease"),
+    (
+        Relay,
+        "update (log_id, log_address, reconciled)",
+        "destination",
+    ),
+    (Relay, "insert, update, delete", "relay unrouted prepared"),
+    (
+        Relay,
+        "insert, delete",
+        "delivery parked_key sent_late attempt sample",
+    ),
+    (Relay, "delete", "progress_history strict_key"),
+    (Operator, "select, delete", "inbox_dead"),
+    (Operator, "update (routes_version)", "head"),
+    (Operator, "insert", "lease progress request_message"),
+    (
+        Operator,
+        "insert, update, delete",
+        "destination former_name route request edited import topic",
+    ),
+];
+
+const PROCEDURES: &[(Role, &str)] = &[
+    (
+        Writer,
+        "enqueue enqueue_bytes enqueue_many accept dead_letter report_consumer prune_inbox",
+    ),
+    (
+        Relay,
+        "sequence settle prune prune_audit prune_inbox recover decide_prepared",
+    ),
+    (Operator, "note_decision enqueue enqueue_bytes enqueue_many"),
+];
+
+impl Role {
+    /// Every role.
+    pub const ALL: [Self; 4] = [Writer, Reader, Relay, Operator];
+
+    /// Returns the role's name for a database, such as `shop_outbox_writer`. Roles belong to the
+    /// server, so each database has its own. A long database name is shortened with a hash.
+    pub fn name(self, database: &str) -> String {
+        let room = NAME_CHARS_MAX - "_outbox_operator".len();
+        let mut prefix = database.to_owned();
+        if prefix.chars().count() > room {
+            let hash = Uuid::new_v5(&Uuid::nil(), database.as_bytes())
+                .simple()
+                .to_string();
+            let start: String = database.chars().take(room - 9).collect();
+            prefix = format!("{start}_{}", &hash[..8]);
+        }
+        let kind = match self {
+            Writer => "writer",
+            Reader => "reader",
+            Relay => "relay",
+            Operator => "operator",
+        };
+        format!("{prefix}_outbox_{kind}")
+    }
+
+    /// Returns the statements that create all roles of a database and grant their privileges. They
+    /// can be repeated, and need a login with `CREATE USER` and `GRANT OPTION`.
+    pub fn statements(database: &str) -> Vec<String> {
+        let (name, db) = (|role: Self| quoted(&role.name(database)), quoted(database));
+        let create = Self::ALL.map(|role| format!("create role if not exists {}", name(role)));
+        let mut all = create.to_vec();
+        all.push(format!("grant {} to {}", name(Reader), name(Relay)));
+        all.push(format!("grant {} to {}", name(Relay), name(Operator)));
+        let tables = outbox_migrations::mysql()
+            .iter()
+            .flat_map(|m| m.creates("table"));
+        for table in tables.filter(|table| *table != "outbox_inbox_dead") {
+            all.push(format!("grant select on {db}.{table} to {}", name(Reader)));
+        }
+        for (role, privileges, tables) in TABLES {
+            let grant = |table| {
+                format!(
+                    "grant {privileges} on {db}.outbox_{table} to {}",
+                    name(*role)
+                )
+            };
+            all.extend(tables.split(' ').map(grant));
+        }
+        for (role, procedures) in PROCEDURES {
+            let grant = |one| {
+                format!(
+                    "grant execute on procedure {db}.outbox_{one} to {}",
+                    name(*role)
+                )
+            };
+            all.extend(procedures.split(' ').map(grant));
+        }
+        all
+    }
+
+    /// Returns the statements that give this role to the account `user@host`, and activate it at
+    /// login. On MariaDB it replaces the account's default role.
+    pub fn grant(self, database: &str, user: &str, host: &str, is_mariadb: bool) -> [String; 2] {
+        let role = quoted(&self.name(database));
+        let account = format!("{}@{}", quoted(user), quoted(host));
+        let activate = match is_mariadb {
+            true => format!("set default role {role} for {account}"),
+            false => format!("set default role all to {account}"),
+        };
+        [format!("grant {role} to {account}"), activate]
+    }
+}
+
+fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}

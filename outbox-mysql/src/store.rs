@@ -1,0 +1,221 @@
+//! The store: its connections, and the calls that are not one destination's.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use outbox_core::{
+    Backlog, Board, InboxAdmin, Lease, LeaseRow, Maintained, Maintenance, RelayReport, Session,
+    Severity, Store, StoreError,
+};
+use sqlx::MySqlConnection;
+use tokio::sync::Semaphore;
+
+use crate::admin::migrate;
+use crate::connect::{ConnectionSettings, Connector};
+use crate::error::refused;
+use crate::inbox::MySqlInbox;
+use crate::limits::BACKLOG_ROWS_MEASURED;
+use crate::pool::{Db, Lane, Pool};
+use crate::routes::Routes;
+use crate::sequencer::Sequencer;
+use crate::server::Variables;
+use crate::session::MySqlSession;
+use crate::{backlog, identity, lease, maintain, report};
+
+/// An outbox in a MySQL or MariaDB database. Clones share their connections.
+#[derive(Clone)]
+pub struct MySqlStore {
+    inner: Arc<Inner>,
+    /// The dashboard user whom the audit log records beside the login.
+    pub(crate) actor: Option<Arc<str>>,
+}
+
+struct Inner {
+    pool: Arc<Pool>,
+    sequencer: Sequencer,
+    /// The routes that were read last. Sessions share them.
+    routes: Mutex<Arc<Routes>>,
+    /// Calls for prepared messages may wait for locks, so they get only half of the connections.
+    preparing: Semaphore,
+}
+
+impl fmt::Debug for MySqlStore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("MySqlStore")
+            .field("database", &self.database())
+            .finish_non_exhaustive()
+    }
+}
+
+impl MySqlStore {
+    /// Connects to `mysql://user:password@host:port/database`. The schema may still be missing:
+    /// [`migrate`](outbox_core::Admin::migrate) creates it.
+    ///
+    /// # Errors
+    /// [`StoreError::Outage`] if the server does not respond. [`StoreError::Refused`] for an invalid
+    /// URL, a rejected login or an unsupported server.
+    pub async fn connect(url: &str) -> Result<Self, StoreError> {
+        Self::connect_with(url, ConnectionSettings::default()).await
+    }
+
+    /// Connects with further settings.
+    ///
+    /// # Errors
+    /// As [`MySqlStore::connect`].
+    pub async fn connect_with(url: &str, settings: ConnectionSettings) -> Result<Self, StoreError> {
+        let preparing = (settings.connections_max.saturating_sub(3) / 2).max(1);
+        let pool = Pool::new(Connector::new(url, settings)?);
+        pool.get(Lane::General, "connect").await?;
+        let inner = Inner {
+            sequencer: Sequencer::new(pool.clone()),
+            pool,
+            routes: Mutex::default(),
+            preparing: Semaphore::new(preparing as usize),
+        };
+        Ok(Self {
+            inner: Arc::new(inner),
+            actor: None,
+        })
+    }
+
+    /// Returns the name of the database.
+    pub fn database(&self) -> &str {
+        self.pool().connector.database()
+    }
+
+    /// Returns the inbox in the same database, over the store's connections. It needs no outbox.
+    pub fn inbox(&self) -> Arc<dyn InboxAdmin> {
+        Arc::new(MySqlInbox::over(self.clone()))
+    }
+
+    /// Opens a plain connection with the store's URL and password, outside the pool.
+    ///
+    /// # Errors
+    /// As [`MySqlStore::connect`].
+    pub async fn connection(&self) -> Result<MySqlConnection, StoreError> {
+        Ok(self.pool().connector.connect().await?.0)
+    }
+
+    /// Creates the database's [roles](crate::Role) and grants their privileges. Call it after each
+    /// migration.
+    ///
+    /// # Errors
+    /// [`StoreError::Refused`] if the login may not. [`Role::statements`](crate::Role::statements)
+    /// returns the SQL for one that may.
+    pub async fn create_roles(&self) -> Result<(), StoreError> {
+        migrate::create_roles(self).await
+    }
+
+    /// Closes the idle connections. Every later call fails.
+    pub async fn close(&self) {
+        self.pool().close().await;
+    }
+
+    pub(crate) fn pool(&self) -> &Arc<Pool> {
+        &self.inner.pool
+    }
+
+    pub(crate) fn sequencer(&self) -> &Sequencer {
+        &self.inner.sequencer
+    }
+
+    pub(crate) fn preparing(&self) -> &Semaphore {
+        &self.inner.preparing
+    }
+
+    pub(crate) async fn db(&self, context: &'static str) -> Result<Db, StoreError> {
+        self.pool().get(Lane::General, context).await
+    }
+
+    /// Starts a snapshot.
+    pub(crate) async fn read(&self, context: &'static str) -> Result<Db, StoreError> {
+        let mut db = self.db(context).await?;
+        db.begin_snapshot().await?;
+        Ok(db)
+    }
+
+    /// Starts a snapshot in which every committed message has a seq, whether or not a relay runs.
+    /// A login or a server that cannot write sees the seqs that exist.
+    pub(crate) async fn read_messages(&self, context: &'static str) -> Result<Db, StoreError> {
+        if let Err(error) = self.sequencer().catch_up().await {
+            tracing::debug!(%error, "reading without the newest messages");
+        }
+        self.read(context).await
+    }
+
+    /// Returns the routes of `version`, or later ones.
+    pub(crate) async fn routes(
+        &self,
+        db: &mut Db,
+        version: &[u8],
+    ) -> Result<Arc<Routes>, StoreError> {
+        let cache = || {
+            self.inner
+                .routes
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner)
+        };
+        let cached = cache().clone();
+        if cached.version == version {
+            return Ok(cached);
+        }
+        let routes = Arc::new(Routes::read(db).await?);
+        *cache() = routes.clone();
+        Ok(routes)
+    }
+
+    async fn heartbeat_db(&self, context: &'static str) -> Result<Db, StoreError> {
+        self.pool().get(Lane::Heartbeat, context).await
+    }
+}
+
+#[async_trait]
+impl Store for MySqlStore {
+    async fn check(&self) -> Result<(), StoreError> {
+        let mut db = self.db("check the store").await?;
+        let allowed = self.pool().connector.settings.allow_non_durable;
+        let findings = Variables::read(&mut db).await?.findings(allowed);
+        if let Some(bad) = findings.into_iter().find(|f| f.severity == Severity::Error) {
+            return Err(refused(bad.text, bad.cure));
+        }
+        migrate::check_version(&mut db).await?;
+        migrate::check_procedures(&mut db).await
+    }
+
+    async fn beat(&self, instance: &str) -> Result<Board, StoreError> {
+        let mut db = self.heartbeat_db("send a heartbeat").await?;
+        let board = lease::beat(&mut db, instance).await?;
+        identity::refresh(&mut db, self.pool().place()).await?;
+        Ok(board)
+    }
+
+    async fn report(&self, instance: &str, report: &RelayReport) -> Result<(), StoreError> {
+        report::leave(&mut self.heartbeat_db("report").await?, instance, report).await
+    }
+
+    async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
+        let mut db = self.read("count pending messages").await?;
+        backlog::measure(&mut db, BACKLOG_ROWS_MEASURED).await
+    }
+
+    async fn claim(&self, seen: &LeaseRow, instance: &str) -> Result<Option<Lease>, StoreError> {
+        lease::claim(&mut self.db("claim the lease").await?, seen, instance).await
+    }
+
+    async fn release(&self, lease: &Lease) -> Result<(), StoreError> {
+        lease::release(&mut self.db("release the lease").await?, lease).await
+    }
+
+    async fn leave(&self, instance: &str) -> Result<(), StoreError> {
+        report::gone(&mut self.heartbeat_db("leave").await?, instance).await
+    }
+
+    async fn open(&self, lease: &Lease) -> Result<Box<dyn Session>, StoreError> {
+        Ok(Box::new(MySqlSession::open(self.clone(), lease).await?))
+    }
+
+    async fn maintain(&self, policy: &Maintenance) -> Result<Maintained, StoreError> {
+        maintain::round(self, policy).await
+    }
+}

@@ -1,0 +1,3 @@
+//! The store and the inbox on MySQL and MariaDB.
+
+mod conformance;
