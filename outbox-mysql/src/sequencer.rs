@@ -30,6 +30,7 @@ const ATTEMPTS: usize = 3;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Progress {
     pub origin: Origin,
+    pub version: i64,
     pub last_seq: Seq,
     /// Sessions read no further. Without a binary log, a commit is visible before it is flushed.
     pub durable_seq: Seq,
@@ -66,10 +67,13 @@ struct State {
 
 impl Sequencer {
     pub(crate) fn new(pool: Arc<Pool>) -> Self {
+        let mut state = State::default();
+        // The first scan then reads only the head.
+        state.expected.high = i64::MAX;
         Self {
             pool,
             rounds_started: AtomicU64::new(0),
-            state: Mutex::default(),
+            state: Mutex::new(state),
             latest: RwLock::default(),
         }
     }
@@ -98,9 +102,21 @@ impl Sequencer {
         Ok(progress)
     }
 
-    /// Gives a seq to every row that was committed before this call.
+    /// Returns when every row that was committed before this call has a seq.
     pub(crate) async fn catch_up(&self) -> Result<(), StoreError> {
-        while self.advance(Purpose::Inspect).await?.more {}
+        let mut last = self.advance(Purpose::Inspect).await?;
+        let first_version = last.version;
+        while last.more {
+            let next = self.advance(Purpose::Inspect).await?;
+            // A distant client can lose every race with a busy relay. The relay's second write
+            // comes from a scan after this call, and a batch that was not full left nothing.
+            if next.version > last.version.max(first_version + 1)
+                && next.last_seq - last.last_seq < SEQUENCE_ROWS as i64
+            {
+                break;
+            }
+            last = next;
+        }
         Ok(())
     }
 
@@ -170,6 +186,7 @@ impl Sequencer {
                 known.min(head.last_seq)
             },
             origin: head.origin,
+            version: head.version,
             last_seq: head.last_seq,
             routes_version: head.routes_version,
             more,

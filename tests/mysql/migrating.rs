@@ -1,0 +1,102 @@
+//! Migrations: repeated, printed, and beside an application's own tables.
+
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use outbox_core::{Admin, Store, StoreError};
+use outbox_migrations::{MYSQL_SETUP, MYSQL_VERSION, mysql, mysql_script};
+use outbox_mysql::MySqlStore;
+use outbox_tests::mysql::{Flavor, TestDb};
+
+on_each_server! {
+    interrupted_migration_and_incomplete_dump_are_completed,
+    printed_script_can_be_run_twice,
+    foreign_table_and_newer_schema_are_rejected,
+}
+
+async fn interrupted_migration_and_incomplete_dump_are_completed(flavor: Flavor) {
+    let db = TestDb::new(flavor).await;
+    let store = MySqlStore::connect(&db.url()).await.expect("connect");
+    let mut half = MYSQL_SETUP.map(str::to_owned).to_vec();
+    half.extend(mysql()[0].statements());
+    half.push(mysql()[0].record());
+    half.extend(mysql()[1].statements().into_iter().take(5));
+    db.run(&half.join(";\n")).await;
+    let older = store.check().await;
+    assert!(matches!(older, Err(StoreError::Schema { .. })), "{older:?}");
+    let other = MySqlStore::connect(&db.url()).await.expect("connect");
+    let (first, second) = tokio::join!(store.migrate(), other.migrate());
+    assert_eq!(
+        [first.expect("migrate"), second.expect("migrate")],
+        [MYSQL_VERSION as u32; 2]
+    );
+    store.check().await.expect("complete");
+
+    for damage in ["drop procedure outbox_sequence", "delete from outbox_head"] {
+        db.run(damage).await;
+        let findings = store.doctor().await.expect("doctor");
+        assert!(
+            findings.iter().any(|f| f.cure.contains("outbox migrate")),
+            "{damage}"
+        );
+        store.migrate().await.expect("migrate");
+        store.status().await.expect("status");
+        store.check().await.expect("complete");
+    }
+}
+
+async fn printed_script_can_be_run_twice(flavor: Flavor) {
+    let db = TestDb::new(flavor).await;
+    let url = db.url();
+    let port = url.rsplit([':', '/']).nth(1).expect("a port");
+    for _ in 0..2 {
+        let mut client = Command::new(flavor.client().expect("a client"));
+        client.args([
+            "--no-defaults",
+            "-h127.0.0.1",
+            "-uroot",
+            "-P",
+            port,
+            db.name(),
+        ]);
+        let mut client = client.stdin(Stdio::piped()).spawn().expect("start");
+        let input = client.stdin.take();
+        input
+            .expect("a pipe")
+            .write_all(mysql_script().as_bytes())
+            .expect("write");
+        assert!(client.wait().expect("wait").success());
+    }
+    let store = MySqlStore::connect(&url).await.expect("connect");
+    store.check().await.expect("complete");
+    db.run("call outbox_enqueue('abc', '1', 'k')").await;
+    assert_eq!(store.status().await.expect("status").last_seq, 1);
+}
+
+async fn foreign_table_and_newer_schema_are_rejected(flavor: Flavor) {
+    let db = TestDb::new(flavor).await;
+    let store = MySqlStore::connect(&db.url()).await.expect("connect");
+    db.run("create table outbox_message (id int primary key)")
+        .await;
+    let error = store.migrate().await.expect_err("not ours").to_string();
+    assert!(
+        error.contains("outbox_message that outbox did not create"),
+        "{error}"
+    );
+    db.run("drop table outbox_message").await;
+    store.migrate().await.expect("migrate");
+    let next = MYSQL_VERSION + 1;
+    db.run(&format!(
+        "insert into outbox_migrations values ({next}, 'x', true, '', now())"
+    ))
+    .await;
+    store.check().await.expect("an additive migration");
+    db.run("update outbox_migrations set additive = false")
+        .await;
+    let error = store
+        .check()
+        .await
+        .expect_err("a breaking migration")
+        .to_string();
+    assert!(error.contains("upgrade to a newer"), "{error}");
+}
