@@ -24,6 +24,7 @@ nav:
       - quickstart/java.md
       - quickstart/go.md
       - quickstart/rust.md
+      - quickstart/mysql.md
   - Clients:
       - clients/README.md
       - clients/python.md
@@ -34,6 +35,7 @@ nav:
   - Guides:
       - guides/comparison.md
       - guides/postgres.md
+      - guides/mysql.md
       - guides/message-formats.md
       - guides/capture.md
       - guides/from-debezium.md
@@ -84,6 +86,7 @@ nav:
       - reference/cli-broker.md
       - reference/configuration.md
       - reference/sql.md
+      - reference/sql-mysql.md
       - reference/api.md
       - reference/telemetry.md
       - reference/files.md
@@ -92,6 +95,7 @@ nav:
   - Internals:
       - internals/delivery.md
       - internals/gaps.md
+      - internals/mysql.md
       - internals/sharing.md
       - internals/decisions.md
       - internals/ledger.md

@@ -48,7 +48,7 @@ impl Outcome {
     }
 }
 
-/// The tests of the core, both stores and the relay. Needs only Rust and PostgreSQL.
+/// The tests of the core, the PostgreSQL and SQLite stores and the relay. Needs only Rust and PostgreSQL.
 ///
 /// # Errors
 /// When a step could not be started; `false` when one failed.
