@@ -67,3 +67,16 @@ pub fn run_short(built: &Built) -> Result<bool> {
             .current_dir(root()),
     )
 }
+
+/// A short random run on MySQL, with a failover and a crash. It takes about a minute.
+///
+/// # Errors
+/// When the witness cannot be started; `false` when a guarantee was broken.
+pub fn run_short_on_mysql(built: &Built) -> Result<bool> {
+    step(
+        "chaos on MySQL",
+        isolate(&mut Command::new(built.program("outbox-chaos")?))
+            .args(["--store", "mysql", "--seconds", "10"])
+            .current_dir(root()),
+    )
+}

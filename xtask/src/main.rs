@@ -49,6 +49,8 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask test librdkafka       librdkafka's own tests against the broker
        cargo xtask chaos [--all | --scenario NAME | --messages N --seconds S --seed X] [--json]
                                          try to break every promise, from outside; --help says more
+       cargo xtask chaos --store mysql|mariadb [--messages N --seconds S --direct-percent P]
+                                         the random run on that server, with a failover
        cargo xtask siege [--seconds N] [--seed X] [--attacker NAME,...] [--json]
                                          hostile clients against the broker for 10 minutes, beside
                                          honest ones who must not notice; --help says more
@@ -61,6 +63,7 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
                                          or broker with the rows to run; --messages N sizes some
        cargo xtask bench debezium [ROW]... [--ours] [--binary FILE] [--runs N]
                                          beside Debezium: drain, exactly-once, latency, write, idle
+       cargo xtask bench mysql [ROW]...  on MySQL: drain, enqueue, snapshot, backlog
        cargo xtask bench destinations [ROW]...
                                          many destinations on one relay: idle, shared, thousand
        cargo xtask bench chart           draw docs/benchmarks.svg from docs/benchmarks.md

@@ -155,8 +155,8 @@ fn default_suites(built: &Built, all: &[Test<'_>], outcome: &mut Outcome) -> Res
     Ok(())
 }
 
-/// The long tests, the rest of the store's on the newest PostgreSQL, a short siege of the bundled
-/// broker, and each fuzz target.
+/// The long tests, the rest of the store's on the newest PostgreSQL, a short chaos run on MySQL, a
+/// short siege of the bundled broker, and each fuzz target.
 fn long_suites(built: &Built, all: &[Test<'_>], outcome: &mut Outcome) -> Result<()> {
     let mut jobs = Job::select(all, |test| test.tier() == Tier::Long);
     let again = Job::select(all, |test| is_of_store(test.program) && !is_on_newest(test));
@@ -171,6 +171,7 @@ fn long_suites(built: &Built, all: &[Test<'_>], outcome: &mut Outcome) -> Result
     outcome.step(fuzzers_built);
     outcome.tests(ran);
     outcome.tests([clients::run(built, &clients::LONG, Show::Live)?]);
+    outcome.step(chaos::run_short_on_mysql(built)?);
     outcome.step(siege::run_short(built)?);
     let fuzzed = fuzz::run(None, FUZZ_SECONDS)?;
     outcome.step(fuzzed.is_some_and(|fuzzed| fuzzed.failed == 0));

@@ -52,6 +52,8 @@ async fn serve(listener: TcpListener, target: Arc<Mutex<String>>) {
         tokio::spawn(async move {
             // A server that is gone is a connection that ends.
             if let Ok(mut server) = TcpStream::connect(server(&url)).await {
+                // Nagle's algorithm would delay the end of every large message by 40 ms.
+                let _ = (client.set_nodelay(true), server.set_nodelay(true));
                 let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
             }
         });

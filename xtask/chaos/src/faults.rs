@@ -1,8 +1,10 @@
 //! What happens to the programs, by seed: kills and pauses, and the way back.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Result;
+use outbox_tests::postgres::Server;
 use outbox_tests::seed::Seed;
 use rand::RngExt;
 use rustix::process::Signal;
@@ -18,12 +20,31 @@ const CALM_MAX: u64 = 2_500;
 /// Longest time that something is dead or paused, in ms: beyond the lease of a relay.
 const AWAY_MAX: u64 = 4_000;
 
+/// A database server that can be killed.
+pub trait Crash {
+    /// Kills it with SIGKILL, and starts it again after `away`.
+    fn crash(&self, away: Duration) -> impl Future<Output = Result<()>>;
+}
+
+impl Crash for Server {
+    async fn crash(&self, away: Duration) -> Result<()> {
+        info!(?away, "kill PostgreSQL");
+        self.kill9().await?;
+        sleep(away).await;
+        self.restart().await
+    }
+}
+
 /// Breaks one thing after the other until `end`, and leaves everything running. Answers which programs
 /// ended by themselves.
 ///
 /// # Errors
 /// When something cannot be started again.
-pub async fn inflict(rig: &Rig, seed: &mut Seed, end: Instant) -> Result<Vec<Finding>> {
+pub async fn inflict(
+    rig: &Rig<Arc<impl Crash>>,
+    seed: &mut Seed,
+    end: Instant,
+) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     while Instant::now() < end {
         sleep(Duration::from_millis(seed.random_range(100..CALM_MAX))).await;
@@ -32,7 +53,7 @@ pub async fn inflict(rig: &Rig, seed: &mut Seed, end: Instant) -> Result<Vec<Fin
         rig.count_duplicates().await;
         let away = Duration::from_millis(seed.random_range(0..AWAY_MAX));
         match seed.random_range(0..100) {
-            0..15 => kill_server(rig, away / 4).await?,
+            0..15 => rig.server.crash(away / 4).await?,
             15..30 => kill(&[&rig.broker], away / 2).await?,
             30..40 => pause(&rig.broker, away).await?,
             40..60 => kill(&[one_of(&rig.relays, seed)], away).await?,
@@ -50,14 +71,7 @@ fn one_of<'a>(programs: &'a [Mutex<Program>], seed: &mut Seed) -> &'a Mutex<Prog
     &programs[seed.random_range(0..programs.len())]
 }
 
-async fn kill_server(rig: &Rig, away: Duration) -> Result<()> {
-    info!(?away, "kill PostgreSQL");
-    rig.server.kill9().await?;
-    sleep(away).await;
-    rig.server.restart().await
-}
-
-async fn kill(programs: &[&Mutex<Program>], away: Duration) -> Result<()> {
+pub(crate) async fn kill(programs: &[&Mutex<Program>], away: Duration) -> Result<()> {
     for program in programs {
         let mut program = program.lock().await;
         info!(?away, "kill {}", program.name);

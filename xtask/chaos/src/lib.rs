@@ -9,6 +9,7 @@
 //! - [`scenarios`]: named ways to break a promise; [`rounds`]: random ones, with [`faults`].
 //! - [`trial`]: what is done to a rig; [`witness`]: waiting for what was promised; [`log`]: reading the log
 //!   back; [`judge`]: the verdict.
+//! - [`mysql`]: the random run on MySQL and MariaDB.
 //! - [`siege`]: the broker alone, among attackers and honest users.
 //! - [`consume`]: a consumer with moods. [`limits`]: every bound.
 
@@ -17,6 +18,7 @@ pub mod faults;
 pub mod judge;
 pub mod limits;
 pub mod log;
+pub mod mysql;
 pub mod options;
 pub mod report;
 pub mod rig;

@@ -16,6 +16,39 @@ const ID: &[u8] = b"ce_id";
 
 const COPY: &str = "copy shop.delivered (part, \"offset\", id, key, size, sound) from stdin";
 
+/// What is judged of a record.
+#[derive(Clone, Copy, Debug)]
+pub struct Stored<'a> {
+    /// Its partition.
+    pub partition: usize,
+    /// Its offset.
+    pub offset: i64,
+    /// Its message id, if it has a valid one.
+    pub id: Option<Uuid>,
+    /// Its key.
+    pub key: Option<&'a [u8]>,
+    /// The size of its body.
+    pub size: usize,
+    /// Whether the body is the one that belongs to the id.
+    pub sound: bool,
+}
+
+impl<'a> Stored<'a> {
+    fn of(partition: usize, record: &RecordView<'a>) -> Self {
+        let id = record.headers.clone().find(|header| header.name == ID);
+        let id = id.and_then(|header| Uuid::try_parse_ascii(header.value?).ok());
+        let body = unquoted(record.value.unwrap_or_default());
+        Self {
+            partition,
+            offset: record.offset,
+            id,
+            key: record.key,
+            size: body.len(),
+            sound: id.is_some_and(|id| is_body_of(id, body)),
+        }
+    }
+}
+
 /// A reader of one topic that remembers how far it is.
 #[derive(Debug)]
 pub struct LogReader {
@@ -68,7 +101,8 @@ impl LogReader {
         for (partition, end) in ends.into_iter().enumerate() {
             while next[partition] < end {
                 let at = next[partition];
-                next[partition] = self.fetch(id, partition, at, &mut rows).await?;
+                let add = |record: &Stored<'_>| add_row(&mut rows, record);
+                next[partition] = self.fetch(id, partition, at, add).await?;
                 if rows.len() >= COPY_BYTES {
                     copy.send(rows.as_bytes()).await?;
                     rows.clear();
@@ -82,13 +116,30 @@ impl LogReader {
         Ok(())
     }
 
-    /// Adds what one fetch from `offset` on brings, and answers the offset behind it.
+    /// Passes each new record to `visit`, once, in the order of its partition.
+    ///
+    /// # Errors
+    /// When the broker does not respond, or returns nothing where the log holds something.
+    pub async fn read_new(&mut self, mut visit: impl FnMut(&Stored<'_>)) -> Result<()> {
+        let ends = self.ends().await?;
+        self.next.resize(ends.len().max(self.next.len()), 0);
+        let id = self.client.topic_id(&self.topic).await?.unwrap_or_default();
+        for (partition, end) in ends.into_iter().enumerate() {
+            while self.next[partition] < end {
+                let at = self.next[partition];
+                self.next[partition] = self.fetch(id, partition, at, &mut visit).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Passes the records of one fetch from `offset` to `visit`, and returns the next offset.
     async fn fetch(
         &self,
         topic_id: Uuid,
         partition: usize,
         mut offset: i64,
-        rows: &mut String,
+        mut visit: impl FnMut(&Stored<'_>),
     ) -> Result<i64> {
         let wish = FetchWish {
             topic: self.topic.clone(),
@@ -113,7 +164,7 @@ impl LogReader {
             for record in records {
                 let record = record?;
                 if record.offset >= offset {
-                    add_row(rows, partition, &record);
+                    visit(&Stored::of(partition, &record));
                 }
             }
             offset = header.next_offset();
@@ -124,16 +175,15 @@ impl LogReader {
 }
 
 /// One row in the text format of COPY.
-fn add_row(rows: &mut String, partition: usize, record: &RecordView<'_>) {
+fn add_row(rows: &mut String, record: &Stored<'_>) {
     use std::fmt::Write;
 
-    let id = record.headers.clone().find(|header| header.name == ID);
-    let id = id.and_then(|header| Uuid::try_parse_ascii(header.value?).ok());
-    let body = unquoted(record.value.unwrap_or_default());
-    let sound = id.is_some_and(|id| is_body_of(id, body));
-    let id = id.map_or_else(|| "\\N".to_owned(), |id| id.to_string());
+    let id = record
+        .id
+        .map_or_else(|| "\\N".to_owned(), |id| id.to_string());
     let key = record.key.map_or_else(|| "\\N".to_owned(), escaped);
-    let (offset, size) = (record.offset, body.len());
+    let (partition, offset) = (record.partition, record.offset);
+    let (size, sound) = (record.size, record.sound);
     // Writing to a String cannot fail.
     let _ = writeln!(rows, "{partition}\t{offset}\t{id}\t{key}\t{size}\t{sound}");
 }

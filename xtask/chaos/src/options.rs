@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Parser, Subcommand};
+use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::limits::{CONSUMERS, PATIENCE};
 use crate::scenarios::Scenario;
@@ -14,6 +14,13 @@ use crate::{consume, siege};
 #[derive(Clone, Debug, Parser)]
 #[command(name = "outbox-chaos")]
 pub struct Options {
+    /// The database server. MySQL and MariaDB have only the random run
+    #[arg(long, value_enum, default_value_t = Store::Postgres)]
+    pub store: Store,
+    /// MySQL and MariaDB: the percentage of messages that are written by multi-row INSERTs, which
+    /// are much faster than the procedures
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(..100))]
+    pub direct_percent: u8,
     /// Named scenarios instead of a random run
     #[arg(long, value_delimiter = ',')]
     pub scenario: Vec<Scenario>,
@@ -59,6 +66,17 @@ pub struct Options {
     #[command(subcommand)]
     #[doc(hidden)]
     pub part: Option<Part>,
+}
+
+/// A database server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum Store {
+    /// PostgreSQL
+    Postgres,
+    /// MySQL
+    Mysql,
+    /// MariaDB
+    Mariadb,
 }
 
 /// What the program is when it starts itself.

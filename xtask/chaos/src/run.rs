@@ -4,19 +4,20 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use futures_util::{StreamExt, stream};
+use outbox_tests::mysql::Flavor;
 use outbox_tests::postgres::{PgBouncer, Server, ServerOptions};
 use outbox_tests::seed::Seed;
 use tracing::{info, warn};
 
 use crate::judge::Finding;
-use crate::options::Options;
+use crate::options::{Options, Store};
 use crate::rig::{Programs, Reaper, Rig, absolute, outbox};
-use crate::rounds;
 use crate::scenarios::Scenario;
 use crate::trial::{Trial, Verdict};
+use crate::{mysql, rounds};
 
 /// Settings that only speed up what the judge does.
 const SETTINGS: [&str; 3] = ["shared_buffers=256MB", "work_mem=32MB", "max_wal_size=4GB"];
@@ -35,6 +36,20 @@ struct Bench {
 /// could not be brought to its end: both stand in the verdicts.
 pub async fn run(options: &Options, seed: u64, folder: &Path) -> Result<Vec<Verdict>> {
     let _reaper = Reaper::of(folder)?;
+    let flavor = match options.store {
+        Store::Postgres => None,
+        Store::Mysql => Some(Flavor::MYSQL),
+        Store::Mariadb => Some(Flavor::MariaDb),
+    };
+    if let Some(flavor) = flavor {
+        ensure!(
+            chosen(options).is_empty(),
+            "the named scenarios need PostgreSQL. Hint: omit --store, or run without scenarios"
+        );
+        let ended = mysql::run(options, flavor, seed, folder, programs(options)?).await;
+        let verdict = ended.unwrap_or_else(|error| Verdict::broken_off("random", &error));
+        return Ok(vec![verdict]);
+    }
     let bench = Bench {
         folder: folder.to_owned(),
         programs: programs(options)?,
@@ -148,7 +163,7 @@ fn programs(options: &Options) -> Result<Programs> {
     let moody = us.with_file_name("moody_consumer");
     let (consumer, consumer_first) = match &options.consumer {
         Some(consumer) => (absolute(consumer)?, vec![]),
-        None if moody.exists() => (moody, vec![]),
+        None if options.store == Store::Postgres && moody.exists() => (moody, vec![]),
         None => (us, vec!["consume".to_owned()]),
     };
     Ok(Programs {

@@ -14,7 +14,7 @@ use crate::log::LogReader;
 use crate::rig::Rig;
 
 /// Where writers' messages go.
-const TOPIC: &str = "shop.events";
+pub(crate) const TOPIC: &str = "shop.events";
 
 /// Who compares the ledger of a database with the log.
 #[derive(Debug)]
@@ -140,15 +140,15 @@ impl Witness {
 }
 
 /// Waiting for a number that has to grow.
-struct Waiting<'a> {
-    rig: &'a Rig,
+pub(crate) struct Waiting<'a, S> {
+    rig: &'a Rig<S>,
     patience: Duration,
     /// Programs that ended meanwhile.
-    findings: Vec<Finding>,
+    pub findings: Vec<Finding>,
 }
 
-impl<'a> Waiting<'a> {
-    fn new(rig: &'a Rig, patience: Duration) -> Self {
+impl<'a, S> Waiting<'a, S> {
+    pub fn new(rig: &'a Rig<S>, patience: Duration) -> Self {
         Self {
             rig,
             patience,
@@ -158,7 +158,7 @@ impl<'a> Waiting<'a> {
 
     /// `false` when the number stood still for too long before it came to `goal`. Whoever is asked may be away for
     /// a while: it may have been started just now.
-    async fn reaches(
+    pub async fn reaches(
         &mut self,
         goal: i64,
         mut number: impl AsyncFnMut() -> Result<i64>,

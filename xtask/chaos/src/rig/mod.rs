@@ -28,9 +28,9 @@ const UNEXPECTED: &str = "outbox_relay_unexpected_duplicates_total";
 
 /// A database, a broker, relays and consumers.
 #[derive(Debug)]
-pub struct Rig {
+pub struct Rig<S = Arc<Server>> {
     /// The server, which may be killed.
-    pub server: Arc<Server>,
+    pub server: S,
     /// The database on it.
     pub database: String,
     /// Where everything of this rig lies.
@@ -62,27 +62,12 @@ impl Rig {
         programs: Programs,
         consumers: usize,
     ) -> Result<Self> {
-        std::fs::create_dir_all(&folder)?;
         let database = server.create_database().await?;
-        let broker_port = free_port()?;
-        let mut rig = Self {
-            broker: Mutex::new(programs.broker(&folder, broker_port)),
-            relays: Vec::new(),
-            consumers: Vec::new(),
-            route: Route::default(),
-            told: Vec::new(),
-            server,
-            database,
-            folder,
-            programs,
-            broker_port,
-        };
+        let (store, inbox) = (server.url_as("courier", &database), server.url(&database));
+        let mut rig = Self::new(server, database, folder, programs)?;
         rig.migrate(SCHEMA).await?;
         create_books(&mut rig.server.connect(&rig.database).await?).await?;
-        rig.broker.lock().await.start()?;
-        listens(broker_port).await?;
-        rig.add_relays(&rig.server.clone(), SCHEMA).await?;
-        rig.add_consumers(consumers)?;
+        rig.launch(&store, &inbox, consumers).await?;
         Ok(rig)
     }
 
@@ -102,33 +87,7 @@ impl Rig {
     /// # Errors
     /// When one does not start.
     pub async fn add_relays(&mut self, server: &Server, schema: &str) -> Result<()> {
-        let folder = self.folder.join(format!("relays-{}", self.relays.len()));
-        let store = server.url_as("courier", &self.database);
-        for n in 0..RELAYS {
-            self.add_relay(&folder.join(n.to_string()), &store, schema, "")?;
-        }
-        Ok(())
-    }
-
-    fn add_relay(&mut self, folder: &Path, url: &str, schema: &str, settings: &str) -> Result<()> {
-        write_config(folder, url, schema, settings, self.broker_port)?;
-        let port = free_port()?;
-        let mut relay = self.programs.relay(folder, self.relays.len(), port);
-        relay.start()?;
-        self.relays.push(Mutex::new(relay));
-        self.told.push((port, Mutex::default()));
-        Ok(())
-    }
-
-    fn add_consumers(&mut self, consumers: usize) -> Result<()> {
-        let database = self.server.url(&self.database);
-        for n in 0..consumers {
-            let programs = &self.programs;
-            let mut consumer = programs.consumer(&self.folder, n, &database, self.broker_port);
-            consumer.start()?;
-            self.consumers.push(Mutex::new(consumer));
-        }
-        Ok(())
+        self.add_relays_at(&server.url_as("courier", &self.database), schema)
     }
 
     /// The relays go over to this server, which has taken the place of the other one.
@@ -163,6 +122,69 @@ impl Rig {
     /// When the server does not let it in.
     pub async fn operator(&self) -> sqlx::Result<Writer> {
         Writer::connect(&self.server.url(&self.database)).await
+    }
+}
+
+/// What does not depend on the kind of database server.
+impl<S> Rig<S> {
+    /// Creates `folder`, and starts nothing.
+    pub(crate) fn new(
+        server: S,
+        database: String,
+        folder: PathBuf,
+        programs: Programs,
+    ) -> Result<Self> {
+        std::fs::create_dir_all(&folder)?;
+        let broker_port = free_port()?;
+        Ok(Self {
+            broker: Mutex::new(programs.broker(&folder, broker_port)),
+            relays: Vec::new(),
+            consumers: Vec::new(),
+            route: Route::default(),
+            told: Vec::new(),
+            server,
+            database,
+            folder,
+            programs,
+            broker_port,
+        })
+    }
+
+    /// Starts the broker, relays for the URL `store`, and consumers for the URL `inbox`.
+    pub(crate) async fn launch(
+        &mut self,
+        store: &str,
+        inbox: &str,
+        consumers: usize,
+    ) -> Result<()> {
+        self.broker.lock().await.start()?;
+        listens(self.broker_port).await?;
+        self.add_relays_at(store, SCHEMA)?;
+        for n in 0..consumers {
+            let programs = &self.programs;
+            let mut consumer = programs.consumer(&self.folder, n, inbox, self.broker_port);
+            consumer.start()?;
+            self.consumers.push(Mutex::new(consumer));
+        }
+        Ok(())
+    }
+
+    fn add_relays_at(&mut self, store: &str, schema: &str) -> Result<()> {
+        let folder = self.folder.join(format!("relays-{}", self.relays.len()));
+        for n in 0..RELAYS {
+            self.add_relay(&folder.join(n.to_string()), store, schema, "")?;
+        }
+        Ok(())
+    }
+
+    fn add_relay(&mut self, folder: &Path, url: &str, schema: &str, settings: &str) -> Result<()> {
+        write_config(folder, url, schema, settings, self.broker_port)?;
+        let port = free_port()?;
+        let mut relay = self.programs.relay(folder, self.relays.len(), port);
+        relay.start()?;
+        self.relays.push(Mutex::new(relay));
+        self.told.push((port, Mutex::default()));
+        Ok(())
     }
 
     /// Every program.

@@ -154,7 +154,11 @@ impl Mix {
     }
 }
 
-fn small(seed: &mut Seed) -> Batch {
+pub(crate) fn hot_key(seed: &mut Seed) -> String {
+    format!("hot-{}", seed.random_range(0..HOT_KEYS))
+}
+
+pub(crate) fn small(seed: &mut Seed) -> Batch {
     Batch {
         name: format!("free-{}", seed.random_range(0..FREE_KEYS)),
         keys: i32::from(seed.random_bool(0.9)),
@@ -165,7 +169,7 @@ fn small(seed: &mut Seed) -> Batch {
 }
 
 async fn send_hot(writer: &mut Writer, seed: &mut Seed) -> Result<()> {
-    let key = format!("hot-{}", seed.random_range(0..HOT_KEYS));
+    let key = hot_key(seed);
     writer.begin().await?;
     writer.lock(&key).await?;
     let (name, keys) = (key, 1);

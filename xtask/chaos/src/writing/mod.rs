@@ -5,6 +5,7 @@ mod held;
 mod writer;
 
 pub use deeds::{Deed, Mix};
+pub(crate) use deeds::{hot_key, small};
 pub use held::Held;
 pub use writer::{Batch, SCHEMA, Way, Writer};
 

@@ -1,0 +1,272 @@
+//! What the services enqueued, compared with what was delivered and applied. It does no I/O.
+//!
+//! Each call to enqueue inserts its number into a table, in the same transaction. That table
+//! decides what was committed. MySQL does not report a transaction's snapshot, so the order is
+//! judged by a logical clock in this process, and by the turns at the row lock of a hot key.
+
+use std::collections::{BTreeMap, HashMap};
+use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use uuid::Uuid;
+
+use crate::judge::Finding;
+use crate::limits::SAMPLES;
+use crate::log::Stored;
+use crate::writing::Batch;
+
+/// One message to enqueue. Its body is its id, repeated up to `size` bytes.
+#[derive(Clone, Debug)]
+pub struct Planned {
+    /// The number of its call, then its index in the call.
+    pub id: Uuid,
+    /// Its key.
+    pub key: Option<String>,
+    /// The size of its body.
+    pub size: usize,
+}
+
+impl Planned {
+    fn of(call: usize, index: usize, batch: &Batch) -> Self {
+        let id = Uuid::from_u64_pair(call as u64, index as u64);
+        let mut hash = DefaultHasher::new();
+        id.hash(&mut hash);
+        let key = match batch.keys as usize {
+            0 => None,
+            1 => Some(batch.name.clone()),
+            keys => Some(format!("{}-{}", batch.name, index % keys)),
+        };
+        let size = hash.finish() as usize % (batch.size_max as usize + 1);
+        Self { id, key, size }
+    }
+
+    /// Returns its body.
+    pub fn body(&self) -> String {
+        let mut body = self.id.to_string().repeat(self.size / 36 + 1);
+        body.truncate(self.size);
+        body
+    }
+}
+
+/// Numbers of messages.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Totals {
+    /// Committed, as of the last [`Ledger::commit`].
+    pub committed: i64,
+    /// Committed without a procedure.
+    pub direct: i64,
+    /// Committed, and in the broker log.
+    pub delivered: i64,
+    /// Records in the broker log.
+    pub records: i64,
+    /// Second copies that the failover explains.
+    pub resent: i64,
+}
+
+#[derive(Debug)]
+struct Call {
+    batch: Batch,
+    transaction: usize,
+    /// The turn at the row lock of a hot key, or 0.
+    turn: i64,
+    is_direct: bool,
+    is_committed: bool,
+    delivered: i64,
+    /// For each message: its records in the broker log, and its applications.
+    copies: Vec<u8>,
+    applied: Vec<u8>,
+}
+
+/// The latest of a key's messages that the broker log holds so far.
+#[derive(Debug, Default)]
+struct Latest {
+    partition: usize,
+    call: usize,
+    turn: i64,
+    by_transaction: HashMap<usize, Uuid>,
+}
+
+/// The calls of a run. The clock is the number of calls that have begun.
+#[derive(Debug, Default)]
+pub struct Ledger {
+    calls: Vec<Call>,
+    /// For each transaction: when the server acknowledged its commit.
+    acknowledged: Vec<Option<usize>>,
+    failover: Option<usize>,
+    keys: HashMap<String, Latest>,
+    records: i64,
+    resent: i64,
+    found: Found,
+}
+
+impl Ledger {
+    /// Returns the number of a new transaction.
+    pub fn begin(&mut self) -> usize {
+        self.acknowledged.push(None);
+        self.acknowledged.len() - 1
+    }
+
+    /// Records a call that is about to begin, and returns its number and its messages.
+    pub fn call(
+        &mut self,
+        transaction: usize,
+        turn: i64,
+        batch: &Batch,
+        is_direct: bool,
+    ) -> (usize, Vec<Planned>) {
+        let (number, count) = (self.calls.len(), batch.count as usize);
+        self.calls.push(Call {
+            batch: batch.clone(),
+            transaction,
+            turn,
+            is_direct,
+            is_committed: false,
+            delivered: 0,
+            copies: vec![0; count],
+            applied: vec![0; count],
+        });
+        let messages = (0..count).map(|index| Planned::of(number, index, batch));
+        (number, messages.collect())
+    }
+
+    /// Records that the server has acknowledged a commit: every later call comes after it.
+    pub fn acknowledge(&mut self, transaction: usize) {
+        self.acknowledged[transaction] = Some(self.calls.len());
+    }
+
+    /// Allows one more copy of the messages so far. A failover starts a new history, so the broker
+    /// does not recognize messages that were sent but not settled.
+    pub fn note_failover(&mut self) {
+        self.failover = Some(self.calls.len());
+    }
+
+    /// Records which calls the database has committed.
+    pub fn commit(&mut self, calls: &[usize]) {
+        for call in &mut self.calls {
+            call.is_committed = false;
+        }
+        for &call in calls {
+            self.calls[call].is_committed = true;
+        }
+    }
+
+    /// Judges the next record of a partition.
+    pub fn deliver(&mut self, record: &Stored<'_>) {
+        self.records += 1;
+        let id = record.id.unwrap_or(Uuid::max());
+        let Some((number, index)) = self.find(id) else {
+            return self.found.add("delivered, and never committed", id);
+        };
+        let call = &mut self.calls[number];
+        let planned = Planned::of(number, index, &call.batch);
+        let key = planned.key.as_deref().map(str::as_bytes);
+        if !record.sound || record.size != planned.size || record.key != key {
+            self.found.add("delivered with another key or body", id);
+        }
+        call.copies[index] = call.copies[index].saturating_add(1);
+        match call.copies[index] {
+            1 => call.delivered += 1,
+            2 if self.failover.is_some_and(|at| number < at) => return self.resent += 1,
+            _ => return self.found.add("stored more than once in the log", id),
+        }
+        let Some(key) = planned.key else { return };
+        let latest = self.keys.entry(key).or_insert_with(|| Latest {
+            partition: record.partition,
+            ..Latest::default()
+        });
+        if latest.partition != record.partition {
+            self.found.add("of a key that is in several partitions", id);
+        }
+        let previous = latest.by_transaction.insert(call.transaction, id);
+        if previous.is_some_and(|previous| previous > id)
+            || self.acknowledged[call.transaction].is_some_and(|at| at <= latest.call)
+            || call.turn < latest.turn
+        {
+            self.found
+                .add("delivered after a later message of its key", id);
+        }
+        latest.call = latest.call.max(number);
+        latest.turn = latest.turn.max(call.turn);
+    }
+
+    /// Records that a consumer has applied a message.
+    pub fn apply(&mut self, id: Uuid) {
+        match self.find(id) {
+            Some((call, index)) => {
+                let applied = &mut self.calls[call].applied[index];
+                *applied = applied.saturating_add(1);
+            }
+            None => self.found.add("applied, and never committed", id),
+        }
+    }
+
+    /// Returns the numbers so far.
+    pub fn totals(&self) -> Totals {
+        let mut totals = Totals {
+            records: self.records,
+            resent: self.resent,
+            ..Totals::default()
+        };
+        for call in self.calls.iter().filter(|call| call.is_committed) {
+            totals.committed += i64::from(call.batch.count);
+            totals.direct += i64::from(call.batch.count) * i64::from(call.is_direct);
+            totals.delivered += call.delivered;
+        }
+        totals
+    }
+
+    /// Returns everything that is wrong. `consumed` says that consumers ran.
+    pub fn findings(&self, consumed: bool) -> Vec<Finding> {
+        let mut found = self.found.clone();
+        for (number, call) in self.calls.iter().enumerate() {
+            for (index, (&copies, &applied)) in call.copies.iter().zip(&call.applied).enumerate() {
+                let id = Uuid::from_u64_pair(number as u64, index as u64);
+                match (call.is_committed, copies) {
+                    (true, 0) => found.add("committed, and not delivered", id),
+                    (false, 1..) => found.add("delivered, and never committed", id),
+                    _ => {}
+                }
+                match (call.is_committed, applied) {
+                    (true, 0) if consumed => found.add("committed, and not applied", id),
+                    (true, 2..) => found.add("applied more than once", id),
+                    (false, 1..) => found.add("applied, and never committed", id),
+                    _ => {}
+                }
+            }
+        }
+        found.0.into_values().collect()
+    }
+
+    fn find(&self, id: Uuid) -> Option<(usize, usize)> {
+        let (call, index) = id.as_u64_pair();
+        let (call, index) = (call as usize, index as usize);
+        (index < self.calls.get(call)?.copies.len()).then_some((call, index))
+    }
+}
+
+/// A ledger that the services and the judge share.
+#[derive(Clone, Debug, Default)]
+pub struct Shared(Arc<Mutex<Ledger>>);
+
+impl Shared {
+    /// Locks it.
+    pub fn lock(&self) -> MutexGuard<'_, Ledger> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+struct Found(BTreeMap<&'static str, Finding>);
+
+impl Found {
+    fn add(&mut self, what: &'static str, id: Uuid) {
+        let finding = self.0.entry(what).or_insert_with(|| Finding {
+            count: 0,
+            ..Finding::of(what)
+        });
+        finding.count += 1;
+        if finding.count <= SAMPLES {
+            finding.first.push(id.to_string());
+        }
+    }
+}
