@@ -1,6 +1,8 @@
-//! Debezium's PostgreSQL connector and outbox event router, in a standalone Kafka Connect worker.
+//! Debezium's PostgreSQL or MySQL connector and its outbox event router, in a standalone Kafka
+//! Connect worker.
 //!
-//! The database needs `wal_level = logical` and the outbox table, such as [`TABLE`].
+//! PostgreSQL needs `wal_level = logical` and the outbox table, such as [`TABLE`]. MySQL needs its
+//! binary log and [`MYSQL_TABLE`].
 //!
 //! ```no_run
 //! use outbox_test_servers::{debezium, kafka};
@@ -30,6 +32,15 @@ pub const TABLE: &str = "create table outboxevent (
     aggregateid varchar(255) not null,
     type varchar(255) not null,
     payload jsonb
+)";
+
+/// The same table on MySQL. The payload is text, which the connector passes on without parsing.
+pub const MYSQL_TABLE: &str = "create table outboxevent (
+    id char(36) character set ascii primary key,
+    aggregatetype varchar(255) not null,
+    aggregateid varchar(255) not null,
+    type varchar(255) not null,
+    payload mediumtext
 )";
 
 /// Writes keys and values as they are. Connectors use it unless they override `key.converter` or
@@ -78,9 +89,22 @@ pub fn start(kafka: &str) -> Result<Connect> {
 /// # Errors
 /// As [`start`].
 pub fn start_for_benchmark(kafka: &str, settings: &[(&str, &str)]) -> Result<Connect> {
+    spawn(benchmark_java(&jars()?), kafka, settings)
+}
+
+/// As [`start_for_benchmark`], with the MySQL connector.
+///
+/// # Errors
+/// As [`start`].
+pub fn start_for_mysql_benchmark(kafka: &str, settings: &[(&str, &str)]) -> Result<Connect> {
+    let jars = Jars::fetch("debezium-mysql", versions::DEBEZIUM_MYSQL)?;
+    spawn(benchmark_java(&jars), kafka, settings)
+}
+
+fn benchmark_java(jars: &Jars) -> Command {
     let mut java = Command::new("java");
-    java.args(BENCHMARK_JVM).args(jars()?.arguments(WORKER));
-    spawn(java, kafka, settings)
+    java.args(BENCHMARK_JVM).args(jars.arguments(WORKER));
+    java
 }
 
 fn jars() -> Result<Jars> {
@@ -113,27 +137,53 @@ fn spawn(mut java: Command, kafka: &str, settings: &[(&str, &str)]) -> Result<Co
 }
 
 impl Connect {
-    /// Starts a connector for `public.outboxevent` in the database at `url`, and waits until it
+    /// Starts a connector for `outboxevent` in the database at `url`, and waits until it
     /// streams. Rows that exist already are not sent.
     ///
-    /// `name` is also the name of its replication slot and its publication. `overrides` are
+    /// On PostgreSQL, `name` also names its replication slot and its publication. `overrides` are
     /// connector properties; those of the event router start with `transforms.outbox.`.
     ///
     /// # Errors
     /// When the configuration is rejected, or the connector fails.
     pub fn add(&mut self, name: &str, url: &str, overrides: &[(&str, &str)]) -> Result<()> {
-        let database = database(url).context("expected postgres://USER@HOST:PORT/DATABASE")?;
+        let database = database(url).context("expected SCHEME://USER@HOST:PORT/DATABASE")?;
+        let [.., (_, database_name)] = database;
+        let mysql_table = format!("{database_name}.outboxevent");
+        let own: &[(&str, &str)] = match is_mysql(url) {
+            true => &[
+                (
+                    "connector.class",
+                    "io.debezium.connector.mysql.MySqlConnector",
+                ),
+                // Test servers use their port as their id, so this one is free.
+                ("database.server.id", "100000"),
+                ("database.ssl.mode", "disabled"),
+                ("database.include.list", database_name),
+                ("table.include.list", &mysql_table),
+                ("include.schema.changes", "false"),
+                (
+                    "schema.history.internal",
+                    "io.debezium.relational.history.MemorySchemaHistory",
+                ),
+                (
+                    "schema.history.internal.store.only.captured.tables.ddl",
+                    "true",
+                ),
+            ],
+            false => &[
+                (
+                    "connector.class",
+                    "io.debezium.connector.postgresql.PostgresConnector",
+                ),
+                ("plugin.name", "pgoutput"),
+                ("slot.name", name),
+                ("publication.name", name),
+                ("publication.autocreate.mode", "filtered"),
+                ("table.include.list", "public.outboxevent"),
+            ],
+        };
         let defaults = [
-            (
-                "connector.class",
-                "io.debezium.connector.postgresql.PostgresConnector",
-            ),
-            ("plugin.name", "pgoutput"),
             ("topic.prefix", name),
-            ("slot.name", name),
-            ("publication.name", name),
-            ("publication.autocreate.mode", "filtered"),
-            ("table.include.list", "public.outboxevent"),
             ("snapshot.mode", "no_data"),
             ("poll.interval.ms", "20"),
             ("transforms", "outbox"),
@@ -142,7 +192,14 @@ impl Connect {
                 "io.debezium.transforms.outbox.EventRouter",
             ),
         ];
-        let config = Value::from_iter(defaults.iter().chain(&database).chain(overrides).copied());
+        let config = Value::from_iter(
+            defaults
+                .iter()
+                .chain(own)
+                .chain(&database)
+                .chain(overrides)
+                .copied(),
+        );
         let before = self.streams_started()?;
         self.request("PUT", &format!("{name}/config"), &config.to_string())?;
         let started = Instant::now();
@@ -196,10 +253,15 @@ impl Connect {
     }
 }
 
-/// Returns the connector properties for a PostgreSQL URL without percent-encoding.
+fn is_mysql(url: &str) -> bool {
+    url.starts_with("mysql:")
+}
+
+/// Returns the connector properties for a URL without percent-encoding.
 fn database(url: &str) -> Option<[(&str, &str); 5]> {
     let (login, rest) = url.split_once("://")?.1.split_once('@')?;
-    let (user, password) = login.split_once(':').unwrap_or((login, "unused"));
+    let none = if is_mysql(url) { "" } else { "unused" };
+    let (user, password) = login.split_once(':').unwrap_or((login, none));
     let (address, name) = rest.split('?').next()?.split_once('/')?;
     let (host, port) = address.split_once(':')?;
     Some([

@@ -62,6 +62,15 @@ pub(crate) const DEBEZIUM: &[&str] = &[
     "org.slf4j:slf4j-simple:1.7.36",
 ];
 
+/// Kafka Connect with Debezium's MySQL connector.
+pub(crate) const DEBEZIUM_MYSQL: &[&str] = &[
+    "org.apache.kafka:connect-runtime:4.4.0",
+    "org.apache.kafka:connect-json:4.4.0",
+    "org.apache.kafka:connect-transforms:4.4.0",
+    "io.debezium:debezium-connector-mysql:3.7.1.Final",
+    "org.slf4j:slf4j-simple:1.7.36",
+];
+
 /// MySQL, from conda-forge.
 pub(crate) const MYSQL: &str = "8.4.2";
 pub(crate) const MYSQL_OLDEST: &str = "8.0.33";

@@ -3,7 +3,7 @@
 //! Each benchmark sets up what it needs (its own PostgreSQL with fsync on, its own folders),
 //! measures what it is compared with in the same run, and prints one JSON object last.
 //! `--quick` is a tenth of the size, for trying a change; its figures are not for quoting.
-//! `--messages N` sets the size of `reconcile`, `consume`, `failing-keys` and `ui` instead.
+//! `--messages N` sets the size of `reconcile`, `consume`, `failing-keys`, `mysql` and `ui` instead.
 //! `--warm` fills the page cache before: see `warm`.
 #![allow(clippy::print_stdout)]
 
@@ -21,6 +21,7 @@ mod held_xmin;
 mod idle;
 mod latency;
 mod load;
+mod mysql;
 mod probe;
 mod reconcile;
 mod relay_process;
@@ -34,19 +35,20 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 const NAMES: &str = "debezium destinations drain latency write-cost held-xmin gaps idle flights \
-     reconcile consume adapters broker failing-keys backlog ui";
+     reconcile consume adapters broker failing-keys backlog ui mysql";
 
 /// The allocator of `outbox`, for the relays and baselines that run in this process.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Benchmarks that take the names of rows.
-const WITH_ROWS: [&str; 6] = [
+const WITH_ROWS: [&str; 7] = [
     "adapters",
     "broker",
     "consume",
     "debezium",
     "destinations",
+    "mysql",
     "null-broker",
 ];
 
@@ -114,7 +116,15 @@ async fn main() -> anyhow::Result<()> {
     );
     ensure!(
         run.messages.is_none()
-            || ["reconcile", "consume", "debezium", "failing-keys", "ui"].contains(&name.as_str()),
+            || [
+                "reconcile",
+                "consume",
+                "debezium",
+                "failing-keys",
+                "mysql",
+                "ui"
+            ]
+            .contains(&name.as_str()),
         "{name} takes no --messages: try --quick"
     );
     let _held_to_the_end = warm.then(warm::fill).transpose()?;
@@ -125,6 +135,7 @@ async fn main() -> anyhow::Result<()> {
         "null-broker" => return broker::null_broker(rows.concat().parse()?),
         "debezium" => debezium::run(run, rows).await?,
         "destinations" => destinations::run(run, rows).await?,
+        "mysql" => mysql::run(run, rows).await?,
         "drain" => drain::run(run).await?,
         "latency" => latency::run(run).await?,
         "write-cost" => write_cost::run(run).await?,

@@ -1,4 +1,4 @@
-//! `outbox relay` as a process of its own, with default settings and one destination.
+//! `outbox relay` as a process of its own, with default settings.
 
 use std::process::Command;
 
@@ -17,16 +17,22 @@ pub struct RelayProcess {
 impl RelayProcess {
     /// Starts a relay that sends every topic to `broker`.
     pub fn start(rig: &Rig, destination: &str, broker: &str) -> Result<Self> {
+        Self::start_on(&rig.url, &[destination.to_owned()], broker)
+    }
+
+    /// Starts a relay for the store at `url`. Each of `destinations` sends every topic to `broker`.
+    pub fn start_on(url: &str, destinations: &[String], broker: &str) -> Result<Self> {
         // The relay does not listen, so the greeting is unused.
         let server = Server::empty("relay", kafka::GREETING)?;
-        let config = format!(
-            "[store]\nurl = \"{}\"\n\
-             [[destination]]\nname = \"{destination}\"\ntopics = [\"*\"]\nbroker = \"{broker}\"\n\
-             start = \"beginning\"\n",
-            rig.url
-        );
+        let mut config = format!("[store]\nurl = \"{url}\"\n");
+        for name in destinations {
+            config += &format!(
+                "[[destination]]\nname = \"{name}\"\ntopics = [\"*\"]\nbroker = \"{broker}\"\n\
+                 start = \"beginning\"\n"
+            );
+        }
         std::fs::write(server.folder().join("outbox.toml"), config)?;
-        let destination = destination.to_owned();
+        let destination = destinations.first().context("no destination")?.clone();
         let mut relay = Self {
             server,
             destination,
@@ -49,7 +55,7 @@ impl RelayProcess {
         Ok(())
     }
 
-    /// Returns the destination's settled cursor.
+    /// Returns the first destination's settled cursor.
     pub async fn cursor(&self, rig: &Rig) -> Result<i64> {
         let sql = "select coalesce(max(cursor), 0) from outbox.progress where destination = $1";
         let query = sqlx::query_scalar(sql).bind(&self.destination);

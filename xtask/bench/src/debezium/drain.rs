@@ -1,24 +1,19 @@
 //! How fast a backlog reaches Kafka, and what each process spends on a message meanwhile.
 
-use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use serde_json::Value;
 
 use super::Side;
 use super::figures::{Figures, Runs};
 use super::options::Options;
 use super::pipeline::{Pipeline, Servers};
-use super::sample::Sample;
+use super::sample::steady_state;
 
 /// The backlogs last several seconds on each side.
 const MESSAGES: u64 = 1_500_000;
 const MESSAGES_DEBEZIUM: u64 = 500_000;
-
-/// The measured part of a backlog. Start-up comes before it. After it, the last messages were
-/// already read from PostgreSQL.
-const STEADY: RangeInclusive<f64> = 0.2..=0.9;
 
 /// Runs the rows `drain` and `exactly-once`, which share the relay's plain runs.
 pub async fn run(options: &Options, servers: &mut Servers) -> Result<Value> {
@@ -41,10 +36,10 @@ pub async fn run(options: &Options, servers: &mut Servers) -> Result<Value> {
     for _ in 0..options.runs {
         for &side in &sides {
             let figures = drain(options, servers, side).await?;
-            runs.report(options.run, "drain", side, figures);
+            runs.report(options.run, "drain", side.name(), figures);
         }
     }
-    Ok(runs.summary())
+    Ok(runs.summary(&super::RATIOS))
 }
 
 fn backlog(options: &Options, side: Side) -> u64 {
@@ -57,7 +52,7 @@ fn backlog(options: &Options, side: Side) -> u64 {
 async fn drain(options: &Options, servers: &mut Servers, side: Side) -> Result<Figures> {
     let count = backlog(options, side);
     let mut pipeline = Pipeline::start(options, servers, side, count).await?;
-    let mut figures = steady_state(&pipeline.wait_for(count)?, count)?;
+    let mut figures = steady_state(&pipeline.wait_for(count)?, count, "postgres_cpu_us")?;
     figures.push(("relay_peak_mib".to_owned(), pipeline.peak_mib()?));
     // The last transaction may still be open, and duplicates may still arrive.
     tokio::time::sleep(Duration::from_millis(500)).await;
@@ -68,28 +63,4 @@ async fn drain(options: &Options, servers: &mut Servers, side: Side) -> Result<F
     ensure!(stored == count, "Kafka has {stored} of {count} messages");
     pipeline.remove().await?;
     Ok(figures)
-}
-
-fn steady_state(samples: &[Sample], count: u64) -> Result<Figures> {
-    let is_steady = |sample: &&Sample| STEADY.contains(&(sample.records as f64 / count as f64));
-    let mut steady = samples.iter().filter(is_steady);
-    let (Some(first), Some(last)) = (steady.next(), steady.next_back()) else {
-        bail!("{count} messages are too few to measure. Hint: raise --messages");
-    };
-    let messages = (last.records - first.records) as f64;
-    let micros = |cpu: fn(&Sample) -> f64| (cpu(last) - cpu(first)) * 1e6 / messages;
-    let idle = (last.idle_ticks - first.idle_ticks) as f64 / (last.ticks - first.ticks) as f64;
-    let rate = messages / (last.at - first.at).as_secs_f64();
-    let figures = [
-        ("messages_per_s", rate.round()),
-        ("relay_cpu_us", micros(|sample| sample.relay)),
-        ("postgres_cpu_us", micros(|sample| sample.postgres)),
-        ("kafka_cpu_us", micros(|sample| sample.kafka)),
-        ("machine_idle_percent", idle * 100.0),
-        (
-            "jit_percent",
-            last.percent_since(first, |sample| sample.jit),
-        ),
-    ];
-    Ok(figures.map(|(name, value)| (name.to_owned(), value)).into())
 }

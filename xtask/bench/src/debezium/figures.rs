@@ -2,45 +2,41 @@
 
 use serde_json::{Map, Value};
 
-use super::Side;
 use crate::Run;
 use crate::stats::{median, round};
 
-/// Each ratio's name, numerator and denominator.
-const RATIOS: [(&str, Side, Side); 2] = [
-    ("ratio", Side::Outbox, Side::Debezium),
-    ("ratio_exactly_once", Side::ExactlyOnce, Side::Outbox),
-];
+/// A ratio's name, and the sides that are its numerator and its denominator.
+pub type Ratio = (&'static str, &'static str, &'static str);
 
 /// Named values that one run measured.
 pub type Figures = Vec<(String, f64)>;
 
 /// The runs of one row.
 #[derive(Default)]
-pub struct Runs(Vec<(Side, Figures)>);
+pub struct Runs(Vec<(&'static str, Figures)>);
 
 impl Runs {
     /// Records a run.
-    pub fn add(&mut self, side: Side, figures: Figures) {
+    pub fn add(&mut self, side: &'static str, figures: Figures) {
         self.0.push((side, figures));
     }
 
     /// Prints a run and records it.
-    pub fn report(&mut self, run: Run, row: &str, side: Side, figures: Figures) {
+    pub fn report(&mut self, run: Run, row: &str, side: &'static str, figures: Figures) {
         let values = figures.iter();
         let values = values.map(|(name, value)| format!(" {name}={}", round(*value)));
         let values: String = values.collect();
-        run.say(format!("{row}, {}:{values}", side.name()));
+        run.say(format!("{row}, {side}:{values}"));
         self.add(side, figures);
     }
 
     /// Returns each side's medians, and the ratios of those medians.
-    pub fn summary(&self) -> Value {
+    pub fn summary(&self, ratios: &[Ratio]) -> Value {
         let mut summary = Value::Object(Map::new());
         for (side, figures) in &self.0 {
             for (name, _) in figures {
-                summary[side.name()][name] = self.median(*side, name).map(round).into();
-                for (ratio, ours, baseline) in RATIOS {
+                summary[*side][name] = self.median(side, name).map(round).into();
+                for &(ratio, ours, baseline) in ratios {
                     let both = self.median(ours, name).zip(self.median(baseline, name));
                     if let Some((ours, baseline)) = both {
                         summary[ratio][name] = round(ours / baseline).into();
@@ -51,7 +47,7 @@ impl Runs {
         summary
     }
 
-    fn median(&self, side: Side, name: &str) -> Option<f64> {
+    fn median(&self, side: &str, name: &str) -> Option<f64> {
         let runs = self.0.iter().filter(|(of, _)| *of == side);
         let figures = runs.flat_map(|(_, figures)| figures);
         let named = figures.filter(|(known, _)| known == name);

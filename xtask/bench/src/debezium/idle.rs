@@ -25,13 +25,13 @@ pub async fn run(options: &Options, servers: &mut Servers) -> Result<Value> {
         let last = pipeline.sample()?;
         pipeline.remove().await?;
         let relay = last.percent_since(&first, |sample| sample.relay);
-        let postgres = last.percent_since(&first, |sample| sample.postgres);
+        let postgres = last.percent_since(&first, |sample| sample.database);
         let figures = vec![
             ("cpu_percent".to_owned(), relay + postgres),
             ("relay_cpu_percent".to_owned(), relay),
             ("postgres_cpu_percent".to_owned(), postgres),
         ];
-        runs.report(options.run, "idle", side, figures);
+        runs.report(options.run, "idle", side.name(), figures);
     }
-    Ok(runs.summary())
+    Ok(runs.summary(&super::RATIOS))
 }

@@ -72,10 +72,10 @@ pub async fn run(options: &Options, servers: &mut Servers) -> Result<Value> {
     for _ in 0..options.runs {
         for &side in &options.sides {
             let figures = measure(options, servers, side, &loads).await?;
-            runs.report(options.run, "latency", side, figures);
+            runs.report(options.run, "latency", side.name(), figures);
         }
     }
-    Ok(runs.summary())
+    Ok(runs.summary(&super::RATIOS))
 }
 
 async fn measure(

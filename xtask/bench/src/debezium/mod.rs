@@ -9,13 +9,13 @@
 
 mod database;
 mod drain;
-mod figures;
+pub mod figures;
 mod idle;
 mod latency;
 mod options;
-mod pipeline;
-mod sample;
-mod topic;
+pub mod pipeline;
+pub mod sample;
+pub mod topic;
 mod write;
 
 use anyhow::{Context, Result};
@@ -25,6 +25,11 @@ use crate::Run;
 use database::Postgres;
 use options::Options;
 use pipeline::Servers;
+
+const RATIOS: [figures::Ratio; 2] = [
+    ("ratio", "outbox", "debezium"),
+    ("ratio_exactly_once", "exactly_once", "outbox"),
+];
 
 /// What takes messages from PostgreSQL to Kafka.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

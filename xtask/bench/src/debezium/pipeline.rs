@@ -12,6 +12,7 @@ use super::database::{Database, Postgres};
 use super::options::Options;
 use super::sample::{Compilers, Sample, machine_ticks};
 use super::topic::{TIMEOUT, Topic};
+use crate::Run;
 use crate::probe::{cpu_seconds, memory_mib};
 
 const KAFKA: [(&str, &str); 2] = [
@@ -21,7 +22,7 @@ const KAFKA: [(&str, &str); 2] = [
 
 /// Large batches and five requests in flight, with the relay's guarantees: `acks=all` and order per
 /// key. Keys and payloads pass through as strings.
-const WORKER: [(&str, &str); 7] = [
+pub const WORKER: [(&str, &str); 7] = [
     ("producer.acks", "all"),
     ("producer.enable.idempotence", "true"),
     ("producer.max.in.flight.requests.per.connection", "5"),
@@ -32,7 +33,7 @@ const WORKER: [(&str, &str); 7] = [
 ];
 
 /// Large batches, a hundredth of the default poll interval, and no optional work per record.
-const CONNECTOR: [(&str, &str); 6] = [
+pub const CONNECTOR: [(&str, &str); 6] = [
     ("max.batch.size", "8192"),
     ("max.queue.size", "32768"),
     ("poll.interval.ms", "5"),
@@ -50,10 +51,22 @@ const WARM_UP_TOPICS: u64 = 6;
 const WARM_UP_PER_TOPIC: Duration = Duration::from_secs(4);
 
 /// A shorter interval would take noticeable CPU time from Kafka.
-const SAMPLE_EVERY: Duration = Duration::from_millis(50);
+pub const SAMPLE_EVERY: Duration = Duration::from_millis(50);
+
+/// Starts Kafka and warms it up.
+pub async fn start_kafka(run: Run) -> Result<Server> {
+    let kafka = kafka::start_for_benchmark(&KAFKA)?;
+    // Several topics, because creating and deleting one invalidates compiled code at first.
+    for round in 0..run.size(WARM_UP_TOPICS) {
+        let topic = Topic::create(&kafka.address(), &format!("warm-up-{round}")).await?;
+        topic.exercise(WARM_UP_PER_TOPIC).await?;
+        topic.remove().await?;
+    }
+    Ok(kafka)
+}
 
 /// What outlives a run, so that its JVMs stay warm.
-pub struct Servers {
+pub(super) struct Servers {
     postgres: Postgres,
     kafka: Server,
     /// Started by Debezium's first run. It is suspended, without a connector, between runs.
@@ -64,13 +77,7 @@ pub struct Servers {
 impl Servers {
     /// Starts Kafka and warms it up.
     pub async fn start(options: &Options, postgres: Postgres) -> Result<Self> {
-        let kafka = kafka::start_for_benchmark(&KAFKA)?;
-        // Several topics, because creating and deleting one invalidates compiled code at first.
-        for round in 0..options.run.size(WARM_UP_TOPICS) {
-            let topic = Topic::create(&kafka.address(), &format!("warm-up-{round}")).await?;
-            topic.exercise(WARM_UP_PER_TOPIC).await?;
-            topic.remove().await?;
-        }
+        let kafka = start_kafka(options.run).await?;
         Ok(Self {
             postgres,
             kafka,
@@ -89,7 +96,7 @@ impl Servers {
 }
 
 /// One side at work.
-pub struct Pipeline<'a> {
+pub(super) struct Pipeline<'a> {
     pub database: Database,
     pub topic: Topic,
     servers: &'a mut Servers,
@@ -154,7 +161,7 @@ impl<'a> Pipeline<'a> {
             at: Instant::now(),
             records,
             relay: cpu_seconds(&[relay]),
-            postgres: self.servers.postgres.cpu_seconds(),
+            database: self.servers.postgres.cpu_seconds(),
             kafka: cpu_seconds(&[kafka]),
             jit: self.compilers.cpu_seconds(),
             ticks,

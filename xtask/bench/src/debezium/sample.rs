@@ -1,9 +1,16 @@
 //! What the processes and the machine have used so far.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Instant;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
+
+use super::figures::Figures;
+
+/// The measured part of a backlog. Start-up comes before it. After it, the last messages were
+/// already read from the database.
+const STEADY: RangeInclusive<f64> = 0.2..=0.9;
 
 /// Counters at one instant. CPU times are in seconds.
 #[derive(Clone, Copy, Debug)]
@@ -13,7 +20,7 @@ pub struct Sample {
     pub records: u64,
     /// The relay, or Kafka Connect.
     pub relay: f64,
-    pub postgres: f64,
+    pub database: f64,
     pub kafka: f64,
     /// The part of Kafka's and Kafka Connect's time that their compilers used.
     pub jit: f64,
@@ -63,4 +70,29 @@ pub fn machine_ticks() -> Result<(u64, u64)> {
     let fields = stat.split_whitespace().skip(1).take(8).map(str::parse);
     let ticks: Vec<u64> = fields.collect::<Result<_, _>>()?;
     Ok((ticks.iter().sum(), ticks.iter().skip(3).take(2).sum()))
+}
+
+/// Returns the figures of a drain of `count` records. `database` names the CPU time of its server.
+pub fn steady_state(samples: &[Sample], count: u64, database: &str) -> Result<Figures> {
+    let is_steady = |sample: &&Sample| STEADY.contains(&(sample.records as f64 / count as f64));
+    let mut steady = samples.iter().filter(is_steady);
+    let (Some(first), Some(last)) = (steady.next(), steady.next_back()) else {
+        bail!("{count} messages are too few to measure. Hint: raise --messages");
+    };
+    let messages = (last.records - first.records) as f64;
+    let micros = |cpu: fn(&Sample) -> f64| (cpu(last) - cpu(first)) * 1e6 / messages;
+    let idle = (last.idle_ticks - first.idle_ticks) as f64 / (last.ticks - first.ticks) as f64;
+    let rate = messages / (last.at - first.at).as_secs_f64();
+    let figures = [
+        ("messages_per_s", rate.round()),
+        ("relay_cpu_us", micros(|sample| sample.relay)),
+        (database, micros(|sample| sample.database)),
+        ("kafka_cpu_us", micros(|sample| sample.kafka)),
+        ("machine_idle_percent", idle * 100.0),
+        (
+            "jit_percent",
+            last.percent_since(first, |sample| sample.jit),
+        ),
+    ];
+    Ok(figures.map(|(name, value)| (name.to_owned(), value)).into())
 }

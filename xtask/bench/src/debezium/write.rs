@@ -33,14 +33,17 @@ pub async fn run(options: &Options, postgres: &Postgres) -> Result<Value> {
     for _ in 0..options.run.size(options.runs * TURNS_PER_RUN) {
         for (side, database, clients) in &mut writers {
             let rate = turn(database, clients, TURN).await?;
-            runs.add(*side, vec![("transactions_per_s".to_owned(), rate.round())]);
+            runs.add(
+                side.name(),
+                vec![("transactions_per_s".to_owned(), rate.round())],
+            );
         }
     }
     for (_, database, clients) in writers {
         drop(clients);
         database.remove(postgres).await?;
     }
-    let summary = runs.summary();
+    let summary = runs.summary(&super::RATIOS);
     options.run.say(format!("write: {summary}"));
     Ok(summary)
 }
