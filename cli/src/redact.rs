@@ -4,7 +4,7 @@
 const MASK: &str = "***";
 
 /// The parameters whose values are shown.
-const SHOWN: [&str; 15] = [
+const SHOWN: [&str; 25] = [
     "sslmode",
     "sslrootcert",
     "sslcert",
@@ -20,6 +20,16 @@ const SHOWN: [&str; 15] = [
     "require_auth",
     "connect_timeout",
     "target_session_attrs",
+    "ssl-mode",
+    "ssl-ca",
+    "ssl-capath",
+    "ssl-cert",
+    "ssl-key",
+    "ssl-crl",
+    "ssl-verify-server-cert",
+    "tls-version",
+    "socket",
+    "connect-timeout",
 ];
 
 /// `text` with the password of every URL in it masked: `postgres://app:***@db/shop`.

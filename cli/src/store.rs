@@ -1,9 +1,11 @@
 //! Opens the configured store, whichever it is.
 //!
 //! [`backend`] is the only place where the CLI chooses a kind of store. A new kind needs a scheme
-//! in [`StoreUrl`], an arm in [`backend`] and a file beside `postgres.rs` and `sqlite.rs`.
+//! in [`StoreUrl`], an arm in [`backend`] and a file beside `postgres.rs`.
 
 mod inbox;
+#[cfg_attr(not(feature = "mysql"), path = "store/no_mysql.rs")]
+mod mysql;
 mod postgres;
 mod sqlite;
 
@@ -18,12 +20,15 @@ use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
 use crate::redact::redact_url;
 pub use inbox::InboxAddress;
+pub use mysql::roles_script as mysql_roles_script;
 
 /// A store's address, told apart by its scheme.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoreUrl {
     /// `postgres://…`, or any other form in `docs/guides/postgres.md`
     Postgres(String),
+    /// `mysql://…` or `mariadb://…`
+    MySql(String),
     /// `sqlite:path` or `sqlite://path`
     Sqlite(PathBuf),
 }
@@ -34,7 +39,12 @@ impl StoreUrl {
     /// # Errors
     /// Names the scheme that was found and those that are known.
     pub fn parse(url: &str) -> Result<Self, String> {
-        let known = "expected postgres://user@host/database or sqlite:path";
+        let known =
+            "expected postgres://user@host/database, mysql://user@host/database or sqlite:path";
+        if url.starts_with("mysql://") || url.starts_with("mariadb://") {
+            mysql::check_url(url).map_err(|problem| format!("store.url: {problem}"))?;
+            return Ok(Self::MySql(url.to_owned()));
+        }
         if is_connection_string(url) {
             return match Connector::new(url) {
                 Ok(_) => Ok(Self::Postgres(url.to_owned())),
@@ -51,6 +61,7 @@ impl StoreUrl {
                     .to_owned()),
                 path => Ok(Self::Sqlite(PathBuf::from(path))),
             },
+            Some(("mysql" | "mariadb", _)) => Err(format!("store.url: invalid URL: {known}")),
             Some((scheme, _)) if !scheme.contains('=') => {
                 Err(format!("store.url: unknown scheme {scheme:?}: {known}"))
             }
@@ -68,12 +79,36 @@ impl StoreUrl {
 /// Names the setting.
 pub fn validate(settings: &Settings) -> Result<(), String> {
     backend(&settings.store).map_err(|problem| problem.text)?;
+    if is_mysql(&settings.store) {
+        reject_postgres_settings(&settings.store)?;
+    }
     for inbox in &settings.inboxes {
         let (command, region) = (&inbox.password_command, &inbox.rds_iam_region);
         outbox_rds_iam::select(command.as_deref(), inbox.rds_iam, region.as_deref())
             .map_err(|problem| format!("[[inbox]]: {problem}"))?;
     }
     Ok(())
+}
+
+/// Returns whether the store is MySQL or MariaDB.
+pub fn is_mysql(store: &StoreSettings) -> bool {
+    matches!(StoreUrl::parse(store.url.expose()), Ok(StoreUrl::MySql(_)))
+}
+
+fn reject_postgres_settings(store: &StoreSettings) -> Result<(), String> {
+    let settings = [
+        ("wait_for_standbys", store.wait_for_standbys.is_some()),
+        ("schema", store.schema != StoreSettings::default().schema),
+        ("pooled", store.pooled),
+        ("direct", store.direct),
+    ];
+    match settings.into_iter().find(|(_, is_set)| *is_set) {
+        None => Ok(()),
+        Some((name, _)) => Err(format!(
+            "store.{name} applies only to PostgreSQL, but store.url is a MySQL URL. Hint: remove \
+             the setting"
+        )),
+    }
 }
 
 /// An open store, as both the relay and the operator see it.
@@ -98,7 +133,7 @@ pub enum IfMissing {
 #[async_trait]
 pub trait Backend: Send + Sync {
     /// Opens the store. An embedded one is also brought to this program's schema when it may be
-    /// created; a Postgres one is migrated by `outbox migrate` only.
+    /// created; one on a server is migrated by `outbox migrate` only.
     async fn open(&self, missing: IfMissing) -> Result<OpenStore, Problem>;
 
     /// Opens the inbox in this database, which need not hold an outbox.
@@ -122,6 +157,17 @@ pub trait Backend: Send + Sync {
         Ok(None)
     }
 
+    /// Opens the store if it is MySQL or MariaDB.
+    #[cfg(feature = "mysql")]
+    async fn mysql(&self) -> Result<Option<outbox_mysql::MySqlStore>, Problem> {
+        Ok(None)
+    }
+
+    /// Returns whether the store is on a database server, which several machines can share.
+    fn is_server(&self) -> bool {
+        false
+    }
+
     /// Returns whether the store does not exist yet and a relay would create it.
     fn is_to_be_made(&self) -> bool {
         false
@@ -139,9 +185,10 @@ pub trait Backend: Send + Sync {
 /// [`Exit::Config`] if the URL is invalid.
 pub fn backend(settings: &StoreSettings) -> Result<Box<dyn Backend>, Problem> {
     let url = StoreUrl::parse(settings.url.expose()).map_err(|e| Problem::new(Exit::Config, e))?;
+    let invalid = |problem: String| Problem::new(Exit::Config, format!("[store]: {problem}"));
     Ok(match url {
+        StoreUrl::MySql(url) => mysql::backend(url, settings).map_err(invalid)?,
         StoreUrl::Postgres(url) => {
-            let invalid = |problem| Problem::new(Exit::Config, format!("[store]: {problem}"));
             Box::new(postgres::Postgres::new(url, settings).map_err(invalid)?)
         }
         StoreUrl::Sqlite(path) => Box::new(sqlite::Sqlite { path }),
@@ -231,7 +278,8 @@ mod tests {
     #[test]
     fn an_unknown_store_is_refused_with_the_known_ones() {
         for wrong in [
-            "mysql://a@b/c",
+            "oracle://a@b/c",
+            "mysql:x",
             "outbox.db",
             "sqlite:",
             "sqlite::memory:",

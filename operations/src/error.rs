@@ -354,7 +354,7 @@ fn inbox_hint(error: &InboxAdminError) -> &'static str {
     match error {
         InboxAdminError::Missing(_) => {
             ": this database has no inbox. Hint: pass the consumer's database with --store, and \
-             its schema with --schema. The inbox's migrate() creates the tables"
+             on PostgreSQL its schema with --schema. The inbox's migrate() creates the tables"
         }
         _ => "",
     }

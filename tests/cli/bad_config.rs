@@ -171,9 +171,9 @@ fn a_wrong_variable_or_flag_is_named() {
     let ran = place.run(&["relay", "--lease-ttl", "1ms"]);
     ran.ended_with(CONFIG)
         .complained("--lease-ttl: lease_ttl is 1ms, but must be 200ms to 600s");
-    let ran = place.run(&["status", "--store", "mysql://app:hunter2@localhost:1/x"]);
+    let ran = place.run(&["status", "--store", "oracle://app:hunter2@localhost:1/x"]);
     ran.ended_with(CONFIG)
-        .complained("unknown scheme \"mysql\"");
+        .complained("unknown scheme \"oracle\"");
     assert!(!ran.stderr.contains("hunter2"), "{ran:?}");
 }
 

@@ -18,7 +18,7 @@ const KEYS: [&str; 9] = [
     "seconds",
 ];
 
-fn assert_sound(ran: &Ran, orders: u64) {
+pub fn assert_sound(ran: &Ran, orders: u64) {
     let Value::Object(json) = ran.ended_with(0).json() else {
         panic!("not an object: {ran:?}")
     };

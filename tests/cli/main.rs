@@ -22,6 +22,8 @@ mod installed;
 mod letters;
 mod log;
 mod migrate;
+#[cfg(feature = "mysql")]
+mod mysql;
 mod older_file;
 mod operating;
 mod operator;

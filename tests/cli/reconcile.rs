@@ -285,9 +285,9 @@ fn what_another_system_lists_is_compared_and_a_stranger_is_told() {
         ),
         (&["--since", "2100-01-01T00:00:00Z"], CONFIG, "current time"),
         (
-            &["--inbox", "mysql://a@b/c"],
+            &["--inbox", "oracle://a@b/c"],
             CONFIG,
-            "unknown scheme \"mysql\"",
+            "unknown scheme \"oracle\"",
         ),
         (&["-d", "refunds"], NOT_FOUND, "destinations are orders"),
     ] {

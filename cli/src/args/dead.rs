@@ -220,7 +220,7 @@ pub struct DeadResend {
     /// Resend one message first and the rest once it is delivered; stop if one fails again
     #[arg(long, conflicts_with_all = ["ids", "dry_run"])]
     pub trial: bool,
-    /// With --trial: also wait until this inbox (postgres://… or sqlite:…) has applied it
+    /// With --trial: also wait until this inbox (a URL as for --store) has applied it
     #[arg(long, value_name = "URL", requires = "trial", requires = "consumer")]
     pub inbox: Option<String>,
     /// PostgreSQL schema of the inbox [default: the store's schema]

@@ -70,6 +70,7 @@ const EXAMPLES: &[&str] = &[
     "outbox log find --key customer-17 --since 1h",
     "outbox log verify --dir ./outbox-data/log",
     "outbox migrate --store postgres://app@localhost/shop",
+    "outbox migrate --print --mysql",
     "outbox migrate --print",
     "outbox publisher list",
     "outbox reconcile -d orders --since 24h",

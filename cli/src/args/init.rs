@@ -9,16 +9,17 @@ use crate::config::DestinationFlags;
 pub struct Init {
     #[command(flatten)]
     pub destination: OneDestination,
-    /// Let this PostgreSQL login enqueue and consume; repeatable [default: the login of --store]
+    /// Let this database login enqueue and consume; repeatable [default on PostgreSQL: the login of
+    /// --store]
     #[arg(long, value_name = "LOGIN")]
     pub writer: Vec<String>,
-    /// Let this PostgreSQL login run a relay; repeatable
+    /// Let this database login run a relay; repeatable
     #[arg(long, value_name = "LOGIN")]
     pub relay_login: Vec<String>,
-    /// Let this PostgreSQL login resend, discard and pause; repeatable
+    /// Let this database login resend, discard and pause; repeatable
     #[arg(long, value_name = "LOGIN")]
     pub operator: Vec<String>,
-    /// Let this PostgreSQL login read the status and the messages; repeatable
+    /// Let this database login read the status and the messages; repeatable
     #[arg(long, value_name = "LOGIN")]
     pub reader: Vec<String>,
     /// Send a message through the outbox and show it arriving [default topic: outbox.test]

@@ -56,7 +56,8 @@ pub struct Global {
     /// Configuration file [default: outbox.toml if it exists; variable: OUTBOX_CONFIG]
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Database URL: postgres://user@host/db or sqlite:path [variable: OUTBOX_STORE_URL]
+    /// Database URL: postgres://user@host/db, mysql://user@host/db or sqlite:path [variable:
+    /// OUTBOX_STORE_URL]
     #[arg(long, global = true, value_name = "URL")]
     pub store: Option<String>,
     /// PostgreSQL schema of the outbox tables [variable: OUTBOX_STORE_SCHEMA]
@@ -207,9 +208,15 @@ pub struct Broker {
 /// `outbox migrate`
 #[derive(Debug, Args)]
 pub struct Migrate {
-    /// Print the PostgreSQL script instead of running it; run the script in one transaction
+    /// Print the script instead of running it; on PostgreSQL, run the script in one transaction
     #[arg(long)]
     pub print: bool,
+    /// With --print: the script for MySQL and MariaDB [default if the store is one of them]
+    #[arg(long, requires = "print")]
+    pub mysql: bool,
+    /// With --print: instead of the schema, the SQL that creates the roles of this MySQL database
+    #[arg(long, requires = "print", value_name = "DATABASE")]
+    pub roles: Option<String>,
     /// With --print: the schema version to upgrade from; 0 creates a new schema
     #[arg(long, requires = "print", value_name = "VERSION", default_value_t = 0)]
     pub from: u32,

@@ -140,7 +140,7 @@ pub struct Reconcile {
     /// Compare with the destination's broker; the default without --inbox and --ids
     #[arg(long)]
     pub broker: bool,
-    /// Compare with what consumers applied in this inbox (postgres://… or sqlite:…); may be
+    /// Compare with what consumers applied in this inbox (a URL as for --store); may be
     /// repeated
     #[arg(long, value_name = "URL")]
     pub inbox: Vec<String>,

@@ -11,7 +11,7 @@ use crate::store::backend;
 /// Runs the command.
 pub async fn run(args: &Capture, settings: &Settings, output: Output) -> Result<Exit, Problem> {
     let Some(store) = backend(&settings.store)?.postgres().await? else {
-        let text = "capture the table: the store is SQLite, and capture works only on PostgreSQL. \
+        let text = "capture the table: capture works only on PostgreSQL, not on MySQL or SQLite. \
                     Hint: pass the table's database as --store postgres://…";
         return Err(Problem::new(Exit::Config, text));
     };

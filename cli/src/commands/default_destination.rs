@@ -20,7 +20,7 @@ fn is_default(destination: &Destination) -> bool {
 }
 
 fn is_server(settings: &Settings) -> bool {
-    backend(&settings.store).is_ok_and(|store| store.has_schemas())
+    backend(&settings.store).is_ok_and(|store| store.is_server())
 }
 
 fn why_default(settings: &Settings) -> String {

@@ -1,14 +1,16 @@
 //! `outbox migrate`: creates or upgrades the schema, or prints what would.
 
 use outbox_core::Finding;
-use outbox_migrations::{POSTGRES_VERSION, postgres_repeatable_script, postgres_script};
+use outbox_migrations::{
+    MYSQL_VERSION, POSTGRES_VERSION, mysql_script, postgres_repeatable_script, postgres_script,
+};
 use serde::Serialize;
 
 use crate::args::Migrate;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
-use crate::store::backend;
+use crate::store::{backend, is_mysql, mysql_roles_script};
 
 #[derive(Debug, Serialize)]
 struct Migrated {
@@ -30,7 +32,12 @@ struct Script {
 /// Runs the command.
 pub async fn run(args: &Migrate, settings: &Settings, output: Output) -> Result<Exit, Problem> {
     if args.print {
-        return print(args, settings, output);
+        let script = match args.mysql || args.roles.is_some() || is_mysql(&settings.store) {
+            true => for_mysql(args)?,
+            false => for_postgres(args, settings)?,
+        };
+        output.emit(&script, |script| script.sql.clone())?;
+        return Ok(Exit::Ok);
     }
     let store = backend(&settings.store)?;
     let migrated = store.migrate(args.trust_owner.as_deref()).await?;
@@ -54,7 +61,25 @@ fn human(migrated: &Migrated) -> String {
     text
 }
 
-fn print(args: &Migrate, settings: &Settings, output: Output) -> Result<Exit, Problem> {
+fn for_mysql(args: &Migrate) -> Result<Script, Problem> {
+    if args.from != 0 || args.trust_owner.is_some() {
+        let text = "print the MySQL script: --from and --trust-owner apply only to PostgreSQL. \
+                    Hint: omit them. The script upgrades from any version";
+        return Err(Problem::new(Exit::Usage, text));
+    }
+    let sql = match &args.roles {
+        None => mysql_script(),
+        Some(database) => mysql_roles_script(database)
+            .map_err(|problem| Problem::new(Exit::Config, format!("print the roles: {problem}")))?,
+    };
+    Ok(Script {
+        from: 0,
+        schema_version: MYSQL_VERSION,
+        sql,
+    })
+}
+
+fn for_postgres(args: &Migrate, settings: &Settings) -> Result<Script, Problem> {
     let from = i64::from(args.from);
     if from >= POSTGRES_VERSION {
         let text = format!(
@@ -64,14 +89,12 @@ fn print(args: &Migrate, settings: &Settings, output: Output) -> Result<Exit, Pr
         return Err(Problem::new(Exit::Usage, text));
     }
     let trusted = args.trust_owner.as_deref();
-    let script = Script {
+    Ok(Script {
         from: args.from,
         schema_version: POSTGRES_VERSION,
         sql: match args.repeatable {
             true => postgres_repeatable_script(&settings.store.schema, trusted),
             false => postgres_script(&settings.store.schema, from, POSTGRES_VERSION, trusted),
         },
-    };
-    output.emit(&script, |script| script.sql.clone())?;
-    Ok(Exit::Ok)
+    })
 }

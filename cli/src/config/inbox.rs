@@ -13,10 +13,10 @@ use super::value::{Secret, Span};
 pub struct InboxSettings {
     /// Where it is.
     pub url: Secret,
-    /// A program, with its arguments, that prints the PostgreSQL password.
+    /// A program, with its arguments, that prints the database password.
     #[serde(default, deserialize_with = "command", serialize_with = "program_only")]
     pub password_command: Option<Vec<String>>,
-    /// Authenticate to PostgreSQL with RDS IAM tokens.
+    /// Authenticate with RDS IAM tokens.
     #[serde(default)]
     pub rds_iam: bool,
     /// The AWS region of the database; `None`: from the host name or the environment.

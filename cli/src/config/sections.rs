@@ -16,12 +16,12 @@ use super::value::{self, Address, Name, Secret, Size, Span, SpanWithin, Text, Wi
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreSettings {
-    /// `postgres://…` or `sqlite:path`.
+    /// `postgres://…`, `mysql://…` or `sqlite:path`.
     pub url: Secret,
-    /// A program, with its arguments, that prints the PostgreSQL password.
+    /// A program, with its arguments, that prints the database password.
     #[serde(deserialize_with = "command", serialize_with = "program_only")]
     pub password_command: Option<Vec<String>>,
-    /// Authenticate to PostgreSQL with RDS IAM tokens.
+    /// Authenticate with RDS IAM tokens.
     pub rds_iam: bool,
     /// The AWS region of the database; `None`: from the host name or the environment.
     pub rds_iam_region: Option<String>,
@@ -32,10 +32,12 @@ pub struct StoreSettings {
     pub pooled: bool,
     /// Turns pooler detection off, on Postgres.
     pub direct: bool,
-    /// The most connections of this process to the store, on Postgres.
+    /// The most connections of this process to a database server.
     pub connections_max: Within<u32, 4, 1_000>,
     /// Standbys that must have flushed a message before it is sent, on Postgres.
     pub wait_for_standbys: Option<Text<outbox_postgres::Standbys>>,
+    /// Accept a server that does not flush each commit, on MySQL.
+    pub allow_non_durable: bool,
 }
 
 impl Default for StoreSettings {
@@ -50,6 +52,7 @@ impl Default for StoreSettings {
             direct: false,
             connections_max: Within(10),
             wait_for_standbys: None,
+            allow_non_durable: false,
         }
     }
 }

@@ -5,7 +5,7 @@
 //! way. In the end three ledgers, all read back from the stores, are held against each other.
 //!
 //! - [`plan`]: everything that is left to chance.
-//! - [`shop`], `shop_sqlite`, `shop_postgres`, [`sql`]: the business side.
+//! - [`shop`], `shop_sqlite`, `shop_postgres`, `shop_mysql`, [`sql`]: the business side.
 //! - [`process`], [`sabotage`]: what runs, and what kills it. [`place`]: where the log is.
 //! - [`ledger`], [`report`]: the verdict.
 //! - [`incident`]: another story, of a consumer that was set back.
@@ -20,6 +20,8 @@ mod process;
 mod report;
 mod sabotage;
 mod shop;
+#[cfg(feature = "mysql")]
+mod shop_mysql;
 mod shop_postgres;
 mod shop_sqlite;
 mod sql;
@@ -118,6 +120,10 @@ async fn open_shop(
     match StoreUrl::parse(url.expose()).map_err(|e| Problem::new(Exit::Config, e))? {
         StoreUrl::Postgres(_) if named => Ok(Arc::new(
             shop_postgres::PostgresShop::open(url.clone(), names.clone()).await?,
+        )),
+        #[cfg(feature = "mysql")]
+        StoreUrl::MySql(_) if named => Ok(Arc::new(
+            shop_mysql::MySqlShop::open(&settings.store, names.clone()).await?,
         )),
         _ => Ok(Arc::new(
             shop_sqlite::SqliteShop::open(folder, names.clone()).await?,

@@ -1,4 +1,4 @@
-//! The shop's SQL. The same text runs on PostgreSQL and SQLite.
+//! The shop's SQL. The same text runs on PostgreSQL and SQLite. `shop_mysql` has its own writes.
 
 use sqlx::{ColumnIndex, Database, Decode, Executor, IntoArguments, Pool, Type};
 

@@ -74,6 +74,7 @@ pub fn store_name(store: &StoreSettings) -> String {
             let path = std::path::absolute(&path).unwrap_or(path);
             format!("sqlite:{}", path.display())
         }
+        Ok(StoreUrl::MySql(_)) => redact(&store.url.masked_url()),
         _ => format!(
             "{} (schema {})",
             redact(&store.url.masked_url()),

@@ -24,6 +24,7 @@ impl InboxAddress {
             // Another URL may lead to a pooler in transaction mode.
             direct: store.direct && url == store.url.expose(),
             connections_max: store.connections_max,
+            allow_non_durable: store.allow_non_durable,
             ..StoreSettings::default()
         };
         let inboxes = || settings.inboxes.iter();

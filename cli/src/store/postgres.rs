@@ -95,6 +95,10 @@ impl Backend for Postgres {
         self.connect().await.map(Some)
     }
 
+    fn is_server(&self) -> bool {
+        true
+    }
+
     fn has_schemas(&self) -> bool {
         true
     }

@@ -39,8 +39,8 @@ impl Backend for Sqlite {
     }
 
     async fn prepared(&self) -> Result<Arc<dyn PreparedStore>, Problem> {
-        let text = "serve prepared messages: [prepared] needs a PostgreSQL store, but store.url \
-            is a SQLite file. Hint: remove the section, or use PostgreSQL";
+        let text = "serve prepared messages: [prepared] needs a PostgreSQL or MySQL store, but \
+            store.url is a SQLite file. Hint: remove the section, or use a database server";
         Err(Problem::new(Exit::Config, text))
     }
 

@@ -1,7 +1,7 @@
 //! Prepared messages: sent once and only when the service has committed, whoever dies in between.
 
 mod contract;
-mod world;
+pub mod world;
 
 use std::collections::{BTreeSet, HashSet};
 use std::io::ErrorKind;

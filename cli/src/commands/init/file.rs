@@ -151,6 +151,9 @@ impl Plan {
         if store.schema != StoreSettings::default().schema {
             text += &format!("schema = {}\n", Value::from(store.schema.as_str()));
         }
+        if store.allow_non_durable {
+            text += "allow_non_durable = true\n";
+        }
         if let Some(default) = default_destination(&self.settings) {
             let is_secret = default.broker_is_secret();
             let broker = self.value(default.broker(), is_secret, "broker", written)?;

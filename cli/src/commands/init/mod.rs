@@ -9,7 +9,7 @@ mod test_message;
 
 use std::time::Duration;
 
-use outbox_core::{Admin, Destination};
+use outbox_core::{Admin, Destination, Finding};
 use outbox_operations::difference;
 
 use super::configured::configuration;
@@ -19,7 +19,7 @@ use crate::brokers;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
-use crate::store::{Backend, IfMissing, backend};
+use crate::store::{Backend, IfMissing, backend, is_mysql};
 use file::Plan;
 use report::Report;
 use roles::Roles;
@@ -34,8 +34,8 @@ pub async fn run(args: &Init, output: Output) -> Result<Exit, Problem> {
     settings.log_warnings();
     let test_topic = test_message::topic(args, settings)?;
     let store = backend(&settings.store)?;
-    let roles = Roles::inspect(&*store, args, &settings.store.schema);
-    let mut roles = match tokio::join!(roles, check_brokers(settings)) {
+    let roles = roles::inspect(&*store, args, &settings.store.schema);
+    let roles = match tokio::join!(roles, check_brokers(settings)) {
         (Ok(roles), Ok(())) => roles,
         (Err(problem), Ok(())) | (Ok(_), Err(problem)) => return Err(problem),
         (Err(store), Err(broker)) => {
@@ -51,9 +51,9 @@ pub async fn run(args: &Init, output: Output) -> Result<Exit, Problem> {
     }
 
     let mut report = Report::new(&plan);
-    match roles.as_ref().and_then(Roles::schema_script) {
+    match roles.as_deref().and_then(Roles::schema_script) {
         Some(script) => report.superuser_script = Some(script),
-        None => set_up(args, &plan, &*store, roles.as_mut(), &mut report).await?,
+        None => set_up(args, &plan, &*store, roles, &mut report).await?,
     }
     if let Some(topic) = test_topic.filter(|_| report.ready) {
         let open = store.open(IfMissing::Fail).await?;
@@ -70,19 +70,26 @@ async fn set_up(
     args: &Init,
     plan: &Plan,
     store: &dyn Backend,
-    roles: Option<&mut Roles>,
+    roles: Option<Box<dyn Roles>>,
     report: &mut Report,
 ) -> Result<(), Problem> {
+    let mut skipped = Vec::new();
     if roles.as_ref().is_none_or(|roles| roles.can_migrate()) {
-        report.schema_version = Some(store.migrate(None).await?.0);
+        let (version, undone) = store.migrate(None).await?;
+        (report.schema_version, skipped) = (Some(version), undone);
     }
     report.ready = true;
-    if let Some(roles) = roles {
+    if let Some(mut roles) = roles {
         let granted = roles.grant().await?;
         report.ready = granted.login_can_relay;
         report.superuser_script = granted.script;
         report.owner = granted.owner;
         report.grants = granted.grants;
+    }
+    // MySQL's script is long, so it is printed only if a named login needs it.
+    if is_mysql(&plan.settings.store) && report.superuser_script.is_none() {
+        let warning = |step: &Finding| format!("failed to {}. Hint: {}", step.text, step.cure);
+        report.warnings.extend(skipped.iter().map(warning));
     }
     if report.ready {
         let open = store.open(IfMissing::Create).await?;

@@ -10,6 +10,7 @@ use super::roles::Grant;
 use super::test_message::Tested;
 use crate::config::DEFAULT_FILE;
 use crate::exit::Exit;
+use crate::output::shell_word;
 
 #[derive(Debug, Serialize)]
 pub struct Report {
@@ -65,7 +66,10 @@ impl Report {
             next: String::new(),
             relay_command: match plan.path == Path::new(DEFAULT_FILE) {
                 true => "outbox relay".to_owned(),
-                false => format!("outbox relay --config {}", shell_word(&plan.path)),
+                false => format!(
+                    "outbox relay --config {}",
+                    shell_word(&plan.path.to_string_lossy())
+                ),
             },
         }
     }
@@ -95,21 +99,12 @@ impl Report {
     }
 }
 
-fn shell_word(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = |c: char| c.is_alphanumeric() || "/._-".contains(c);
-    match text.chars().all(is_plain) {
-        true => text,
-        false => format!("'{}'", text.replace('\'', "'\\''")),
-    }
-}
-
 pub fn human(report: &Report) -> String {
     let mut lines = vec![("Store", report.store.clone())];
     let schema = match (report.schema_version, &report.file) {
         (Some(version), _) => format!("at version {version}"),
         (None, Some(_)) => "already installed by another role".to_owned(),
-        (None, None) => "missing, and this login cannot create it".to_owned(),
+        (None, None) => "missing or hidden, and this login cannot create it".to_owned(),
     };
     lines.push(("Schema", schema));
     lines.extend(roles(report).into_iter().map(|line| ("Roles", line)));
@@ -154,7 +149,7 @@ fn roles(report: &Report) -> Vec<String> {
     let mut by_login: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for grant in &report.grants {
         let roles = by_login.entry((&grant.login, grant.granted)).or_default();
-        roles.push(grant.role);
+        roles.push(grant.role.as_str());
     }
     let owner = report.owner.iter();
     let owner = owner.map(|login| format!("{login} can enqueue, consume, relay and operate"));

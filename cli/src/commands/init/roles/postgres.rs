@@ -1,13 +1,13 @@
-//! Grants the outbox's PostgreSQL roles, or writes the script with which a superuser does.
+//! The roles of a PostgreSQL store.
 
+use async_trait::async_trait;
 use outbox_migrations::quote_identifier;
-use serde::Serialize;
 use sqlx::postgres::PgRow;
 use sqlx::{AssertSqlSafe, Connection, PgConnection, Row};
 
+use super::{Grant, Granted, Roles, failed};
 use crate::args::Init;
 use crate::exit::{Exit, Problem};
-use crate::store::Backend;
 
 const WRITER: &str = "outbox_writer";
 const RELAY: &str = "outbox_relay";
@@ -58,25 +58,6 @@ alter role outbox_relay set plan_cache_mode = force_custom_plan;
 alter role outbox_relay set default_transaction_isolation = 'read committed';
 ";
 
-/// One role for one login.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct Grant {
-    pub login: String,
-    pub role: &'static str,
-    /// `false` until a superuser has run the script.
-    pub granted: bool,
-}
-
-/// The result of [`Roles::grant`].
-pub struct Granted {
-    pub grants: Vec<Grant>,
-    /// The connected login, if it has every privilege as the owner or as a superuser.
-    pub owner: Option<String>,
-    pub login_can_relay: bool,
-    /// What is left for a superuser.
-    pub script: Option<String>,
-}
-
 struct Facts {
     login: String,
     is_superuser: bool,
@@ -90,8 +71,7 @@ struct Facts {
     lacks_roles: bool,
 }
 
-/// The roles of a PostgreSQL store.
-pub struct Roles {
+pub struct PostgresRoles {
     connection: PgConnection,
     schema: String,
     facts: Facts,
@@ -99,23 +79,13 @@ pub struct Roles {
     named: Vec<Grant>,
 }
 
-impl Roles {
-    /// Connects, and checks the logins that the flags name. Changes nothing. Returns `None` for a
-    /// store without roles.
+impl PostgresRoles {
     pub async fn inspect(
-        store: &dyn Backend,
+        mut connection: PgConnection,
         args: &Init,
         schema: &str,
-    ) -> Result<Option<Self>, Problem> {
+    ) -> Result<Self, Problem> {
         let named = named(args);
-        let Some(mut connection) = store.postgres_connection().await? else {
-            let text = "grant roles: a SQLite store has no logins. Hint: omit --writer, \
-                        --relay-login, --operator and --reader";
-            return match named.is_empty() {
-                true => Ok(None),
-                false => Err(Problem::new(Exit::Usage, text)),
-            };
-        };
         let facts = facts(&mut connection, schema).await?;
         if let Some(owner) = facts.owner.as_deref()
             && facts.is_superuser
@@ -138,54 +108,11 @@ impl Roles {
                 return Err(Problem::new(Exit::NotFound, text));
             }
         }
-        Ok(Some(Self {
+        Ok(Self {
             connection,
             schema: schema.to_owned(),
             facts,
             named,
-        }))
-    }
-
-    /// Returns whether the schema is new, or belongs to the connected login.
-    pub fn can_migrate(&self) -> bool {
-        self.facts.owner.is_none() || self.facts.is_owner
-    }
-
-    /// Returns the script for a superuser if the login cannot create the schema.
-    pub fn schema_script(&self) -> Option<String> {
-        let create = format!(
-            "create schema if not exists {} authorization {};\n",
-            quote_identifier(&self.schema),
-            quote_identifier(&self.facts.login)
-        );
-        let script = || self.script(&create, &self.named);
-        self.facts.needs_schema.then(script)
-    }
-
-    /// Grants every role that the login is allowed to grant. The schema must exist.
-    pub async fn grant(&mut self) -> Result<Granted, Problem> {
-        self.facts = facts(&mut self.connection, &self.schema).await?;
-        let (login, owner) = (&self.facts.login, self.facts.owner.as_deref());
-        let mut grants = self.named.clone();
-        if !self.facts.is_owner {
-            let writer = grants.iter().all(|g| g.role != WRITER).then_some(WRITER);
-            for role in writer.into_iter().chain([RELAY, OPERATOR]) {
-                add(&mut grants, login, role);
-            }
-        }
-        for grant in &mut grants {
-            let owner = owner.unwrap_or_default();
-            let has = has_role(&mut self.connection, &grant.login, grant.role, owner).await?;
-            grant.granted = has == Some(true) || try_grant(&mut self.connection, grant).await?;
-        }
-        let pending: Vec<Grant> = grants.iter().filter(|g| !g.granted).cloned().collect();
-        let blocks_relay = |g: &Grant| g.login == *login && [RELAY, OPERATOR].contains(&g.role);
-        let is_left = self.facts.lacks_roles || !pending.is_empty();
-        Ok(Granted {
-            owner: self.facts.is_owner.then(|| login.clone()),
-            login_can_relay: !pending.iter().any(blocks_relay),
-            script: is_left.then(|| self.script(&self.give_privileges(), &pending)),
-            grants,
         })
     }
 
@@ -214,6 +141,51 @@ impl Roles {
     }
 }
 
+#[async_trait]
+impl Roles for PostgresRoles {
+    /// Returns whether the schema is new, or belongs to the connected login.
+    fn can_migrate(&self) -> bool {
+        self.facts.owner.is_none() || self.facts.is_owner
+    }
+
+    fn schema_script(&self) -> Option<String> {
+        let create = format!(
+            "create schema if not exists {} authorization {};\n",
+            quote_identifier(&self.schema),
+            quote_identifier(&self.facts.login)
+        );
+        let script = || self.script(&create, &self.named);
+        self.facts.needs_schema.then(script)
+    }
+
+    async fn grant(&mut self) -> Result<Granted, Problem> {
+        self.facts = facts(&mut self.connection, &self.schema).await?;
+        let (login, owner) = (&self.facts.login, self.facts.owner.as_deref());
+        let mut grants = self.named.clone();
+        if !self.facts.is_owner {
+            let writer = grants.iter().all(|g| g.role != WRITER).then_some(WRITER);
+            for role in writer.into_iter().chain([RELAY, OPERATOR]) {
+                add(&mut grants, login, role);
+            }
+        }
+        for grant in &mut grants {
+            let owner = owner.unwrap_or_default();
+            let has = has_role(&mut self.connection, &grant.login, &grant.role, owner).await?;
+            grant.granted = has == Some(true) || try_grant(&mut self.connection, grant).await?;
+        }
+        let pending: Vec<Grant> = grants.iter().filter(|g| !g.granted).cloned().collect();
+        let blocks_relay =
+            |g: &Grant| g.login == *login && [RELAY, OPERATOR].contains(&g.role.as_str());
+        let is_left = self.facts.lacks_roles || !pending.is_empty();
+        Ok(Granted {
+            owner: self.facts.is_owner.then(|| login.clone()),
+            login_can_relay: !pending.iter().any(blocks_relay),
+            script: is_left.then(|| self.script(&self.give_privileges(), &pending)),
+            grants,
+        })
+    }
+}
+
 fn named(args: &Init) -> Vec<Grant> {
     // A relay declares its destinations, which takes the operator's role.
     let flags = [
@@ -232,10 +204,10 @@ fn named(args: &Init) -> Vec<Grant> {
     grants
 }
 
-fn add(grants: &mut Vec<Grant>, login: &str, role: &'static str) {
+fn add(grants: &mut Vec<Grant>, login: &str, role: &str) {
     let grant = Grant {
         login: login.to_owned(),
-        role,
+        role: role.to_owned(),
         granted: false,
     };
     if !grants.contains(&grant) {
@@ -305,12 +277,4 @@ async fn fetch(
     let row = query.fetch_optional(&mut *tx).await?;
     tx.commit().await?;
     Ok(row)
-}
-
-fn failed(what: &str, error: &sqlx::Error) -> Problem {
-    let exit = match error.as_database_error() {
-        Some(_) => Exit::Refused,
-        None => Exit::Unreachable,
-    };
-    Problem::new(exit, format!("{what}: {error}"))
 }

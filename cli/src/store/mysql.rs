@@ -1,0 +1,126 @@
+//! The ports of a MySQL or MariaDB store.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use async_trait::async_trait;
+use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Severity, StoreError};
+use outbox_mysql::{ConnectionSettings, Login, MySqlStore, PasswordProvider, Role};
+use outbox_postgres_connect as postgres;
+
+use super::{Backend, IfMissing, OpenStore};
+use crate::config::StoreSettings;
+use crate::exit::{Exit, Problem};
+use crate::output::shell_word;
+
+/// The open stores of this process, by URL, so that `store.connections_max` bounds delivery,
+/// prepared messages and inboxes together.
+static OPEN: Mutex<BTreeMap<String, MySqlStore>> = Mutex::new(BTreeMap::new());
+
+pub(super) fn check_url(url: &str) -> Result<(), String> {
+    outbox_mysql::check_url(url).map_err(|error| error.to_string())
+}
+
+pub(super) fn backend(url: String, settings: &StoreSettings) -> Result<Box<dyn Backend>, String> {
+    let mut connection = ConnectionSettings::default();
+    connection.connections_max = settings.connections_max.0;
+    connection.allow_non_durable = settings.allow_non_durable;
+    connection.url_file = settings.url.file();
+    let provider = outbox_rds_iam::select(
+        settings.password_command.as_deref(),
+        settings.rds_iam,
+        settings.rds_iam_region.as_deref(),
+    )?;
+    if let Some(provider) = provider {
+        connection.password_provider = Some(Arc::new(Passwords(provider)));
+    }
+    Ok(Box::new(MySql { url, connection }))
+}
+
+/// Returns the SQL that creates the roles of `database` and grants their privileges.
+pub fn roles_script(database: &str) -> Result<String, String> {
+    Ok(Role::statements(database).join(";\n") + ";\n")
+}
+
+/// Password commands and RDS IAM tokens work as they do for PostgreSQL.
+#[derive(Debug)]
+struct Passwords(Arc<dyn postgres::PasswordProvider>);
+
+#[async_trait]
+impl PasswordProvider for Passwords {
+    async fn password(&self, login: &Login) -> Result<String, String> {
+        let login = postgres::Login::new(&login.host, login.port, &login.user, &login.database);
+        self.0.password(&login).await
+    }
+
+    fn requires_tls(&self) -> bool {
+        self.0.requires_tls()
+    }
+}
+
+struct MySql {
+    url: String,
+    connection: ConnectionSettings,
+}
+
+impl MySql {
+    async fn connect(&self) -> Result<MySqlStore, Problem> {
+        let open = || OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(store) = open().get(&self.url) {
+            return Ok(store.clone());
+        }
+        let store = MySqlStore::connect_with(&self.url, self.connection.clone()).await?;
+        Ok(open().entry(self.url.clone()).or_insert(store).clone())
+    }
+}
+
+#[async_trait]
+impl Backend for MySql {
+    async fn open(&self, _: IfMissing) -> Result<OpenStore, Problem> {
+        let store = self.connect().await?;
+        Ok(OpenStore {
+            store: Arc::new(store.clone()),
+            admin: Arc::new(store),
+        })
+    }
+
+    async fn inbox(&self) -> Result<Arc<dyn InboxAdmin>, Problem> {
+        Ok(self.connect().await?.inbox())
+    }
+
+    async fn prepared(&self) -> Result<Arc<dyn PreparedStore>, Problem> {
+        Ok(Arc::new(self.connect().await?))
+    }
+
+    async fn migrate(&self, trust_owner: Option<&str>) -> Result<(u32, Vec<Finding>), Problem> {
+        if trust_owner.is_some() {
+            let text = "migrate: --trust-owner applies only to PostgreSQL. Hint: omit it";
+            return Err(Problem::new(Exit::Usage, text));
+        }
+        let store = self.connect().await?;
+        let version = store.migrate().await?;
+        let undone = match store.create_roles().await {
+            Ok(()) => Vec::new(),
+            Err(StoreError::Refused { problem, cure }) => vec![Finding {
+                severity: Severity::Warning,
+                check: "roles".to_owned(),
+                text: format!("create or update the roles that other logins need: {problem}"),
+                cure: format!(
+                    "{cure}, or have an administrator run the output of `outbox migrate --print \
+                     --roles {}`",
+                    shell_word(store.database())
+                ),
+            }],
+            Err(error) => return Err(error.into()),
+        };
+        Ok((version, undone))
+    }
+
+    async fn mysql(&self) -> Result<Option<MySqlStore>, Problem> {
+        self.connect().await.map(Some)
+    }
+
+    fn is_server(&self) -> bool {
+        true
+    }
+}

@@ -1,0 +1,19 @@
+//! Replaces `mysql.rs` in a build without the feature `mysql`.
+
+use super::Backend;
+use crate::config::StoreSettings;
+
+const MISSING: &str = "this build has no support for MySQL or MariaDB. Hint: use a release build, \
+                       or build with the Cargo feature `mysql`";
+
+pub(super) fn check_url(_: &str) -> Result<(), String> {
+    Err(MISSING.to_owned())
+}
+
+pub(super) fn backend(_: String, _: &StoreSettings) -> Result<Box<dyn Backend>, String> {
+    Err(MISSING.to_owned())
+}
+
+pub fn roles_script(_: &str) -> Result<String, String> {
+    Err(MISSING.to_owned())
+}
