@@ -6,7 +6,7 @@
 //!
 //! | feature | adds |
 //! |---|---|
-//! | `sqlx-postgres`, `sqlx-sqlite` | an `Outbox`, an inbox and a store, in a module of that name |
+//! | `sqlx-postgres`, `sqlx-mysql`, `sqlx-sqlite` | an `Outbox`, an inbox and a store, in a module of that name |
 //! | `tokio-postgres`, `diesel`, `diesel-async` | an `Outbox`, in a module of that name |
 //! | `consumer` | `Consumer` |
 //! | `kafka`, `rabbitmq` and the other brokers | `source`, `connect` and the feature `consumer` |
@@ -17,6 +17,8 @@
 pub mod diesel;
 #[cfg(feature = "diesel-async")]
 pub mod diesel_async;
+#[cfg(feature = "sqlx-mysql")]
+pub mod sqlx_mysql;
 #[cfg(feature = "sqlx-postgres")]
 pub mod sqlx_postgres;
 #[cfg(feature = "sqlx-sqlite")]
@@ -29,6 +31,7 @@ mod error;
 mod identity;
 #[cfg(any(
     feature = "sqlx-postgres",
+    feature = "sqlx-mysql",
     feature = "sqlx-sqlite",
     feature = "tokio-postgres",
     feature = "diesel"

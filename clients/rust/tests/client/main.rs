@@ -1,4 +1,4 @@
-//! Every feature of the crate, against real PostgreSQL and SQLite.
+//! Every feature of the crate, against real PostgreSQL, MariaDB and SQLite.
 
 use commitsend::relay::Admin;
 use commitsend::sqlx_postgres::{PostgresOptions, PostgresStore};
@@ -8,6 +8,7 @@ mod messages;
 mod support;
 mod with_diesel;
 mod with_diesel_async;
+mod with_mysql;
 mod with_sqlx;
 mod with_tokio_postgres;
 
