@@ -47,13 +47,13 @@ async fn journey(flavor: Flavor) {
     let as_relay = format!("init --store {relay_url} {broker} --config relay.toml");
     assert_eq!(json(&place, &as_relay)["ready"], true);
 
-    let status = Arc::new(AtomicU16::new(422));
+    let status = Arc::new(AtomicU16::new(413));
     let hook = webhook(status.clone());
     let configuration = format!(
         "[store]\nurl = {relay_url:?}\nconnections_max = 6\n\
          [[destination]]\nname = \"default\"\ntopics = [\"orders.*\"]\nbroker = \"log:./log\"\n\
          [[destination]]\nname = \"mail\"\ntopics = [\"mail.*\"]\nbroker = \"http://{hook}/\"\n\
-         retry = {{ max_attempts = 1 }}\n\
+         options = {{ allow_private = true }}\n\
          [prepared]\nlisten = \"127.0.0.1:0\"\n[[prepared.client]]\nname = \"shop\"\n\
          token = {TOKEN:?}\ntopics = [\"*\"]\ncheck_url = \"http://{hook}/{{id}}\"\n"
     );
@@ -96,7 +96,7 @@ async fn journey(flavor: Flavor) {
         json(&place, &format!("dead show {MAIL}"))["topic"],
         "mail.sent"
     );
-    assert!(json(&place, "dead groups").to_string().contains("422"));
+    assert!(json(&place, "dead groups").to_string().contains("413"));
     view_dashboard(&place, &database, &reader_url);
     status.store(200, Ordering::SeqCst);
     json(&place, &format!("dead resend -d mail {MAIL}"));
@@ -143,14 +143,14 @@ fn view_dashboard(place: &Place, database: &TestDb, url: &str) {
         ("overview", "mail"),
         ("history", "points"),
         ("doctor", "durability"),
-        ("failures", "422"),
+        ("failures", "413"),
         ("audit", "mail"),
         ("messages?key=ann", "orders.placed"),
         (
             "messages?topic=mail.*&text=hello&state=dead&since=1h",
             "mail.sent",
         ),
-        (&format!("messages/{MAIL}"), "422"),
+        (&format!("messages/{MAIL}"), "413"),
     ] {
         let response = get(path);
         assert!(response.contains(expected), "{path}: {response}");
