@@ -1,8 +1,8 @@
 apiVersion: v2
 name: outbox
-description: Relays of a transactional outbox on PostgreSQL, with their dashboard and monitoring
+description: Relays of a transactional outbox on PostgreSQL or MySQL, with their dashboard and monitoring
 type: application
 version: 0.1.0
 appVersion: 0.1.0
 kubeVersion: ">=1.27.0-0"
-keywords: [outbox, postgresql, kafka, messaging]
+keywords: [outbox, postgresql, mysql, kafka, messaging]

@@ -10,7 +10,7 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
-# The existing Secret that holds the relays' PostgreSQL URL. It overrides store.url in `config`.
+# The existing Secret that holds the relays' database URL. It overrides store.url in `config`.
 store:
   # Required.
   secretName: ""
@@ -122,7 +122,7 @@ ui:
   users:
     secretName: ""
     secretKey: users
-  # The Secret with the dashboard's own PostgreSQL URL. Each default is the value under `store`.
+  # The Secret with the dashboard's own database URL. Each default is the value under `store`.
   secretName: ""
   secretKey: ""
   # Such as /outbox.

@@ -25,7 +25,7 @@ imagePullPolicy: {{ .Values.image.pullPolicy }}
 {{/* Takes (list ROOT SECTION). The section's secretName and secretKey override those of `store`. */}}
 {{- define "outbox.env" -}}
 {{- $values := (first .).Values -}}
-{{- $secret := required "store.secretName is not set. Hint: create a Secret with the PostgreSQL URL, and set its name" $values.store.secretName -}}
+{{- $secret := required "store.secretName is not set. Hint: create a Secret with the database URL, and set its name" $values.store.secretName -}}
 {{- with $values.env }}
 {{- toYaml . }}
 {{ end -}}
