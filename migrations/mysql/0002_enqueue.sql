@@ -231,10 +231,10 @@ begin
     declare place, v_topic, v_payload, v_type, v_key, v_headers, v_after, v_expires, v_id longblob;
     declare v_hash binary(16);
     declare done, writes, any_strict bool default false;
+    -- Rows come in the array's order. Sorting them would overflow MySQL's sort buffer.
     declare items cursor for
         select concat('message ', j.place, ': '), j.item
-          from json_table(doc, '$[*]' columns (place for ordinality, item json path '$')) j
-         order by j.place;
+          from json_table(doc, '$[*]' columns (place for ordinality, item json path '$')) j;
     -- Sorted, so that two batches with the same keys cannot deadlock.
     declare strict_keys cursor for
         select distinct unhex(left(sha2(concat(j.topic, ' ', j.message_key), 256), 32))

@@ -6,10 +6,11 @@ use outbox_core::{Finding, Severity, StoreError, delivery_findings};
 
 use crate::admin::operate::served;
 use crate::admin::{migrate, status};
-use crate::error::{failed, is_denied, number};
+use crate::error::{MIGRATE, failed, is_denied, number};
 use crate::head::Head;
 use crate::identity::Identity;
 use crate::pool::Db;
+use crate::roles::Role;
 use crate::server::Variables;
 use crate::sql::sql;
 use crate::store::MySqlStore;
@@ -38,7 +39,16 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
         "the schema is at this binary's version",
         None,
     ));
-    findings.push(procedures(db).await?);
+    let mut procedures = procedures(db).await?;
+    if procedures.severity == Severity::Ok && roles_lost_execute(store).await? {
+        let text = "the roles may not call the procedures, as after a restore that replaced them";
+        procedures = finding(
+            "procedures",
+            text,
+            Some((Severity::Error, MIGRATE.to_owned())),
+        );
+    }
+    findings.push(procedures);
     let mut db = store.read(CONTEXT).await?;
     let head = Head::read(&mut db).await?;
     let counts = sql!(
@@ -82,6 +92,19 @@ async fn procedures(mut db: Db) -> Result<Finding, StoreError> {
             as_finding(CHECK, failed(CONTEXT, error))
         }
         _ => Ok(finding(CHECK, "the procedures exist and run", None)),
+    }
+}
+
+/// Dropping a procedure drops its grants. Returns `false` if this login cannot read the grants.
+async fn roles_lost_execute(store: &MySqlStore) -> Result<bool, StoreError> {
+    let query = sql!(
+        "select exists (select 1 from mysql.tables_priv where db = database() and user = {role}) \
+            and not exists (select 1 from mysql.procs_priv where db = database() and user = {role})",
+        role = Role::Writer.name(store.database())
+    );
+    match store.db(CONTEXT).await?.one(query).await {
+        Err(StoreError::Refused { .. }) => Ok(false),
+        lost => lost,
     }
 }
 

@@ -67,9 +67,14 @@ pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
             let cure = MIGRATE.to_owned();
             return StoreError::Schema { problem, cure };
         }
+        Some(1044) => "check the database's name in the URL, and grant this login a role in it",
+        Some(1370) => {
+            "after a restore, run `outbox migrate` to restore the roles' privileges. Otherwise grant \
+             this login the writer role to enqueue, or the operator role, as a default role"
+        }
         _ if is_denied(&source) => {
-            "grant this login one of the outbox's roles, and make it a default role. `outbox init` \
-             does both"
+            "grant this login, as a default role, the outbox's reader role to look, or its operator \
+             role to run a relay or change something. `outbox init --relay-login` does the latter"
         }
         Some(ACCESS_DENIED | 1130 | 1698) => {
             "check the user, its password, and the hosts that it may connect from"

@@ -63,11 +63,8 @@ async fn no_statement_scans_the_table_for_each_run(flavor: Flavor) {
 async fn large_messages_come_in_bounded_pages(flavor: Flavor) {
     let f = MySqlFixture::new(flavor).await;
     let mut session = lead_all(&f, "d").await;
-    for n in 0..24 {
-        f.enqueue(vec![Message::bytes("t", vec![n; 1 << 20])])
-            .await
-            .expect("enqueue");
-    }
+    let large = (0..24).map(|n| Message::bytes("t", vec![n; 1 << 20]));
+    f.enqueue(large.collect()).await.expect("enqueue");
     let limit = PageLimit {
         rows: 1_000,
         bytes: 3 << 20,

@@ -16,6 +16,7 @@ use uuid::Uuid;
 on_each_server! {
     roles_suffice_for_their_work,
     roles_are_denied_the_work_of_others,
+    doctor_finds_grants_that_a_restore_dropped,
 }
 
 /// A store whose writer, relay and operator each have only their role.
@@ -122,6 +123,31 @@ async fn roles_suffice_for_their_work(flavor: Flavor) {
         importing::an_import_enqueues_and_moves_its_position,
         retaining::retention_never_removes_what_an_exception_still_needs,
     }
+}
+
+async fn doctor_finds_grants_that_a_restore_dropped(flavor: Flavor) {
+    let db = TestDb::new(flavor).await;
+    let store = db.migrated().await;
+    let is_healthy = async || {
+        store
+            .doctor()
+            .await
+            .expect("doctor")
+            .iter()
+            .all(|f| f.cure.is_empty())
+    };
+    store.create_roles().await.expect("create the roles");
+    assert!(is_healthy().await);
+    for name in outbox_migrations::mysql()
+        .iter()
+        .flat_map(|m| m.creates("procedure"))
+    {
+        db.run(&format!("drop procedure {name}")).await;
+    }
+    store.migrate().await.expect("migrate");
+    assert!(!is_healthy().await);
+    store.create_roles().await.expect("create the roles");
+    assert!(is_healthy().await);
 }
 
 async fn roles_are_denied_the_work_of_others(flavor: Flavor) {
