@@ -18,7 +18,10 @@ use crate::output::shell_word;
 static OPEN: Mutex<BTreeMap<String, MySqlStore>> = Mutex::new(BTreeMap::new());
 
 pub(super) fn check_url(url: &str) -> Result<(), String> {
-    outbox_mysql::check_url(url).map_err(|error| error.to_string())
+    outbox_mysql::check_url(url).map_err(|error| match error {
+        StoreError::Refused { problem, cure } => format!("{problem}. Hint: {cure}"),
+        error => error.to_string(),
+    })
 }
 
 pub(super) fn backend(url: String, settings: &StoreSettings) -> Result<Box<dyn Backend>, String> {
@@ -106,8 +109,8 @@ impl Backend for MySql {
                 check: "roles".to_owned(),
                 text: format!("create or update the roles that other logins need: {problem}"),
                 cure: format!(
-                    "{cure}, or have an administrator run the output of `outbox migrate --print \
-                     --roles {}`",
+                    "a single login needs no roles. Otherwise {cure}, or have an administrator run \
+                     the output of `outbox migrate --print --roles {}`",
                     shell_word(store.database())
                 ),
             }],
