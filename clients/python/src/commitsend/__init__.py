@@ -1,4 +1,4 @@
-"""Enqueue outbox messages inside your own PostgreSQL transaction, and apply them once.
+"""Enqueue outbox messages inside your own PostgreSQL or MySQL transaction, and apply them once.
 
 These functions block. `commitsend.aio` has their asyncio versions, `commitsend.django` their
 Django versions, and `commitsend.consumer` the consumer runtime.

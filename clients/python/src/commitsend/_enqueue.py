@@ -4,9 +4,9 @@ from collections.abc import Iterable
 from typing import Unpack
 from uuid import UUID
 
-from . import _sql
+from . import _mysql, _sql
 from ._drivers import SyncConnection, no_transaction, sync_driver
-from ._message import Message, MessageOptions
+from ._message import Message, MessageOptions, to_rows
 
 
 def enqueue(
@@ -21,11 +21,11 @@ def enqueue(
     """Enqueues a message in the transaction of `tx` and returns its ID.
 
     Args:
-        tx: A psycopg connection, cursor or transaction, a SQLAlchemy session or connection, or
-            a Django connection.
+        tx: A psycopg connection, cursor or transaction, a PyMySQL connection or cursor, a
+            SQLAlchemy session or connection, or a Django connection.
         topic: The topic.
         payload: `bytes` are sent unchanged, a `str` as UTF-8 text, and anything else as JSON.
-        schema: The outbox schema.
+        schema: The outbox schema. It does not apply to MySQL.
         allow_autocommit: Allow the call outside a transaction.
         **options: `key`, `headers`, `delay` and the other keyword arguments of `Message`.
 
@@ -46,8 +46,12 @@ def enqueue_many(
 ) -> list[UUID]:
     """Enqueues `messages` with one statement and returns their IDs in order. See `enqueue`."""
     driver = sync_driver(tx)
-    batch = list(messages)
-    query = _sql.enqueue(batch, schema)
+    rows = to_rows(list(messages))
+    query = _sql.enqueue(rows, schema)
     if not allow_autocommit and driver.autocommits():
         raise no_transaction("enqueue")
-    return [UUID(row[0]) for row in driver.fetch(query)] if batch else []
+    if not rows:
+        return []
+    if driver.mysql:
+        return _mysql.enqueue(driver, rows)
+    return [UUID(row[0]) for row in driver.fetch(query)]

@@ -6,7 +6,7 @@ from contextlib import contextmanager
 from typing import TypeVar
 from uuid import UUID
 
-from . import _sql
+from . import _mysql, _sql
 from ._drivers import SyncConnection, no_transaction, sync_driver
 from ._errors import TransactionAbortedError, sqlstate
 
@@ -32,6 +32,8 @@ def accept(
     query = _sql.accept(consumer, message_id, schema)
     if driver.autocommits():
         raise no_transaction("accept")
+    if driver.mysql:
+        query = _mysql.call("accept", consumer, UUID(query.params[1]).bytes)
     return bool(driver.fetch(query)[0][0])
 
 
@@ -54,24 +56,32 @@ def apply_once(
     with sync_driver(connection).transaction():
         if not accept(connection, consumer, message_id, schema=schema):
             return False
-        check_handled(connection, handler(connection))
+        run_handler(connection, lambda: handler(connection))
         return True
     raise TransactionAbortedError  # The block swallowed `psycopg.Rollback`.
 
 
-def check_handled(tx: object, result: object) -> None:
-    """Raises unless the handler that returned `result` has run and left `tx` able to commit."""
+def run_handler(tx: object, handler: Callable[[], object]) -> None:
+    """Runs `handler`, and raises unless it has finished and left `tx` able to commit."""
+    driver = sync_driver(tx)
+    if driver.mysql:
+        with _mysql.same_transaction(driver):
+            _reject_coroutine(handler())
+        return
+    _reject_coroutine(handler())
+    if driver.autocommits():
+        raise TransactionAbortedError
+    with detecting_abort():
+        driver.fetch(_sql.PROBE)
+
+
+def _reject_coroutine(result: object) -> None:
     if inspect.iscoroutine(result):
         result.close()
         raise AsyncHandlerError(
             "the handler returned a coroutine, which would never run. "
             "Hint: pass a blocking function, or use commitsend.aio.apply_once"
         )
-    driver = sync_driver(tx)
-    if driver.autocommits():
-        raise TransactionAbortedError
-    with detecting_abort():
-        driver.fetch(_sql.PROBE)
 
 
 @contextmanager

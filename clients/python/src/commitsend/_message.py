@@ -2,7 +2,7 @@
 
 import base64
 import json
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple, TypedDict
@@ -74,6 +74,19 @@ class Row(NamedTuple):
     expires_at: str | None
     expires_in: float | None
     id: str | None
+
+
+def to_rows(messages: Sequence[Message]) -> list[Row]:
+    """Applies `to_row` to each message. An error names the message's position in a batch."""
+    rows = []
+    for number, message in enumerate(messages, 1):
+        try:
+            rows.append(to_row(message))
+        except (TypeError, ValueError) as error:
+            if len(messages) > 1:
+                error.add_note(f"in message {number} of the batch")
+            raise
+    return rows
 
 
 def to_row(message: Message) -> Row:

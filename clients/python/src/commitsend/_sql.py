@@ -7,8 +7,15 @@ from typing import Any
 from uuid import UUID
 
 from ._envelope import require_uuid
-from ._errors import MISSING_PRIVILEGE, MISSING_SCHEMA, sqlstate
-from ._message import Message, require_text, to_row
+from ._errors import (
+    MISSING_PRIVILEGE,
+    MISSING_SCHEMA,
+    MYSQL_DENIED,
+    MYSQL_MISSING,
+    mysql_number,
+    sqlstate,
+)
+from ._message import Row, require_text
 
 Rows = Sequence[Sequence[Any]]
 
@@ -54,6 +61,12 @@ class Query:
                 )
             elif sqlstate(error) == MISSING_PRIVILEGE:
                 error.add_note(f"Hint: run `grant {self.role} to ROLE` for this connection's role")
+            elif mysql_number(error) in MYSQL_MISSING:
+                error.add_note("Hint: connect to the outbox's database, or run `outbox init` on it")
+            elif mysql_number(error) in MYSQL_DENIED:
+                error.add_note(
+                    f"Hint: grant the role DATABASE_{self.role} to this login as a default role"
+                )
             raise
 
 
@@ -95,17 +108,10 @@ PROBE = Query("select 1")
 IN_FAILED_TRANSACTION = "25P02"
 
 
-def enqueue(messages: Sequence[Message], schema: str) -> Query:
-    """Returns one statement that enqueues `messages` and yields a row with each ID."""
-    if len(messages) == 1:
-        return Query(_ENQUEUE, to_row(messages[0]), schema)
-    rows = []
-    for number, message in enumerate(messages, 1):
-        try:
-            rows.append(to_row(message))
-        except (TypeError, ValueError) as error:
-            error.add_note(f"in message {number} of the batch")
-            raise
+def enqueue(rows: Sequence[Row], schema: str) -> Query:
+    """Returns one statement that enqueues `rows` and yields a row with each ID."""
+    if len(rows) == 1:
+        return Query(_ENQUEUE, rows[0], schema)
     return Query(_ENQUEUE_MANY, [list(column) for column in zip(*rows, strict=True)], schema)
 
 

@@ -8,7 +8,7 @@ from . import _sql
 from ._drivers import AsyncConnection, async_driver, no_transaction
 from ._errors import TransactionAbortedError
 from ._inbox import detecting_abort
-from ._message import Message, MessageOptions
+from ._message import Message, MessageOptions, to_rows
 
 __all__ = ["accept", "apply_once", "enqueue", "enqueue_many"]
 
@@ -39,7 +39,7 @@ async def enqueue_many(
     """Enqueues `messages` with one statement. See `commitsend.enqueue_many`."""
     driver = async_driver(tx)
     batch = list(messages)
-    query = _sql.enqueue(batch, schema)
+    query = _sql.enqueue(to_rows(batch), schema)
     if not allow_autocommit and await driver.autocommits():
         raise no_transaction("enqueue")
     return [UUID(row[0]) for row in await driver.fetch(query)] if batch else []

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any
 from uuid import UUID
 
@@ -18,6 +18,11 @@ _SINCE = """
 select id::text, topic, key, payload, coalesce(content_type, 'application/json'), headers::text,
        deliver_after, expires_at
 from {schema}.message where seq > cast({} as bigint) order by seq
+"""
+_MYSQL_MARK = "select coalesce(max(n), 0) from outbox_message"
+_MYSQL_SINCE = """
+select id, topic, message_key, payload, content_type, headers, deliver_after, expires_at
+from outbox_message where n > {} order by n
 """
 
 
@@ -44,6 +49,21 @@ class EnqueuedMessage:
         return json.loads(self.payload)
 
 
+def _from_mysql(
+    id: bytes,
+    topic: bytes,
+    key: bytes | None,
+    payload: bytes,
+    content_type: bytes | None,
+    headers: bytes | None,
+    *times: datetime | None,
+) -> tuple[object, ...]:
+    """Converts a row of `_MYSQL_SINCE` to one of `_SINCE`."""
+    media_type = (content_type or b"application/json").decode()
+    aware = (time and time.replace(tzinfo=UTC) for time in times)
+    return id.hex(), topic.decode(), key and key.decode(), payload, media_type, headers, *aware
+
+
 class capture:  # noqa: N801 (reads like a function, as `contextlib.suppress` does)
     """Yields a list that is filled, when the block ends, with the messages enqueued in it.
 
@@ -61,11 +81,11 @@ class capture:  # noqa: N801 (reads like a function, as `contextlib.suppress` do
         self._messages: list[EnqueuedMessage] = []
 
     def __enter__(self) -> list[EnqueuedMessage]:
-        return self._start(self._read(_MARK))
+        return self._start(self._read(_MARK, _MYSQL_MARK))
 
     def __exit__(self, error_type: object, *_: object) -> None:
         if error_type is None:
-            self._finish(self._read(_SINCE, self._mark))
+            self._finish(self._read(_SINCE, _MYSQL_SINCE, self._mark))
 
     async def __aenter__(self) -> list[EnqueuedMessage]:
         return self._start(await self._read_async(_MARK))
@@ -76,10 +96,13 @@ class capture:  # noqa: N801 (reads like a function, as `contextlib.suppress` do
 
     # Each read has its own transaction or savepoint. A bare statement would leave an implicit
     # transaction open, and the code under test could then not begin and commit its own.
-    def _read(self, sql: str, *params: object) -> Rows:
+    def _read(self, postgres: str, mysql: str, *params: object) -> Rows:
         driver = sync_driver(self._connection)
         with driver.transaction():
+            sql = mysql if driver.mysql else postgres
             rows = driver.fetch(Query(sql, params, self._schema, "outbox_reader"))
+            if sql == _MYSQL_SINCE:
+                rows = [_from_mysql(*row) for row in rows]
         return rows
 
     async def _read_async(self, sql: str, *params: object) -> Rows:

@@ -10,6 +10,7 @@ from .._sql import Query, Rows
 if TYPE_CHECKING:
     import asyncpg
     import psycopg
+    import pymysql
     import sqlalchemy
     from django.db.backends.base.base import BaseDatabaseWrapper
     from sqlalchemy import orm
@@ -18,6 +19,7 @@ if TYPE_CHECKING:
 SyncConnection: TypeAlias = """(
     psycopg.Connection[Any] | psycopg.Cursor[Any] | psycopg.Transaction
     | sqlalchemy.Connection | orm.Session | orm.scoped_session[Any] | BaseDatabaseWrapper
+    | pymysql.Connection[Any] | pymysql.cursors.Cursor
 )"""
 AsyncConnection: TypeAlias = """(
     psycopg.AsyncConnection[Any] | psycopg.AsyncCursor[Any] | psycopg.AsyncTransaction
@@ -29,6 +31,10 @@ AsyncConnection: TypeAlias = """(
 
 class Driver(Protocol):
     """What the package needs from a blocking connection."""
+
+    @property
+    def mysql(self) -> bool:
+        """Whether the server is MySQL or MariaDB."""
 
     def autocommits(self) -> bool:
         """Returns whether the next statement would commit on its own."""
@@ -81,8 +87,9 @@ def no_transaction(function: str) -> NoTransactionError:
     opt_out = ", or pass allow_autocommit=True" if function == "enqueue" else ""
     return NoTransactionError(
         f"{function} was called outside a transaction, so it would commit separately from your "
-        "data. Hint: call it inside `connection.transaction()`, Django's `transaction.atomic()` "
-        f"or a SQLAlchemy transaction without AUTOCOMMIT{opt_out}"
+        "data. Hint: call it inside psycopg's `connection.transaction()`, after PyMySQL's "
+        "`connection.begin()`, inside Django's `transaction.atomic()` "
+        f"or in a SQLAlchemy transaction without AUTOCOMMIT{opt_out}"
     )
 
 
@@ -91,6 +98,12 @@ def _find_sync(connection: Any) -> Driver | None:
         from .psycopg import Psycopg
 
         return Psycopg(connection.connection)
+    if _is(connection, "pymysql.cursors", "Cursor"):
+        return _find_sync(connection.connection)
+    if _is(connection, "pymysql.connections", "Connection"):
+        from .pymysql import PyMySQL
+
+        return PyMySQL(connection)
     if _is(connection, "sqlalchemy", "Connection") or _is(
         connection, "sqlalchemy.orm", "Session", "scoped_session"
     ):
@@ -134,6 +147,7 @@ def _name(value: object) -> str:
 
 def _unsupported(connection: object) -> TypeError:
     return TypeError(
-        f"{_name(connection)} is not a connection of psycopg 3, asyncpg, SQLAlchemy or Django. "
-        "Hint: pass the connection or session that runs your transaction, not a pool or an engine"
+        f"{_name(connection)} is not a connection of psycopg 3, asyncpg, PyMySQL, SQLAlchemy or "
+        "Django. Hint: pass the connection or session that runs your transaction, not a pool or "
+        "an engine"
     )

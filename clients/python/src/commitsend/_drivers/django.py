@@ -9,6 +9,8 @@ from .._sql import Query, Rows
 
 
 class Django:
+    mysql = False
+
     def __init__(self, connection: BaseDatabaseWrapper) -> None:
         if connection.vendor != "postgresql":
             raise NotSupportedError(

@@ -22,6 +22,7 @@ def _sql(query: Query, cursor: object) -> str:
 @dataclass
 class Psycopg:
     connection: Connection[Any]
+    mysql = False
 
     def autocommits(self) -> bool:
         return _autocommits(self.connection)

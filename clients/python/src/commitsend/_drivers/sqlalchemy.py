@@ -6,7 +6,10 @@ from typing import Any
 from sqlalchemy import Connection, text
 from sqlalchemy.orm import Session, scoped_session
 
+from .._mysql import in_transaction
 from .._sql import Query, Rows
+
+MYSQL_DIALECTS = ("mysql", "mariadb")
 
 
 class SQLAlchemy:
@@ -15,8 +18,17 @@ class SQLAlchemy:
             target() if isinstance(target, scoped_session) else target
         )
 
+    @property
+    def mysql(self) -> bool:
+        return self._connection().dialect.name in MYSQL_DIALECTS
+
     def autocommits(self) -> bool:
-        return getattr(self._connection().connection.dbapi_connection, "autocommit", False) is True
+        raw = self._connection().connection.dbapi_connection
+        if not self.mysql:
+            return getattr(raw, "autocommit", False) is True
+        # PyMySQL and mysqlclient know the mode without a statement.
+        may_autocommit = getattr(raw, "get_autocommit", lambda: True)()
+        return may_autocommit and not in_transaction(self)
 
     def fetch(self, query: Query) -> Rows:
         # Pending updates must take their row locks before the message takes its place in the
@@ -26,7 +38,8 @@ class SQLAlchemy:
             target.flush()
         params = {f"p{number}": value for number, value in enumerate(query.params, 1)}
         with query.hints():
-            return self._connection().execute(text(query.named()), params).all()
+            result = self._connection().execute(text(query.named()), params)
+            return result.all() if result.returns_rows else []
 
     def transaction(self) -> AbstractContextManager[object]:
         target = self._target

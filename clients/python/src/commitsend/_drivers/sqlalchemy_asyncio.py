@@ -9,6 +9,16 @@ from .._sql import Query, Rows
 from .sqlalchemy import SQLAlchemy
 
 
+def _blocking(target: Any) -> SQLAlchemy:
+    driver = SQLAlchemy(target)
+    if driver.mysql:
+        raise TypeError(
+            "the asyncio functions need PostgreSQL. Hint: on MySQL, pass a blocking function to "
+            "`run_sync`, as in `await session.run_sync(commitsend.enqueue, topic, payload)`"
+        )
+    return driver
+
+
 class AsyncSQLAlchemy:
     def __init__(self, target: AsyncConnection | AsyncSession | async_scoped_session[Any]) -> None:
         self._target: AsyncConnection | AsyncSession = (
@@ -16,10 +26,10 @@ class AsyncSQLAlchemy:
         )
 
     async def autocommits(self) -> bool:
-        return await self._target.run_sync(lambda target: SQLAlchemy(target).autocommits())
+        return await self._target.run_sync(lambda target: _blocking(target).autocommits())
 
     async def fetch(self, query: Query) -> Rows:
-        return await self._target.run_sync(lambda target: SQLAlchemy(target).fetch(query))
+        return await self._target.run_sync(lambda target: _blocking(target).fetch(query))
 
     def transaction(self) -> AbstractAsyncContextManager[object]:
         target = self._target

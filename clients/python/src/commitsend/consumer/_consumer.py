@@ -35,7 +35,7 @@ class Consumer:
         handler: Applies a message through `tx`. It runs on worker threads and must not commit.
         broker: A kafka://, kafkas://, amqp:// or amqps:// URL.
         source: Kafka topics or one RabbitMQ queue. RabbitMQ's default is the URL's `queue`.
-        database: `Database.psycopg(…)`, `Database.sqlalchemy(…)` or `Database.django()`.
+        database: A `Database`, such as `Database.psycopg(url)`.
         workers: The number of messages applied at a time.
         max_attempts: The attempts before a message is dead-lettered.
         initial_backoff: The wait after the first failed attempt. It doubles after each one.
@@ -46,7 +46,7 @@ class Consumer:
         report_interval: The time between progress reports.
         inbox_retention: Prune inbox entries older than this. The default keeps them all.
         shutdown_timeout: How long a shutdown waits for running transactions.
-        schema: The outbox schema.
+        schema: The outbox schema. It does not apply to MySQL.
         client_config: Settings for librdkafka, or arguments for `pika.ConnectionParameters`.
     """
 

@@ -9,6 +9,7 @@ from .._drivers import SyncConnection
 if TYPE_CHECKING:
     from django.db.backends.base.base import BaseDatabaseWrapper
     from psycopg import Connection
+    from pymysql import Connection as MySQLConnection
     from sqlalchemy import Engine
     from sqlalchemy.orm import Session
 
@@ -28,7 +29,7 @@ class Link(Protocol[Tx_co]):
 class Database(Generic[Tx_co]):
     """Where the inbox is, and what the handler receives as `tx`.
 
-    Create one with `Database.psycopg`, `Database.sqlalchemy` or `Database.django`.
+    Create one with the method `psycopg`, `pymysql`, `sqlalchemy` or `django`.
     """
 
     def __init__(self, _link: Callable[[], Link[Tx_co]], /) -> None:
@@ -41,6 +42,14 @@ class Database(Generic[Tx_co]):
 
         options = with_defaults(url, connect_options)
         return Database(lambda: PsycopgLink(url, options))
+
+    @staticmethod
+    def pymysql(**connect_options: Any) -> "Database[MySQLConnection[Any]]":
+        """The handler receives a connection from `pymysql.connect(**connect_options)`."""
+        from ._link_pymysql import PyMySQLLink, check_options
+
+        check_options(connect_options)
+        return Database(lambda: PyMySQLLink(connect_options))
 
     @staticmethod
     def sqlalchemy(engine: "Engine", **session_options: Any) -> "Database[Session]":

@@ -7,14 +7,15 @@ from typing import Any
 from sqlalchemy import Engine
 from sqlalchemy.orm import Session, sessionmaker
 
+from .._drivers.sqlalchemy import MYSQL_DIALECTS
 from .._errors import TransactionAbortedError, is_outage
 from ._errors import UnavailableError
 
 
 def session_factory(engine: object, options: Mapping[str, Any]) -> sessionmaker[Session]:
     """Validates `engine` and returns a factory of sessions that cannot commit on their own."""
-    if not isinstance(engine, Engine) or engine.dialect.name != "postgresql":
-        raise TypeError("engine must be a blocking SQLAlchemy Engine for PostgreSQL")
+    if not isinstance(engine, Engine) or engine.dialect.name not in ("postgresql", *MYSQL_DIALECTS):
+        raise TypeError("engine must be a blocking SQLAlchemy Engine for PostgreSQL or MySQL")
     if options.get("binds"):
         raise ValueError("binds is not supported: the handler must write in one transaction")
     return sessionmaker(join_transaction_mode="rollback_only", **options)

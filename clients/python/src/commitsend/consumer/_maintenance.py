@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any
 
+from .. import _mysql
 from .._drivers import sync_driver
 from .._sql import Query, Rows
 from ._database import Link
@@ -39,20 +40,31 @@ class Maintenance:
             if time.monotonic() >= report_at:
                 oldest = scheduler.oldest()
                 params = (self.consumer, oldest and oldest.isoformat(), waiting(), self.instance)
-                self._run(link, "report progress", Query(_REPORT, params, self.schema))
+                self._run(
+                    link,
+                    "report progress",
+                    Query(_REPORT, params, self.schema),
+                    _mysql.call("report_consumer", *params, None, None),
+                )
                 report_at = time.monotonic() + self.interval
             if self.retention is not None and time.monotonic() >= prune_at:
                 limits = (self.consumer, self.retention.total_seconds(), _PRUNE_ROWS)
-                rows = self._run(link, "prune the inbox", Query(_PRUNE, limits, self.schema))
+                rows = self._run(
+                    link,
+                    "prune the inbox",
+                    Query(_PRUNE, limits, self.schema),
+                    _mysql.call("prune_inbox", *limits),
+                )
                 if rows and rows[0][0] == _PRUNE_ROWS:
                     continue
                 prune_at = time.monotonic() + _PRUNE_SECONDS
             scheduler.closed.wait(report_at - time.monotonic())
 
-    def _run(self, link: Link[Any], action: str, query: Query) -> Rows:
+    def _run(self, link: Link[Any], action: str, postgres: Query, mysql: Query) -> Rows:
         try:
             with link.transaction() as tx:
-                return sync_driver(tx).fetch(query)
+                driver = sync_driver(tx)
+                return driver.fetch(mysql if driver.mysql else postgres)
         except Exception as error:
             log.warning('consumer "%s": cannot %s: %s', self.consumer, action, describe(error))
             return []

@@ -6,10 +6,11 @@ from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
+from .. import _mysql
 from .._drivers import sync_driver
 from .._envelope import TOMBSTONE
-from .._errors import MISSING_PRIVILEGE, MISSING_SCHEMA, NoTransactionError, sqlstate
-from .._inbox import AsyncHandlerError, accept, check_handled
+from .._errors import NoTransactionError, is_setup_error, sqlstate
+from .._inbox import AsyncHandlerError, accept, run_handler
 from .._sql import Query
 from .._tracing import trace_context
 from ._database import Link
@@ -23,7 +24,6 @@ select {schema}.dead_letter(
     cast({} as bigint), cast({} as bytea), cast({} as bytea), cast({} as text),
     cast({} as text)::jsonb, cast({} as integer), cast({} as text))::text
 """
-_FATAL = (*MISSING_SCHEMA, MISSING_PRIVILEGE)
 _UNTRANSLATABLE = "22P05"
 _TOPIC_MAX = 255  # The topic is part of an index entry, whose size is limited.
 _ERROR_MAX = 4000
@@ -101,7 +101,7 @@ class Worker:
             with trace_context(message.headers), self._link.transaction() as tx:
                 if accept(tx, policy.consumer, message.id, schema=policy.schema):
                     started = True
-                    check_handled(tx, policy.handler(message, tx))
+                    run_handler(tx, lambda: policy.handler(message, tx))
         except BaseException as error:  # `sys.exit()` in a handler must not end the worker.
             if not started or isinstance(error, UnavailableError | AsyncHandlerError):
                 raise
@@ -144,10 +144,14 @@ class Worker:
             clean(error[:_ERROR_MAX]),
         )
         with self._link.transaction() as tx:
-            sync_driver(tx).fetch(Query(_DEAD_LETTER, params, self._policy.schema))
+            driver = sync_driver(tx)
+            if driver.mysql:
+                driver.fetch(_mysql.call("dead_letter", *params))
+            else:
+                driver.fetch(Query(_DEAD_LETTER, params, self._policy.schema))
 
 
 def _is_fatal(error: Exception) -> bool:
     if isinstance(error, UnavailableError):
         return False
-    return isinstance(error, NoTransactionError | AsyncHandlerError) or sqlstate(error) in _FATAL
+    return isinstance(error, NoTransactionError | AsyncHandlerError) or is_setup_error(error)

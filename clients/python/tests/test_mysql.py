@@ -1,0 +1,250 @@
+"""PyMySQL and SQLAlchemy on a real MySQL or MariaDB."""
+
+import os
+import re
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from types import SimpleNamespace
+from uuid import uuid4
+
+import pymysql
+import pytest
+import sqlalchemy
+from pymysql.constants import CLIENT
+from sqlalchemy import orm
+from test_consumer import MILLISECOND, MemoryConsumer, message
+
+from commitsend import (
+    Message,
+    NoTransactionError,
+    TransactionAbortedError,
+    accept,
+    apply_once,
+    enqueue,
+    enqueue_many,
+)
+from commitsend.consumer import ConsumerError, Database
+from commitsend.testing import capture
+
+INSERT = "insert into effect (note) values ('{}')"
+ERRORS = (pymysql.MySQLError, sqlalchemy.exc.DBAPIError)
+TEXT = "Zü🦀 '\"\\"
+
+
+def run(tx, sql):
+    if isinstance(tx, orm.Session):
+        return tx.execute(sqlalchemy.text(sql))
+    with tx.cursor() as cursor:
+        cursor.execute(sql)
+        while cursor.description is None and cursor.nextset():
+            pass
+        return list(cursor.fetchall())
+
+
+@pytest.fixture(scope="module")
+def options():
+    """The connections use latin1 and a time zone other than UTC, which must not matter."""
+    if not os.environ.get("OUTBOX_TEST_MYSQL_URL"):
+        pytest.fail("set OUTBOX_TEST_MYSQL_URL to a superuser's MySQL URL")
+    url = sqlalchemy.make_url(os.environ["OUTBOX_TEST_MYSQL_URL"])
+    login = {**url.translate_connect_args(username="user"), "ssl_disabled": True}
+    name = f"python_{uuid4().hex}"
+    files = sorted((Path(__file__).parents[3] / "migrations/mysql").glob("*.sql"))
+    schema = re.sub(r"(?m)^delimiter .*", "", "".join(file.read_text("utf-8") for file in files))
+    script = f"""create database {name}; use {name};
+        set names utf8mb4 collate utf8mb4_bin, sql_mode = 'STRICT_ALL_TABLES';
+        {schema.replace("$$", ";")}
+        create table effect (id serial, note text);
+        create table slot (id int primary key, n int);
+        insert into slot values {", ".join(f"({id}, 0)" for id in range(1, 100))}"""
+    with pymysql.connect(**login, autocommit=True, client_flag=CLIENT.MULTI_STATEMENTS) as admin:
+        run(admin, script)
+        zone = "set time_zone = '+05:00'"
+        yield {**login, "database": name, "charset": "latin1", "init_command": zone}
+        run(admin, f"drop database {name}")
+
+
+@pytest.fixture
+def observer(options):
+    with pymysql.connect(**options, autocommit=True) as connection:
+        run(connection, "delete from effect")
+        yield connection
+
+
+@pytest.fixture(params=["pymysql", "sqlalchemy"])
+def db(request, options):
+    if request.param == "pymysql":
+        yield SimpleNamespace(
+            connect=lambda autocommit=False: pymysql.connect(**options, autocommit=autocommit),
+            database=Database.pymysql(**options),
+        )
+        return
+    engine = sqlalchemy.create_engine("mysql+pymysql://", connect_args=options)
+    engines = {False: engine, True: engine.execution_options(isolation_level="AUTOCOMMIT")}
+    yield SimpleNamespace(
+        connect=lambda autocommit=False: orm.Session(engines[autocommit]),
+        database=Database.sqlalchemy(engine),
+    )
+    engine.dispose()
+
+
+def notes(observer):
+    return [note for (note,) in run(observer, "select note from effect order by id")]
+
+
+@contextmanager
+def rival(options):
+    """Yields a transaction that has written more than a handler, so it wins a deadlock."""
+    with pymysql.connect(**options) as connection, ThreadPoolExecutor() as threads:
+        run(connection, "update slot set n = n + 1 where id > 1")
+        yield lambda sql: threads.submit(run, connection, sql)
+
+
+def deadlock(tx, options):
+    with rival(options) as start:
+        run(tx, "update slot set n = n + 1 where id = 1")
+        start("update slot set n = n + 1 where id = 1")
+        run(tx, "update slot set n = n + 1 where id = 2")
+
+
+def ignore_deadlock(tx, options):
+    with suppress(*ERRORS):
+        deadlock(tx, options)
+    run(tx, INSERT.format("after the deadlock"))
+
+
+def test_messages_commit_and_roll_back_with_the_transaction(db, observer):
+    with capture(observer) as messages, db.connect() as tx:
+        enqueue(tx, "orders", "lost")
+        tx.rollback()
+        id = enqueue(tx, "orders", {"id": 1})
+        with pytest.raises(ERRORS, match="message 2: topic"):
+            enqueue_many(tx, [Message("orders", 1), Message("bad topic", 1)])
+        tx.commit()
+    assert [(each.id, each.json(), each.key) for each in messages] == [(id, {"id": 1}, None)]
+    assert id.version == 7
+
+
+@pytest.mark.parametrize("batch", [False, True])
+def test_every_field_is_stored(db, observer, batch):
+    at, hour = datetime(2100, 1, 2, 3, 4, 5, 6, UTC), timedelta(hours=1)
+    fields = {"key": TEXT, "headers": {"h": TEXT}, "content_type": "a/b", "id": uuid4()}
+    fields |= {"deliver_after": at, "expires_at": at + hour}
+    sent = [
+        Message("orders", b"\0\xff", **fields),
+        Message("orders", TEXT, delay=hour, expires_in=2 * hour),
+        Message("orders", key=b"\xff", tombstone=True),
+    ]
+    with capture(observer) as messages, db.connect() as tx:
+        before = run(observer, "select utc_timestamp(6)")[0][0].replace(tzinfo=UTC)
+        ids = enqueue_many(tx, sent) if batch else [enqueue_many(tx, [one])[0] for one in sent]
+        after = run(observer, "select utc_timestamp(6)")[0][0].replace(tzinfo=UTC)
+        tx.commit()
+    full, delayed, tombstone = messages
+    assert [each.id for each in messages] == ids
+    assert {name: getattr(full, name) for name in fields} == fields
+    assert [each.payload for each in messages] == [b"\0\xff", TEXT.encode(), b""]
+    assert before <= delayed.deliver_after - hour <= after
+    assert delayed.expires_at - delayed.deliver_after == hour
+    assert (tombstone.key, tombstone.tombstone) == ("/w==", True)
+
+
+def test_autocommit_is_rejected_outside_a_transaction(db, observer):
+    with capture(observer) as messages, db.connect(autocommit=True) as tx:
+        with pytest.raises(NoTransactionError):
+            enqueue(tx, "orders", 1)
+        with pytest.raises(NoTransactionError):
+            accept(tx, "billing", uuid4())
+        enqueue(tx, "orders", 2, allow_autocommit=True)
+        run(tx, "begin")
+        enqueue(tx, "orders", 3)
+        run(tx, "commit")
+    assert [each.json() for each in messages] == [2, 3]
+
+
+def test_apply_once_skips_duplicates_and_detects_an_ignored_deadlock(db, options, observer, name):
+    id = uuid4()
+    with db.connect() as tx:
+        with pytest.raises(TransactionAbortedError):
+            apply_once(tx, name, id, lambda tx: ignore_deadlock(tx, options))
+        ran = [apply_once(tx, name, id, lambda tx: run(tx, INSERT.format("a"))) for _ in "12"]
+    assert (ran, notes(observer)) == ([True, False], ["a"])
+
+
+def test_apply_once_uses_a_savepoint_in_an_open_transaction(db, observer, name):
+    with db.connect() as tx:
+        run(tx, INSERT.format("outer"))
+        with pytest.raises(ZeroDivisionError):
+            apply_once(tx, name, uuid4(), lambda tx: (run(tx, INSERT.format("lost")), 1 / 0))
+        assert apply_once(tx, name, uuid4(), lambda tx: run(tx, INSERT.format("inner")))
+        assert notes(observer) == []
+        tx.commit()
+    assert notes(observer) == ["outer", "inner"]
+
+
+def test_apply_once_suspends_autocommit(options, observer, name):
+    with pytest.raises(TransactionAbortedError):
+        apply_once(observer, name, uuid4(), lambda tx: ignore_deadlock(tx, options))
+    assert (notes(observer), observer.get_autocommit()) == ([], True)
+
+
+def test_deadlock_and_outages_use_no_attempt(db, options, observer, name):
+    failures = [
+        lambda tx: deadlock(tx, options),
+        lambda tx: run(tx, "signal sqlstate 'HY000' set mysql_errno = 1290"),
+        lambda tx: run(tx, "kill connection_id()"),
+    ]
+    attempts = []
+
+    def handler(received, tx):
+        attempts.append(received.attempt)
+        run(tx, INSERT.format("a"))
+        if failures:
+            failures.pop(0)(tx)
+
+    MemoryConsumer(name, handler, db.database, [message(key=b"k")] * 2).run()
+    assert (attempts, notes(observer)) == ([1, 1, 1, 1], ["a"])
+
+
+def test_failing_handlers_are_dead_lettered(db, options, observer, name):
+    def handler(received, tx):
+        if received.topic == "fails":
+            raise ValueError(TEXT)
+        ignore_deadlock(tx, options)
+
+    fields = {"key": b"\xff", "headers": {"h": TEXT}, "content_type": "a/b"}
+    sent = [message(b"\0", topic="fails", **fields), message(topic="ignores", key=b"\xff")]
+    MemoryConsumer(name, handler, db.database, sent).run()
+    failed, ignored = run(
+        observer,
+        f"""select message_id, record_key, payload, content_type, attempts, error
+        from outbox_inbox_dead where consumer = '{name}' order by id""",
+    )
+    assert failed == (sent[0].id.bytes, b"\xff", b"\0", b"a/b", 2, f"ValueError: {TEXT}".encode())
+    assert b"its transaction had ended" in ignored[-1]
+    assert notes(observer) == []
+
+
+def test_consumer_reports_progress_and_prunes(db, observer, name):
+    run(observer, f"insert into outbox_inbox values ('{name}', 'old', '2000-01-01')")
+    state = f"""select waiting, (select count(*) from outbox_inbox where consumer = '{name}')
+        from outbox_inbox_consumer where consumer = '{name}'"""
+    settings = {"inbox_retention": timedelta(days=1), "report_interval": 20 * MILLISECOND}
+    done = [(MemoryConsumer.waiting, 1)]
+    MemoryConsumer(
+        name,
+        lambda *_: None,
+        db.database,
+        [message()],
+        lambda: run(observer, state) == done,
+        **settings,
+    ).run()
+    assert run(observer, f"select 1 from outbox_inbox_pruned where consumer = '{name}'")
+
+
+def test_missing_schema_stops_the_consumer(options, name):
+    database = Database.pymysql(**{**options, "database": "mysql"})
+    with pytest.raises(ConsumerError, match="outbox init"):
+        MemoryConsumer(name, lambda *_: None, database, [message()]).run()
