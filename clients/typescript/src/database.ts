@@ -1,4 +1,4 @@
-import { rootMessage, SetupError, sqlState } from "./errors";
+import { mysqlErrno, rootMessage, SetupError, sqlState } from "./errors";
 
 /** SQL in the form of a tagged template: one bound value belongs between each two strings. */
 export interface Statement {
@@ -8,6 +8,8 @@ export interface Statement {
 
 /** What the consumer and the inbox need from a database library. `Tx` is what handlers receive. */
 export interface Database<Tx> {
+  /** `mysql` stands for MariaDB too. Default: `postgresql`. */
+  readonly dialect?: "postgresql" | "mysql";
   /** Runs `work` in a READ COMMITTED transaction. Commits if it resolves, else rolls back. */
   transaction<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** Runs one statement and returns its rows as objects. All values and columns are text. */
@@ -15,7 +17,7 @@ export interface Database<Tx> {
 }
 
 export interface SchemaOption {
-  /** The outbox's schema. Default: `outbox`. */
+  /** The outbox's schema. Default: `outbox`. It does not apply to MySQL. */
   schema?: string | undefined;
 }
 
@@ -69,10 +71,13 @@ export async function call<Row>(
   try {
     return (await query(statement)) as Row[];
   } catch (cause) {
-    switch (sqlState(cause)) {
+    switch (mysqlErrno(cause) ?? sqlState(cause)) {
       case "3F000":
       case "42883":
       case "42P01":
+      case 1046:
+      case 1146:
+      case 1305:
         throw new SetupError(
           `${rootMessage(cause)}. Hint: run \`outbox init\` to install or upgrade the schema`,
           { cause },
@@ -81,6 +86,14 @@ export async function call<Row>(
         throw new SetupError(`${rootMessage(cause)}. Hint: run \`grant ${role} to ROLE\``, {
           cause,
         });
+      case 1044:
+      case 1142:
+      case 1143:
+      case 1370:
+        throw new SetupError(
+          `${rootMessage(cause)}. Hint: grant the role DATABASE_${role} to this login as a default role`,
+          { cause },
+        );
       default:
         throw cause;
     }

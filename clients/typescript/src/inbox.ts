@@ -1,6 +1,15 @@
 import { checkName, checkUuid, rejectUnknown } from "./checks";
-import { type Database, type Query, scalar, schemaOf, type SchemaOption, sql } from "./database";
-import { sqlState } from "./errors";
+import {
+  type Database,
+  type Identifier,
+  type Query,
+  scalar,
+  schemaOf,
+  type SchemaOption,
+  sql,
+} from "./database";
+import { mysqlErrno, sqlState } from "./errors";
+import * as mysql from "./mysql";
 
 /** Identifies one message for one consumer. */
 export interface InboxEntry extends SchemaOption {
@@ -26,6 +35,7 @@ export async function applyOnce<Tx>(
 ): Promise<boolean> {
   const ran: unknown = await database.transaction(async (tx) => {
     const query: Query = (statement) => database.query(tx, statement);
+    if (database.dialect === "mysql") return await applyOnMySql(query, entry, () => handler(tx));
     const xid = await accept(query, entry);
     if (xid === undefined) return false;
     await handler(tx);
@@ -37,14 +47,48 @@ export async function applyOnce<Tx>(
   return ran;
 }
 
-/** Returns the transaction's ID if the message is new, and `undefined` for a duplicate. */
-export async function accept(query: Query, entry: InboxEntry): Promise<string | undefined> {
+/**
+ * A deadlock rolls the transaction back, and the next statement silently begins another one. Only
+ * the loss of a savepoint shows that.
+ */
+async function applyOnMySql(query: Query, entry: InboxEntry, run: () => unknown): Promise<boolean> {
+  if (!(await acceptOnMySql(query, entry))) return false;
+  await query(mysql.plain("savepoint commitsend"));
+  await run();
+  await query(mysql.plain("release savepoint commitsend")).catch((cause: unknown) => {
+    if (mysqlErrno(cause) !== 1305) throw cause;
+    throw new BrokenTransactionError(
+      "the handler returned, but its transaction had ended. " +
+        "Hint: rethrow a deadlock error, and do not commit, roll back or run DDL",
+    );
+  });
+  return true;
+}
+
+function checkEntry(entry: InboxEntry): { consumer: string; id: string; schema: Identifier } {
   const { consumer, messageId, schema, ...rest } = entry;
   rejectUnknown(rest);
+  return {
+    schema: schemaOf({ schema }),
+    consumer: checkName("consumer", consumer),
+    id: checkUuid("messageId", messageId),
+  };
+}
+
+/** Returns whether the message is new. */
+export async function acceptOnMySql(query: Query, entry: InboxEntry): Promise<boolean> {
+  const { consumer, id } = checkEntry(entry);
+  return (
+    (await mysql.number(query, mysql.procedure("accept", consumer, mysql.uuidBytes(id)))) === 1
+  );
+}
+
+/** Returns the transaction's ID if the message is new, and `undefined` for a duplicate. */
+export async function accept(query: Query, entry: InboxEntry): Promise<string | undefined> {
+  const { consumer, id, schema } = checkEntry(entry);
   const xid = await scalar(
     query,
-    sql`select case when ${schemaOf({ schema })}.accept(
-          ${checkName("consumer", consumer)}, ${checkUuid("messageId", messageId)}::uuid)
+    sql`select case when ${schema}.accept(${consumer}, ${id}::uuid)
         then pg_current_xact_id()::text else '' end as value`,
   );
   return xid === "" ? undefined : xid;

@@ -1,6 +1,7 @@
 /**
  * The consumer, the inbox and the shared types. `enqueue` is in the module of each database
- * library: `commitsend/pg`, `commitsend/prisma`, `commitsend/knex` and `commitsend/drizzle`.
+ * library: `commitsend/pg`, `commitsend/mysql2`, `commitsend/prisma`, `commitsend/knex` and
+ * `commitsend/drizzle`.
  */
 export { consume } from "./consumer/consume";
 export { messageId } from "./consumer/identity";

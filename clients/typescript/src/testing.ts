@@ -1,5 +1,9 @@
 /** Reads the message table, so that a test can assert what the code under test enqueued. */
 import { call, type Identifier, type Query, scalar, sql } from "./database";
+import { plain, uuidText } from "./mysql";
+
+/** Where the message table is: in a PostgreSQL schema, or in the connection's MySQL database. */
+export type Table = Identifier | "mysql";
 
 export interface EnqueuedMessage {
   readonly id: string;
@@ -28,23 +32,22 @@ interface Row {
 
 const ROLE = "outbox_reader";
 
-export async function lastSeq(query: Query, schema: Identifier): Promise<bigint> {
-  const statement = sql`select coalesce(max(seq), 0)::text as value from ${schema}.message`;
+export async function lastSeq(query: Query, schema: Table): Promise<bigint> {
+  const statement =
+    schema === "mysql"
+      ? plain("select concat(coalesce(max(n), 0)) as value from outbox_message")
+      : sql`select coalesce(max(seq), 0)::text as value from ${schema}.message`;
   return BigInt(await scalar(query, statement, ROLE));
 }
 
 export async function messagesAfter(
   query: Query,
-  schema: Identifier,
+  schema: Table,
   seq: bigint,
 ): Promise<EnqueuedMessage[]> {
-  const statement = sql`
-    select id::text, topic, key, encode(payload, 'base64') as payload,
-           coalesce(content_type, 'application/json') as type,
-           coalesce(headers, '{}')::text as headers,
-           to_json(deliver_after) #>> '{}' as after, to_json(expires_at) #>> '{}' as expires
-    from ${schema}.message where seq > ${String(seq)}::bigint order by seq`;
-  return (await call<Row>(query, statement, ROLE)).map((row) => {
+  const rows =
+    schema === "mysql" ? await mysqlRows(query, seq) : await rowsAfter(query, schema, seq);
+  return rows.map((row) => {
     const payload = Buffer.from(row.payload, "base64");
     return {
       id: row.id,
@@ -58,4 +61,35 @@ export async function messagesAfter(
       json: (): unknown => JSON.parse(payload.toString()),
     };
   });
+}
+
+function rowsAfter(query: Query, schema: Identifier, seq: bigint): Promise<Row[]> {
+  const statement = sql`
+    select id::text, topic, key, encode(payload, 'base64') as payload,
+           coalesce(content_type, 'application/json') as type,
+           coalesce(headers, '{}')::text as headers,
+           to_json(deliver_after) #>> '{}' as after, to_json(expires_at) #>> '{}' as expires
+    from ${schema}.message where seq > ${String(seq)}::bigint order by seq`;
+  return call<Row>(query, statement, ROLE);
+}
+
+/** Reads text as hex, which no character set changes. */
+async function mysqlRows(query: Query, mark: bigint): Promise<Row[]> {
+  const select = `
+    select hex(id) as id, hex(topic) as topic, hex(message_key) as \`key\`,
+           to_base64(payload) as payload, hex(coalesce(content_type, 'application/json')) as type,
+           hex(coalesce(headers, '{}')) as headers,
+           concat(replace(deliver_after, ' ', 'T'), 'Z') as after,
+           concat(replace(expires_at, ' ', 'T'), 'Z') as expires
+    from outbox_message where n > `;
+  const statement = { strings: [select, " order by n"], values: [String(mark)] };
+  const text = (hex: string): string => Buffer.from(hex, "hex").toString();
+  return (await call<Row>(query, statement, ROLE)).map((row) => ({
+    ...row,
+    id: uuidText(row.id),
+    topic: text(row.topic),
+    key: row.key && text(row.key),
+    type: text(row.type),
+    headers: text(row.headers),
+  }));
 }

@@ -6,39 +6,17 @@ import { once } from "node:events";
 import { describe, it } from "node:test";
 import { setTimeout } from "node:timers/promises";
 import { context, trace } from "@opentelemetry/api";
-import { consume, SetupError } from "commitsend";
+import { SetupError } from "commitsend";
+import { consumeFromMemory, message } from "./source.mjs";
 import { hasEffect, libraries, prisma, raise, rows } from "./support.mjs";
 
 const timeout = 120_000;
 
-function message(fields) {
-  const defaults = { topic: "t", key: Buffer.from("k"), payload: Buffer.from("{}"), headers: {} };
-  return { id: randomUUID(), contentType: null, time: new Date(), ...defaults, ...fields };
-}
-
-/** Consumes until `stopAfter` messages are acknowledged, and returns their IDs and dead letters. */
-async function consumeAll(messages, { stopAfter = messages.length, ...options }) {
+/** Returns the IDs of the acknowledged messages, and the dead letters. */
+async function consumeAll(messages, options) {
   const name = randomUUID();
-  const stop = new AbortController();
-  const acknowledged = [];
-  const source = {
-    async read(reader) {
-      const drained = once(reader.drained, "abort");
-      messages.forEach((each, offset) =>
-        reader.submit({
-          message: each,
-          partition: 0,
-          offset: String(offset),
-          revoked: new AbortController().signal,
-          acknowledge: () => acknowledged.push(each.id) === stopAfter && stop.abort(),
-        }),
-      );
-      await drained;
-    },
-  };
-  const logger = { warn() {}, error() {} };
-  const defaults = { database: libraries.pg.database, maxAttempts: 2, initialBackoffMs: 1, logger };
-  await consume({ name, source, signal: stop.signal, ...defaults, ...options });
+  const { database } = libraries.pg;
+  const acknowledged = await consumeFromMemory(messages, { name, database, ...options });
   const dead = await rows("select * from outbox.inbox_dead where consumer = $1 order by id", name);
   return { acknowledged, dead };
 }

@@ -12,7 +12,8 @@ const STRUCTURED = "application/cloudevents+json";
 
 it("ESM and CommonJS share one copy, which loads no driver or broker client", () => {
   assert.equal(require("commitsend").PermanentError, PermanentError);
-  for (const name of ["pg", "prisma", "knex"]) assert.ok(require(`commitsend/${name}`).enqueue);
+  for (const name of ["pg", "mysql2", "prisma", "knex"])
+    assert.ok(require(`commitsend/${name}`).enqueue);
   const loaded = Object.keys(require.cache).filter((path) => path.includes("node_modules"));
   assert.deepEqual(
     loaded.filter((path) => !path.includes("@opentelemetry")),

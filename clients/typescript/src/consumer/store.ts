@@ -1,8 +1,9 @@
 /** The consumer's transactions. */
 import { storable } from "../checks";
-import { type Query, scalar, schemaOf, sql, type Statement } from "../database";
-import { describe, isOutage, isOutageState, sqlState } from "../errors";
+import { call, type Query, scalar, schemaOf, sql, type Statement } from "../database";
+import { describe, isMySqlOutage, isOutage, isOutageState, sqlState } from "../errors";
 import { applyOnce, BrokenTransactionError, prepareCommit } from "../inbox";
+import * as mysql from "../mysql";
 import { inTraceContext } from "../tracing";
 import type { Message } from "./message";
 import type { Settings } from "./options";
@@ -32,7 +33,9 @@ export async function attempt<Tx>(
       try {
         await inTraceContext(message.headers, () => handler(message, tx));
       } catch (error) {
-        const outage = await causedByOutage((statement) => database.query(tx, statement), error);
+        const outage =
+          (database.dialect === "mysql" && isMySqlOutage(error)) ||
+          (await causedByOutage((statement) => database.query(tx, statement), error));
         seen[outage ? "outage" : "failure"] = { error };
         throw error;
       }
@@ -65,17 +68,28 @@ export async function deadLetter<Tx>(
   attempts: number,
   error: unknown,
 ): Promise<void> {
-  const headers = Object.entries(message.headers).map((header) => header.map(storable));
+  const pairs = Object.entries(message.headers).map((header) => header.map(storable));
+  const headers = JSON.stringify(Object.fromEntries(pairs));
+  const topic = storable(message.topic);
+  const contentType = message.contentType && storable(message.contentType);
+  const reason = storable(describe(error).slice(0, MAX_ERROR_LENGTH));
+  if (settings.database.dialect === "mysql") {
+    const { id, key, payload } = message;
+    const record = [id, topic, partition, BigInt(offset), key, payload, contentType, headers];
+    return callMySql(
+      settings,
+      mysql.procedure("dead_letter", settings.name, ...record, attempts, reason),
+    );
+  }
   await run(
     settings,
     sql`select ${schemaOf(settings)}.dead_letter(
-          ${settings.name}, ${message.id}::uuid, ${storable(message.topic)},
+          ${settings.name}, ${message.id}::uuid, ${topic},
           ${String(partition)}::integer, ${offset}::bigint,
           decode(${message.key?.toString("base64") ?? null}, 'base64'),
           decode(${message.payload.toString("base64")}, 'base64'),
-          ${message.contentType && storable(message.contentType)},
-          ${JSON.stringify(Object.fromEntries(headers))}::jsonb, ${String(attempts)}::integer,
-          ${storable(describe(error).slice(0, MAX_ERROR_LENGTH))})::text as value`,
+          ${contentType}, ${headers}::jsonb, ${String(attempts)}::integer,
+          ${reason})::text as value`,
   );
 }
 
@@ -84,16 +98,31 @@ export async function reportProgress<Tx>(
   waitsSince: Date | undefined,
   waiting: number | undefined,
 ): Promise<void> {
+  const since = waitsSince?.toISOString() ?? null;
+  if (settings.database.dialect === "mysql") {
+    const report = [settings.name, since, waiting ?? null, settings.instance, null, null];
+    return callMySql(settings, mysql.procedure("report_consumer", ...report));
+  }
   await run(
     settings,
     sql`select ${schemaOf(settings)}.report_consumer(
-          ${settings.name}, ${waitsSince?.toISOString() ?? null}::timestamptz,
+          ${settings.name}, ${since}::timestamptz,
           ${waiting?.toString() ?? null}::bigint, ${settings.instance})::text as value`,
   );
 }
 
 /** Prunes one batch of inbox entries. Returns whether more may be left. */
 export async function pruneInbox<Tx>(settings: Settings<Tx>, ageMs: number): Promise<boolean> {
+  const { database, name } = settings;
+  if (database.dialect === "mysql") {
+    return database.transaction(async (tx) => {
+      const query: Query = (each) => database.query(tx, each);
+      // The procedure runs its own transaction, and fails inside another.
+      await query(mysql.plain("commit"));
+      const prune = mysql.procedure("prune_inbox", name, ageMs / 1000, PRUNE_ROWS);
+      return (await mysql.number(query, prune)) >= PRUNE_ROWS;
+    });
+  }
   const pruned = await run(
     settings,
     sql`select ${schemaOf(settings)}.prune_inbox(
@@ -101,6 +130,10 @@ export async function pruneInbox<Tx>(settings: Settings<Tx>, ageMs: number): Pro
           ${String(PRUNE_ROWS)}::integer)::text as value`,
   );
   return Number(pruned) >= PRUNE_ROWS;
+}
+
+async function callMySql<Tx>({ database }: Settings<Tx>, statement: Statement): Promise<void> {
+  await database.transaction((tx) => call((each) => database.query(tx, each), statement));
 }
 
 function run<Tx>({ database }: Settings<Tx>, statement: Statement): Promise<string> {

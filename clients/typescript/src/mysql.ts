@@ -1,0 +1,122 @@
+/** The calls of the outbox's procedures on MySQL and MariaDB, for any database library. */
+import { randomBytes } from "node:crypto";
+import { call, type Query, type Statement } from "./database";
+import { isMySqlOutage } from "./errors";
+import type { EncodedMessage } from "./outgoing";
+
+type Argument = string | Buffer | number | bigint | null;
+
+export function plain(text: string): Statement {
+  return { strings: [text], values: [] };
+}
+
+/** Builds a CALL. Text and bytes travel as base64, which no character set changes. */
+export function procedure(name: string, ...values: Argument[]): Statement {
+  const isBytes = (value: Argument): value is string | Buffer =>
+    typeof value === "string" || Buffer.isBuffer(value);
+  const places = values.map((value) => (isBytes(value) ? "from_base64(?)" : "?"));
+  return {
+    strings: `call outbox_${name}(${places.join(", ")})`.split("?"),
+    values: values.map((value) =>
+      isBytes(value) ? Buffer.from(value).toString("base64") : (value?.toString() ?? null),
+    ),
+  };
+}
+
+/** Returns the rows in a driver's result. That of a CALL is a list of result sets. */
+export function rowsOf(result: unknown): unknown[] {
+  if (!Array.isArray(result)) return [];
+  return Array.isArray(result[0]) ? (result[0] as unknown[]) : result;
+}
+
+/** Runs a statement that returns one number. */
+export async function number(query: Query, statement: Statement): Promise<number> {
+  const [row] = await call<Record<string, unknown>>(query, statement);
+  if (row === undefined) throw new Error("the database library returned no row");
+  return Number(Object.values(row)[0]);
+}
+
+export function uuidBytes(id: string): Buffer {
+  return Buffer.from(id.replaceAll("-", ""), "hex");
+}
+
+export function uuidText(hex: string): string {
+  return hex.toLowerCase().replace(/^(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
+}
+
+function uuid7(): string {
+  const bytes = randomBytes(16);
+  bytes.writeUIntBE(Date.now(), 0, 6);
+  bytes[6] = (bytes.readUInt8(6) & 0x0f) | 0x70;
+  bytes[8] = (bytes.readUInt8(8) & 0x3f) | 0x80;
+  return uuidText(bytes.toString("hex"));
+}
+
+const CLOCK = plain("select timestampdiff(microsecond, '1970-01-01', utc_timestamp(6)) as value");
+
+/** Enqueues the messages with one call and returns their IDs. */
+export async function enqueue(query: Query, messages: EncodedMessage[]): Promise<string[]> {
+  const relative = messages.some((each) => (each.delay_ms ?? each.expires_in_ms) !== null);
+  const now = relative ? Math.ceil((await number(query, CLOCK)) / 1000) : 0;
+  const after = (ms: number | null): string | null =>
+    ms === null ? null : new Date(now + ms).toISOString();
+  const rows = messages.map(({ payload, headers, delay_ms, expires_in_ms, ...rest }) => ({
+    ...rest,
+    payload_base64: payload,
+    headers: Object.keys(headers).length > 0 ? headers : null,
+    deliver_after: rest.deliver_after ?? after(delay_ms),
+    expires_at: rest.expires_at ?? after(expires_in_ms),
+    id: rest.id ?? uuid7(),
+  }));
+  const [first] = rows;
+  if (first === undefined) return [];
+  await call(
+    query,
+    rows.length > 1
+      ? procedure("enqueue_many", JSON.stringify(rows))
+      : procedure(
+          "enqueue_bytes",
+          first.topic,
+          Buffer.from(first.payload_base64, "base64"),
+          first.content_type,
+          first.key,
+          first.headers && JSON.stringify(first.headers),
+          first.deliver_after,
+          first.expires_at,
+          uuidBytes(first.id),
+        ),
+  );
+  return rows.map(({ id }) => id);
+}
+
+/** A connection that is borrowed from a pool. */
+interface Borrowed {
+  run(text: string): PromiseLike<unknown>;
+  /** Closes the connection, so that the pool does not lend it again. */
+  destroy(): void;
+}
+
+/**
+ * Runs a transaction with autocommit turned off. A deadlock ends the transaction, and each later
+ * write of a handler that ignored the error would otherwise commit by itself.
+ */
+export async function withoutAutocommit<T>(
+  connection: Borrowed,
+  transaction: () => Promise<T>,
+): Promise<T> {
+  let reusable = true;
+  try {
+    await connection.run("set @commitsend_autocommit = @@autocommit, autocommit = 0");
+    return await transaction();
+  } catch (error) {
+    // After a failover, a pooled connection to the old primary stays read-only.
+    reusable = !isMySqlOutage(error);
+    // Turning autocommit on would commit what is still open.
+    await connection.run("rollback").then(undefined, () => (reusable = false));
+    throw error;
+  } finally {
+    const restore = "set autocommit = @commitsend_autocommit";
+    if (reusable) await connection.run(restore).then(undefined, () => connection.destroy());
+    else connection.destroy();
+  }
+}
