@@ -1,7 +1,8 @@
-// Package commitsend defines the messages of a transactional outbox in PostgreSQL.
+// Package commitsend defines the messages of a transactional outbox in PostgreSQL or MySQL.
 //
-// Packages pgxoutbox and sqloutbox enqueue messages in a pgx or database/sql transaction. Package
-// consumer applies each message once, reading from package kafka or rabbitmq.
+// Packages pgxoutbox and sqloutbox enqueue messages in a pgx or database/sql transaction on
+// PostgreSQL, and packages mysqloutbox and gormoutbox do so on MySQL. Package consumer applies each
+// message once, reading from package kafka or rabbitmq.
 package commitsend
 
 import (

@@ -19,7 +19,7 @@ const (
 )
 
 // Inbox is the database in which a consumer applies messages. Tx is the driver's transaction type.
-// pgxoutbox.NewInbox and sqloutbox.NewInbox return one.
+// The NewInbox functions of pgxoutbox, sqloutbox and mysqloutbox return one.
 type Inbox[Tx any] = store.Inbox[Tx]
 
 // Source is where a consumer reads messages. kafka.NewSource and rabbitmq.NewSource return one.

@@ -27,14 +27,14 @@ type Beginner interface {
 func Enqueue(
 	ctx context.Context, tx *sql.Tx, message commitsend.Message, opts ...commitsend.Option,
 ) (uuid.UUID, error) {
-	return store.SchemaOf(opts).Enqueue(ctx, query(tx), message)
+	return store.SchemaOf(opts).Enqueue(ctx, store.SQLQuery(tx), message)
 }
 
 // EnqueueMany writes messages in tx with one statement, and returns their ids in the same order.
 func EnqueueMany(
 	ctx context.Context, tx *sql.Tx, messages []commitsend.Message, opts ...commitsend.Option,
 ) ([]uuid.UUID, error) {
-	return store.SchemaOf(opts).EnqueueMany(ctx, query(tx), messages)
+	return store.SchemaOf(opts).EnqueueMany(ctx, store.SQLQuery(tx), messages)
 }
 
 // EnqueueWithoutTx writes messages through a pool or connection. They commit immediately and
@@ -42,13 +42,13 @@ func EnqueueMany(
 func EnqueueWithoutTx(
 	ctx context.Context, db Querier, messages []commitsend.Message, opts ...commitsend.Option,
 ) ([]uuid.UUID, error) {
-	return store.SchemaOf(opts).EnqueueMany(ctx, query(db), messages)
+	return store.SchemaOf(opts).EnqueueMany(ctx, store.SQLQuery(db), messages)
 }
 
 // Mark returns the current end of the outbox, for [EnqueuedSince]. It is meant for tests, and
 // requires the schema's owner or a member of outbox_reader.
 func Mark(ctx context.Context, db Querier, opts ...commitsend.Option) (commitsend.Mark, error) {
-	return store.SchemaOf(opts).Mark(ctx, query(db))
+	return store.SchemaOf(opts).Mark(ctx, store.SQLQuery(db))
 }
 
 // EnqueuedSince returns the messages enqueued after mark, oldest first. If db is a transaction,
@@ -56,7 +56,7 @@ func Mark(ctx context.Context, db Querier, opts ...commitsend.Option) (commitsen
 func EnqueuedSince(
 	ctx context.Context, db Querier, mark commitsend.Mark, opts ...commitsend.Option,
 ) ([]commitsend.Enqueued, error) {
-	return store.SchemaOf(opts).EnqueuedSince(ctx, query(db), mark)
+	return store.SchemaOf(opts).EnqueuedSince(ctx, store.SQLQuery(db), mark)
 }
 
 // Accept records in tx that the named consumer applies the message id. It returns false if the
@@ -64,7 +64,7 @@ func EnqueuedSince(
 func Accept(
 	ctx context.Context, tx *sql.Tx, name string, id uuid.UUID, opts ...commitsend.Option,
 ) (bool, error) {
-	return store.SchemaOf(opts).Accept(ctx, query(tx), name, id)
+	return store.SchemaOf(opts).Accept(ctx, store.SQLQuery(tx), name, id)
 }
 
 // Once runs [Accept] and handle in one new transaction, and reports whether that committed. For a
@@ -87,20 +87,10 @@ func NewInbox(db Beginner, opts ...commitsend.Option) *consumer.Inbox[*sql.Tx] {
 			return nil, store.Transaction{}, err
 		}
 		return tx, store.Transaction{
-			Query:    query(tx),
+			Query:    store.SQLQuery(tx),
 			Commit:   func(context.Context) error { return tx.Commit() },
 			Rollback: func(context.Context) error { return tx.Rollback() },
 		}, nil
 	}
 	return store.NewInbox(store.SchemaOf(opts), begin)
-}
-
-func query(db Querier) store.Query {
-	return func(ctx context.Context, statement string, args ...any) (store.Rows, func(), error) {
-		rows, err := db.QueryContext(ctx, statement, args...)
-		if err != nil {
-			return nil, nil, err
-		}
-		return rows, func() { rows.Close() }, nil
-	}
 }

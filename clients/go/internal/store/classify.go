@@ -45,7 +45,7 @@ func hasState(err error, prefixes ...string) bool {
 
 // isOutage reports whether the server rejected a statement because of its own condition.
 func isOutage(err error) bool {
-	return hasState(err, "08", "53", "57P", "25006")
+	return hasState(err, "08", "53", "57P", "25006") || hasNumber(err, mysqlOutages)
 }
 
 // isDisconnect reports whether err, from a commit or rollback, means that the connection is gone.
@@ -63,7 +63,8 @@ func ownOutcome(err error) Outcome {
 	switch {
 	case err == nil:
 		return Committed
-	case hasState(err, "22", "3F", "42"):
+	case hasState(err, "22", "3F", "42"), hasNumber(err, mysqlMissing), hasNumber(err, mysqlDenied),
+		MySQLNumber(err) == mysqlRejected:
 		return Misconfigured
 	}
 	return Unavailable
@@ -81,10 +82,9 @@ func commitOutcome(err error) Outcome {
 	return Failed
 }
 
-// handlerOutcome classifies a handler's error and rolls back. The error may come from another
-// system, even another PostgreSQL server, so it counts as an outage only if tx is broken too.
-func handlerOutcome(ctx context.Context, tx Transaction, err error) Outcome {
-	if isOutage(err) && tx.Query.exec(ctx, "select 1") != nil {
+// handlerOutcome classifies a handler's error and rolls back.
+func handlerOutcome(ctx context.Context, d Dialect, tx Transaction, err error) Outcome {
+	if d.interrupted(ctx, tx.Query, err) {
 		return Unavailable
 	}
 	rollbackErr := rollback(ctx, tx)

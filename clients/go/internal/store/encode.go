@@ -88,6 +88,17 @@ func encode(ctx context.Context, m commitsend.Message) (encoded, error) {
 	}, err
 }
 
+func encodeAll(ctx context.Context, messages []commitsend.Message) ([]encoded, error) {
+	batch := make([]encoded, len(messages))
+	for i, m := range messages {
+		var err error
+		if batch[i], err = encode(ctx, m); err != nil {
+			return nil, fmt.Errorf("%w at index %d: %w", commitsend.ErrInvalidMessage, i, err)
+		}
+	}
+	return batch, nil
+}
+
 func checkTimes(m commitsend.Message) error {
 	if m.Delay != 0 && !m.DeliverAfter.IsZero() {
 		return errors.New("both Delay and DeliverAfter are set")

@@ -57,15 +57,9 @@ func (s Schema) Enqueue(ctx context.Context, q Query, m commitsend.Message) (uui
 func (s Schema) EnqueueMany(
 	ctx context.Context, q Query, messages []commitsend.Message,
 ) ([]uuid.UUID, error) {
-	if len(messages) == 0 {
-		return nil, nil
-	}
-	batch := make([]encoded, len(messages))
-	for i, m := range messages {
-		var err error
-		if batch[i], err = encode(ctx, m); err != nil {
-			return nil, fmt.Errorf("%w at index %d: %w", commitsend.ErrInvalidMessage, i, err)
-		}
+	batch, err := encodeAll(ctx, messages)
+	if len(batch) == 0 {
+		return nil, err
 	}
 	document, err := json.Marshal(batch)
 	if err != nil {

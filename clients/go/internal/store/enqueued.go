@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
+	"time"
 
 	"commitsend"
 	"commitsend/internal/source"
@@ -27,11 +28,20 @@ func (s Schema) Mark(ctx context.Context, q Query) (commitsend.Mark, error) {
 func (s Schema) EnqueuedSince(
 	ctx context.Context, q Query, mark commitsend.Mark,
 ) ([]commitsend.Enqueued, error) {
+	toTime := func(at sql.NullTime) time.Time { return at.Time }
+	messages, err := readEnqueued(ctx, q, s.sql(enqueuedSQL), mark, toTime)
+	return messages, s.hint(err, readerRole)
+}
+
+// readEnqueued runs a statement with the columns of enqueuedSQL, whose times have the type T.
+func readEnqueued[T any](
+	ctx context.Context, q Query, statement string, mark commitsend.Mark, toTime func(T) time.Time,
+) ([]commitsend.Enqueued, error) {
 	var messages []commitsend.Enqueued
-	err := q.each(ctx, s.sql(enqueuedSQL), []any{int64(mark)}, func(rows Rows) error {
+	err := q.each(ctx, statement, []any{int64(mark)}, func(rows Rows) error {
 		var m commitsend.Enqueued
 		var headers string
-		var deliverAfter, expiresAt sql.NullTime
+		var deliverAfter, expiresAt T
 		err := rows.Scan(
 			&m.ID, &m.Topic, &m.Key, &m.Payload, &m.ContentType, &headers, &deliverAfter, &expiresAt)
 		if err != nil {
@@ -41,13 +51,13 @@ func (s Schema) EnqueuedSince(
 			return err
 		}
 		m.Key = string(source.DecodeKey(m.Key, m.Headers))
-		m.DeliverAfter, m.ExpiresAt = deliverAfter.Time, expiresAt.Time
+		m.DeliverAfter, m.ExpiresAt = toTime(deliverAfter), toTime(expiresAt)
 		m.Tombstone = source.IsTombstone(m.Payload, m.Headers)
 		messages = append(messages, m)
 		return nil
 	})
 	if err != nil {
-		return nil, s.hint(err, readerRole)
+		return nil, err
 	}
 	return messages, nil
 }

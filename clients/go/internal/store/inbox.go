@@ -17,6 +17,7 @@ const (
 	// A dead letter's topic is indexed, and PostgreSQL limits the size of an index entry.
 	maxTopicBytes = 255
 	maxErrorBytes = 8192
+	pruneBatch    = 10_000
 )
 
 // Transaction is an open transaction of any driver.
@@ -24,27 +25,34 @@ type Transaction struct {
 	Query    Query
 	Commit   func(context.Context) error
 	Rollback func(context.Context) error
+	// Release, if set, is called last. It returns the connection to its pool, or closes it.
+	Release func(reusable bool)
+}
+
+// Dialect is the inbox's SQL for one kind of server: a [Schema] or [MySQL].
+type Dialect interface {
+	Accept(ctx context.Context, q Query, consumer string, id uuid.UUID) (bool, error)
+	// guard runs handle, and fails if a commit could lose the inbox row without an error.
+	guard(ctx context.Context, q Query, handle func() error) error
+	// interrupted reports whether a handler's error is the server's fault.
+	interrupted(ctx context.Context, q Query, err error) bool
+	deadLetter(ctx context.Context, q Query, args ...any) error
+	report(ctx context.Context, q Query, args ...any) error
+	// prune deletes one batch of inbox rows, and returns their number.
+	prune(ctx context.Context, q Query, consumer string, age time.Duration) (int64, error)
 }
 
 // Inbox is a database that holds an inbox. It has no methods, because package consumer exposes it.
 type Inbox[Tx any] struct {
-	schema Schema
-	begin  func(context.Context) (Tx, Transaction, error)
+	dialect Dialect
+	begin   func(context.Context) (Tx, Transaction, error)
 }
 
-// NewInbox returns the inbox in schema. begin must start a READ COMMITTED transaction.
+// NewInbox returns an inbox. begin must start a READ COMMITTED transaction.
 func NewInbox[Tx any](
-	schema Schema, begin func(context.Context) (Tx, Transaction, error),
+	dialect Dialect, begin func(context.Context) (Tx, Transaction, error),
 ) *Inbox[Tx] {
-	return &Inbox[Tx]{schema: schema, begin: begin}
-}
-
-// Accept records id in the inbox, and returns false if it was there already.
-func (s Schema) Accept(ctx context.Context, q Query, consumer string, id uuid.UUID) (bool, error) {
-	var fresh bool
-	err := q.scan(ctx, &fresh, s.sql("select {schema}.accept($1::text, $2::text::uuid)"),
-		consumer, id.String())
-	return fresh, s.hint(err, writerRole)
+	return &Inbox[Tx]{dialect: dialect, begin: begin}
 }
 
 // Apply runs accept and, unless id is a duplicate, handle in one transaction.
@@ -52,23 +60,19 @@ func Apply[Tx any](
 	ctx context.Context, in *Inbox[Tx], consumer string, id uuid.UUID,
 	handle func(context.Context, Tx) error,
 ) (Outcome, error) {
-	native, tx, err := in.begin(ctx)
-	if err != nil {
-		return Unavailable, err
-	}
-	defer rollback(ctx, tx)
-	fresh, err := in.schema.Accept(ctx, tx.Query, consumer, id)
-	if err != nil {
-		return ownOutcome(err), err
-	}
-	if !fresh {
-		return Duplicate, nil
-	}
-	if err := handle(ctx, native); err != nil {
-		return handlerOutcome(ctx, tx, err), err
-	}
-	// Both pgx and lib/pq return an error if the server rolls back an aborted transaction instead.
-	if err := tx.Commit(ctx); err != nil {
+	return transact(ctx, in, func(native Tx, tx Transaction) (Outcome, error) {
+		fresh, err := in.dialect.Accept(ctx, tx.Query, consumer, id)
+		if err != nil {
+			return ownOutcome(err), err
+		}
+		if !fresh {
+			return Duplicate, nil
+		}
+		err = in.dialect.guard(ctx, tx.Query, func() error { return handle(ctx, native) })
+		if err != nil {
+			return handlerOutcome(ctx, in.dialect, tx, err), err
+		}
+		err = tx.Commit(ctx)
 		outcome := commitOutcome(err)
 		if outcome == Failed && sqlState(err) == "" && ctx.Err() == nil {
 			err = fmt.Errorf("commitsend: cannot commit the handler's transaction: %w. Hint: the "+
@@ -76,27 +80,21 @@ func Apply[Tx any](
 				err)
 		}
 		return outcome, err
-	}
-	return Committed, nil
+	})
 }
 
 // Check verifies that consumer may use the inbox. It writes nothing.
 func Check[Tx any](ctx context.Context, in *Inbox[Tx], consumer string) (Outcome, error) {
-	_, tx, err := in.begin(ctx)
-	if err != nil {
-		return Unavailable, err
-	}
-	defer rollback(ctx, tx)
-	_, err = in.schema.Accept(ctx, tx.Query, consumer, uuid.New())
-	return ownOutcome(err), err
+	return transact(ctx, in, func(_ Tx, tx Transaction) (Outcome, error) {
+		_, err := in.dialect.Accept(ctx, tx.Query, consumer, uuid.New())
+		return ownOutcome(err), err
+	})
 }
 
 // DeadLetter stores a message that could not be applied.
 func DeadLetter[Tx any](
 	ctx context.Context, in *Inbox[Tx], consumer string, m source.Message, cause error,
 ) (Outcome, error) {
-	const statement = `select {schema}.dead_letter($1::text, $2::text::uuid, $3::text, $4::integer,
-		$5::bigint, $6::bytea, $7::bytea, $8::text, $9::text::jsonb, $10::integer, $11::text)`
 	headers := make(map[string]string, len(m.Headers))
 	for name, value := range m.Headers {
 		headers[toText(name)] = toText(value)
@@ -111,7 +109,7 @@ func DeadLetter[Tx any](
 	}
 	return write(ctx, in, func(q Query) error {
 		// Sprint also handles an error whose Error method panics on a nil receiver.
-		return q.exec(ctx, in.schema.sql(statement),
+		return in.dialect.deadLetter(ctx, q,
 			consumer, m.ID.String(), Truncate(m.Topic, maxTopicBytes), m.Partition, m.Offset, key,
 			append([]byte{}, m.Payload...), orNull(toText(m.ContentType)), string(headersJSON),
 			m.Attempt, Truncate(fmt.Sprint(cause), maxErrorBytes))
@@ -124,24 +122,21 @@ func Report[Tx any](
 	ctx context.Context, in *Inbox[Tx], consumer, instance string, waitsSince time.Time,
 	waiting *int64,
 ) error {
-	const statement = "select {schema}.report_consumer($1::text, $2::timestamptz, $3::bigint, $4::text)"
 	_, err := write(ctx, in, func(q Query) error {
-		return q.exec(ctx, in.schema.sql(statement), consumer, orNull(waitsSince), waiting, instance)
+		return in.dialect.report(ctx, q, consumer, orNull(waitsSince), waiting, instance)
 	})
 	return err
 }
 
 // Prune deletes the consumer's inbox rows that are older than age, in short transactions.
 func Prune[Tx any](ctx context.Context, in *Inbox[Tx], consumer string, age time.Duration) error {
-	const statement = `select {schema}.prune_inbox(
-		$1::text, $2::bigint * interval '1 microsecond', $3::integer)`
-	const batch = 10_000
 	for {
 		var deleted int64
-		_, err := write(ctx, in, func(q Query) error {
-			return q.scan(ctx, &deleted, in.schema.sql(statement), consumer, age.Microseconds(), batch)
+		_, err := write(ctx, in, func(q Query) (err error) {
+			deleted, err = in.dialect.prune(ctx, q, consumer, age)
+			return err
 		})
-		if err != nil || deleted < batch {
+		if err != nil || deleted < pruneBatch {
 			return err
 		}
 	}
@@ -149,15 +144,29 @@ func Prune[Tx any](ctx context.Context, in *Inbox[Tx], consumer string, age time
 
 // write runs statements in a transaction of their own.
 func write[Tx any](ctx context.Context, in *Inbox[Tx], run func(Query) error) (Outcome, error) {
-	_, tx, err := in.begin(ctx)
+	return transact(ctx, in, func(_ Tx, tx Transaction) (Outcome, error) {
+		err := run(tx.Query)
+		if err == nil {
+			err = tx.Commit(ctx)
+		}
+		return ownOutcome(err), err
+	})
+}
+
+// transact runs work in a new transaction, and rolls back unless work has committed.
+func transact[Tx any](
+	ctx context.Context, in *Inbox[Tx], work func(Tx, Transaction) (Outcome, error),
+) (outcome Outcome, err error) {
+	native, tx, err := in.begin(ctx)
 	if err != nil {
 		return Unavailable, err
 	}
-	defer rollback(ctx, tx)
-	if err = run(tx.Query); err == nil {
-		err = tx.Commit(ctx)
+	if tx.Release != nil {
+		// After a failover, a pooled connection to the old primary stays read-only.
+		defer func() { tx.Release(outcome != Unavailable) }()
 	}
-	return ownOutcome(err), in.schema.hint(err, writerRole)
+	defer rollback(ctx, tx)
+	return work(native, tx)
 }
 
 // rollback ends tx even if ctx is cancelled. It does nothing to a transaction that has ended.

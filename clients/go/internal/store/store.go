@@ -3,6 +3,7 @@ package store
 
 import (
 	"context"
+	"database/sql"
 	"fmt"
 	"strings"
 
@@ -19,6 +20,19 @@ type Rows interface {
 
 // Query runs one statement. The caller must call release when it has read the rows.
 type Query func(ctx context.Context, sql string, args ...any) (rows Rows, release func(), err error)
+
+// SQLQuery returns the Query of a *sql.DB, a *sql.Conn or a *sql.Tx.
+func SQLQuery(db interface {
+	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
+}) Query {
+	return func(ctx context.Context, statement string, args ...any) (Rows, func(), error) {
+		rows, err := db.QueryContext(ctx, statement, args...)
+		if err != nil {
+			return nil, nil, err
+		}
+		return rows, func() { rows.Close() }, nil
+	}
+}
 
 // each runs one statement and calls row for each row of its result.
 func (q Query) each(ctx context.Context, sql string, args []any, row func(Rows) error) error {

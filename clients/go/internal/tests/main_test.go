@@ -1,4 +1,4 @@
-// Package tests runs the public API against PostgreSQL, once for each driver.
+// Package tests runs the public API against PostgreSQL and MySQL, once for each driver.
 package tests
 
 import (

@@ -1,0 +1,233 @@
+package store
+
+import (
+	"context"
+	"database/sql"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/google/uuid"
+
+	"commitsend"
+)
+
+// MySQL calls the outbox's procedures in the current database of a MySQL or MariaDB connection.
+type MySQL struct{}
+
+// MySQLNumber returns the number of a MySQL server's error, or 0. Package mysqloutbox sets it, so
+// that other programs do not link the driver.
+var MySQLNumber = func(error) uint16 { return 0 }
+
+const (
+	// mysqlDoesNotExist is the error for a missing procedure or savepoint.
+	mysqlDoesNotExist = 1305
+	// mysqlRejected is a procedure's error for an invalid argument.
+	mysqlRejected = 1644
+)
+
+var (
+	mysqlMissing = []uint16{1046, 1146, mysqlDoesNotExist}
+	mysqlDenied  = []uint16{1044, 1142, 1143, 1370}
+	mysqlOutages = []uint16{
+		1020, 1205, 1213, 3101, // A conflict with another transaction.
+		1290, 1792, 1836, // A read-only server.
+		1021, 1114, 1040, 1203, 1226, // A full disk, or too many connections.
+		1053, 1180, 1317, 1927, 3100, 4031, // A shutdown, a failed commit or a killed connection.
+	}
+)
+
+func hasNumber(err error, numbers []uint16) bool {
+	return slices.Contains(numbers, MySQLNumber(err))
+}
+
+func (MySQL) hint(err error, role string) error {
+	switch {
+	case hasNumber(err, mysqlMissing):
+		return fmt.Errorf("commitsend: the outbox is missing or out of date: %w. "+
+			"Hint: run `outbox init` on this database", err)
+	case hasNumber(err, mysqlDenied):
+		return fmt.Errorf("commitsend: the login lacks a privilege: %w. "+
+			"Hint: grant it the role DATABASE_%s as a default role", err, role)
+	}
+	return err
+}
+
+// call runs a procedure, and stores its result in dest if it has one. Text and bytes travel as
+// base64, which no character set changes.
+func (d MySQL) call(ctx context.Context, q Query, dest any, procedure string, args ...any) error {
+	places, values := make([]string, len(args)), make([]any, len(args))
+	for i, arg := range args {
+		switch value := arg.(type) {
+		case string:
+			arg = []byte(value)
+		case time.Time:
+			arg = []byte(value.UTC().Format(time.RFC3339Nano))
+		}
+		places[i], values[i] = "?", arg
+		if value, ok := arg.([]byte); ok {
+			places[i], values[i] = "from_base64(?)", base64.StdEncoding.EncodeToString(value)
+		}
+	}
+	statement := "call outbox_" + procedure + "(" + strings.Join(places, ", ") + ")"
+	return d.hint(q.scan(ctx, dest, statement, values...), writerRole)
+}
+
+// mysqlMessage is an element of the argument of outbox_enqueue_many.
+type mysqlMessage struct {
+	Topic        string          `json:"topic"`
+	Payload      []byte          `json:"payload_base64"`
+	ContentType  string          `json:"content_type"`
+	Key          string          `json:"key,omitzero"`
+	Headers      json.RawMessage `json:"headers,omitzero"`
+	DeliverAfter time.Time       `json:"deliver_after,omitzero"`
+	ExpiresAt    time.Time       `json:"expires_at,omitzero"`
+	ID           uuid.UUID       `json:"id"`
+}
+
+// Enqueue writes one message and returns its id.
+func (d MySQL) Enqueue(ctx context.Context, q Query, m commitsend.Message) (uuid.UUID, error) {
+	e, err := encode(ctx, m)
+	if err != nil {
+		return uuid.Nil, fmt.Errorf("%w: %w", commitsend.ErrInvalidMessage, err)
+	}
+	ids, err := d.enqueue(ctx, q, []encoded{e})
+	if err != nil {
+		return uuid.Nil, err
+	}
+	return ids[0], nil
+}
+
+// EnqueueMany writes messages in one call and returns their ids in the same order.
+func (d MySQL) EnqueueMany(
+	ctx context.Context, q Query, messages []commitsend.Message,
+) ([]uuid.UUID, error) {
+	batch, err := encodeAll(ctx, messages)
+	if len(batch) == 0 {
+		return nil, err
+	}
+	return d.enqueue(ctx, q, batch)
+}
+
+func (d MySQL) enqueue(ctx context.Context, q Query, batch []encoded) ([]uuid.UUID, error) {
+	var now int64
+	if slices.ContainsFunc(batch, func(e encoded) bool { return e.DelayMicros|e.ExpiryMicros != 0 }) {
+		if err := q.scan(ctx, &now, "select "+micros("utc_timestamp(6)")); err != nil {
+			return nil, err
+		}
+	}
+	instant := func(at time.Time, after int64) time.Time {
+		if after == 0 {
+			return at
+		}
+		return time.UnixMicro(now + after).UTC()
+	}
+	ids, rows := make([]uuid.UUID, len(batch)), make([]mysqlMessage, len(batch))
+	for i, e := range batch {
+		if ids[i] = e.ID; e.ID == uuid.Nil {
+			// The source of randomness never fails.
+			ids[i] = uuid.Must(uuid.NewV7())
+		}
+		rows[i] = mysqlMessage{
+			Topic: e.Topic, Payload: e.Payload, ContentType: e.ContentType, Key: e.Key, ID: ids[i],
+			DeliverAfter: instant(e.DeliverAfter, e.DelayMicros),
+			ExpiresAt:    instant(e.ExpiresAt, e.ExpiryMicros),
+		}
+		if e.Headers != "{}" {
+			rows[i].Headers = json.RawMessage(e.Headers)
+		}
+	}
+	var err error
+	if m := rows[0]; len(rows) == 1 {
+		err = d.call(ctx, q, nil, "enqueue_bytes", m.Topic, m.Payload, m.ContentType, orNull(m.Key),
+			orNull(string(m.Headers)), orNull(m.DeliverAfter), orNull(m.ExpiresAt), m.ID[:])
+	} else if document, invalid := json.Marshal(rows); invalid != nil {
+		err = fmt.Errorf("%w: %w", commitsend.ErrInvalidMessage, invalid)
+	} else {
+		err = d.call(ctx, q, nil, "enqueue_many", document)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return ids, nil
+}
+
+// micros converts a time to a number, which the driver's parseTime and loc do not affect.
+func micros(expression string) string {
+	return "timestampdiff(microsecond, '1970-01-01', " + expression + ")"
+}
+
+// Mark returns the position of the last message that q can see.
+func (d MySQL) Mark(ctx context.Context, q Query) (commitsend.Mark, error) {
+	var n int64
+	err := q.scan(ctx, &n, "select coalesce(max(n), 0) from outbox_message")
+	return commitsend.Mark(n), d.hint(err, readerRole)
+}
+
+// EnqueuedSince returns the messages after mark that q can see, oldest first.
+func (d MySQL) EnqueuedSince(
+	ctx context.Context, q Query, mark commitsend.Mark,
+) ([]commitsend.Enqueued, error) {
+	statement := `select id, topic, coalesce(message_key, ''), payload,
+		coalesce(content_type, 'application/json'), coalesce(headers, '{}'), ` +
+		micros("deliver_after") + ", " + micros("expires_at") +
+		" from outbox_message where n > ? order by n"
+	messages, err := readEnqueued(ctx, q, statement, mark, func(at sql.NullInt64) time.Time {
+		if !at.Valid {
+			return time.Time{}
+		}
+		return time.UnixMicro(at.Int64).UTC()
+	})
+	return messages, d.hint(err, readerRole)
+}
+
+// Accept records id in the inbox, and returns false if it was there already.
+func (d MySQL) Accept(ctx context.Context, q Query, consumer string, id uuid.UUID) (bool, error) {
+	var fresh bool
+	err := d.call(ctx, q, &fresh, "accept", consumer, id[:])
+	return fresh, err
+}
+
+// guard detects a deadlock that handle ignored. The deadlock rolls the transaction back, and the
+// next statement silently begins another one. Only the loss of a savepoint shows that.
+func (MySQL) guard(ctx context.Context, q Query, handle func() error) error {
+	if err := q.exec(ctx, "savepoint commitsend"); err != nil {
+		return err
+	}
+	if err := handle(); err != nil {
+		return err
+	}
+	err := q.exec(ctx, "release savepoint commitsend")
+	if MySQLNumber(err) == mysqlDoesNotExist || errors.Is(err, sql.ErrTxDone) {
+		return errors.New("commitsend: the handler returned, but its transaction had ended. " +
+			"Hint: return a deadlock error, and do not commit, roll back or run DDL")
+	}
+	return err
+}
+
+// interrupted cannot probe the transaction, because most errors leave it usable.
+func (MySQL) interrupted(_ context.Context, _ Query, err error) bool {
+	return hasNumber(err, mysqlOutages)
+}
+
+func (d MySQL) deadLetter(ctx context.Context, q Query, args ...any) error {
+	return d.call(ctx, q, nil, "dead_letter", args...)
+}
+
+func (d MySQL) report(ctx context.Context, q Query, args ...any) error {
+	return d.call(ctx, q, nil, "report_consumer", append(args, nil, nil)...)
+}
+
+func (d MySQL) prune(ctx context.Context, q Query, consumer string, age time.Duration) (int64, error) {
+	// The procedure runs its own transaction, and fails inside another.
+	if err := q.exec(ctx, "commit"); err != nil {
+		return 0, err
+	}
+	var deleted int64
+	err := d.call(ctx, q, &deleted, "prune_inbox", consumer, age.Seconds(), pruneBatch)
+	return deleted, err
+}

@@ -1,0 +1,141 @@
+// Package mysqloutbox enqueues and accepts messages in database/sql transactions on MySQL and
+// MariaDB, with github.com/go-sql-driver/mysql. The outbox is in the connection's database.
+package mysqloutbox
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+
+	"github.com/go-sql-driver/mysql"
+	"github.com/google/uuid"
+
+	"commitsend"
+	"commitsend/consumer"
+	"commitsend/internal/store"
+)
+
+func init() {
+	store.MySQLNumber = func(err error) uint16 {
+		var server *mysql.MySQLError
+		if errors.As(err, &server) {
+			return server.Number
+		}
+		return 0
+	}
+}
+
+// Querier is a *sql.DB, a *sql.Conn or a *sql.Tx.
+type Querier interface {
+	QueryContext(ctx context.Context, query string, args ...any) (*sql.Rows, error)
+}
+
+// Tx is a *sql.Tx, or a library's wrapper of one.
+type Tx interface {
+	Querier
+	Commit() error
+	Rollback() error
+}
+
+// Enqueue writes a message in tx and returns its id. The relay publishes it if tx commits.
+func Enqueue(ctx context.Context, tx Tx, message commitsend.Message) (uuid.UUID, error) {
+	return store.MySQL{}.Enqueue(ctx, store.SQLQuery(tx), message)
+}
+
+// EnqueueMany writes at most 10,000 messages in tx with one call, and returns their ids in the same
+// order.
+func EnqueueMany(ctx context.Context, tx Tx, messages []commitsend.Message) ([]uuid.UUID, error) {
+	return store.MySQL{}.EnqueueMany(ctx, store.SQLQuery(tx), messages)
+}
+
+// EnqueueWithoutTx writes messages through a pool or connection. Each commits immediately and
+// independently of other writes. Use [Enqueue] for a message that announces a change.
+func EnqueueWithoutTx(
+	ctx context.Context, db Querier, messages []commitsend.Message,
+) ([]uuid.UUID, error) {
+	return store.MySQL{}.EnqueueMany(ctx, store.SQLQuery(db), messages)
+}
+
+// Mark returns the current end of the outbox, for [EnqueuedSince]. It is meant for tests, and
+// requires SELECT on outbox_message.
+func Mark(ctx context.Context, db Querier) (commitsend.Mark, error) {
+	return store.MySQL{}.Mark(ctx, store.SQLQuery(db))
+}
+
+// EnqueuedSince returns the messages enqueued after mark, oldest first. If db is a transaction,
+// the result includes its uncommitted messages.
+func EnqueuedSince(
+	ctx context.Context, db Querier, mark commitsend.Mark,
+) ([]commitsend.Enqueued, error) {
+	return store.MySQL{}.EnqueuedSince(ctx, store.SQLQuery(db), mark)
+}
+
+// Accept records in tx that the named consumer applies the message id. It returns false if the
+// consumer has already applied it.
+func Accept(ctx context.Context, tx Tx, name string, id uuid.UUID) (bool, error) {
+	return store.MySQL{}.Accept(ctx, store.SQLQuery(tx), name, id)
+}
+
+// Once runs [Accept] and handle in one new transaction, and reports whether that committed. For a
+// duplicate it returns false and no error, without calling handle. If handle returns an error,
+// Once rolls back and returns that error.
+func Once(
+	ctx context.Context, db *sql.DB, name string, id uuid.UUID,
+	handle func(ctx context.Context, tx *sql.Tx) error,
+) (bool, error) {
+	outcome, err := store.Apply(ctx, NewInbox(db), name, id, handle)
+	return outcome == store.Committed, err
+}
+
+// NewInbox returns the inbox for [consumer.Run].
+func NewInbox(db *sql.DB) *consumer.Inbox[*sql.Tx] {
+	return store.NewInbox(store.MySQL{}, func(ctx context.Context) (*sql.Tx, store.Transaction, error) {
+		return begin(ctx, db)
+	})
+}
+
+// begin starts a transaction with autocommit turned off. A deadlock ends the transaction, and each
+// later write of a handler that ignored the error would otherwise commit by itself.
+func begin(ctx context.Context, db *sql.DB) (*sql.Tx, store.Transaction, error) {
+	conn, err := db.Conn(ctx)
+	if err != nil {
+		return nil, store.Transaction{}, err
+	}
+	// Turning autocommit on commits what is open, so it requires a transaction that surely ended.
+	ended := false
+	end := func(err error) error {
+		ended = ended || err == nil
+		if errors.Is(err, mysql.ErrInvalidConn) {
+			return fmt.Errorf("%w: %w", driver.ErrBadConn, err)
+		}
+		return err
+	}
+	release := func(reusable bool) {
+		if reusable = reusable && ended; reusable {
+			_, err := conn.ExecContext(ctx, "set autocommit = @commitsend_autocommit")
+			reusable = err == nil
+		}
+		if !reusable {
+			// This result makes the pool close the connection.
+			conn.Raw(func(any) error { return driver.ErrBadConn })
+		}
+		conn.Close()
+	}
+	var tx *sql.Tx
+	_, err = conn.ExecContext(ctx, "set @commitsend_autocommit = @@autocommit, autocommit = 0")
+	if err == nil {
+		tx, err = conn.BeginTx(ctx, &sql.TxOptions{Isolation: sql.LevelReadCommitted})
+	}
+	if err != nil {
+		release(false)
+		return nil, store.Transaction{}, err
+	}
+	return tx, store.Transaction{
+		Query:    store.SQLQuery(tx),
+		Commit:   func(context.Context) error { return end(tx.Commit()) },
+		Rollback: func(context.Context) error { return end(tx.Rollback()) },
+		Release:  release,
+	}, nil
+}
