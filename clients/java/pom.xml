@@ -5,7 +5,7 @@
   <artifactId>commitsend</artifactId>
   <version>0.1.0</version>
   <name>commitsend</name>
-  <description>Transactional outbox and inbox on PostgreSQL, for JDBC and Spring.</description>
+  <description>Transactional outbox and inbox on PostgreSQL and MySQL, for JDBC and Spring.</description>
 
   <licenses>
     <license>
@@ -87,6 +87,18 @@
       <artifactId>postgresql</artifactId>
       <version>42.7.15</version>
       <scope>test</scope>
+    </dependency>
+    <dependency>
+      <groupId>com.mysql</groupId>
+      <artifactId>mysql-connector-j</artifactId>
+      <version>9.7.0</version>
+      <scope>test</scope>
+      <exclusions>
+        <exclusion>
+          <groupId>com.google.protobuf</groupId>
+          <artifactId>protobuf-java</artifactId>
+        </exclusion>
+      </exclusions>
     </dependency>
     <dependency>
       <groupId>com.zaxxer</groupId>

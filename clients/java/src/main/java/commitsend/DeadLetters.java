@@ -53,7 +53,14 @@ final class DeadLetters {
       attempts,
       clean(Errors.describe(error), ERROR_MAX)
     };
-    inbox.transactions.run(tx -> inbox.schema.call(tx, CALL, row -> null, values));
+    inbox.transactions.run(
+        tx -> {
+          if (MySql.is(tx)) {
+            MySql.call(tx, "dead_letter", values);
+          } else {
+            inbox.schema.call(tx, CALL, row -> null, values);
+          }
+        });
   }
 
   private String clean(String text) {

@@ -10,6 +10,7 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
+import tools.jackson.core.JsonParser;
 
 /** A message as the outbox stores it, returned by {@link OutboxRecorder}. */
 public final class EnqueuedMessage {
@@ -23,12 +24,28 @@ public final class EnqueuedMessage {
   private final OffsetDateTime expiresAt;
   private final JsonSerializer serializer;
 
-  EnqueuedMessage(ResultSet row, JsonSerializer serializer) throws SQLException {
+  EnqueuedMessage(ResultSet row, boolean mysql, JsonSerializer serializer) throws SQLException {
     this.serializer = serializer;
+    payload = row.getBytes("payload");
+    if (mysql) {
+      id = Ids.parse(row.getString("id"));
+      topic = text(row, "topic", null);
+      key = text(row, "message_key", null);
+      contentType = text(row, "content_type", Message.JSON);
+      deliverAfter = time(row.getString("deliver_after"));
+      expiresAt = time(row.getString("expires_at"));
+      try (JsonParser json =
+          Json.parser(text(row, "headers", "{}").getBytes(StandardCharsets.UTF_8))) {
+        json.nextToken();
+        for (String name = json.nextName(); name != null; name = json.nextName()) {
+          headers.put(name, json.nextStringValue());
+        }
+      }
+      return;
+    }
     id = row.getObject("id", UUID.class);
     topic = row.getString("topic");
     key = row.getString("key");
-    payload = row.getBytes("payload");
     contentType = Objects.requireNonNullElse(row.getString("content_type"), Message.JSON);
     deliverAfter = row.getObject("deliver_after", OffsetDateTime.class);
     expiresAt = row.getObject("expires_at", OffsetDateTime.class);
@@ -36,6 +53,15 @@ public final class EnqueuedMessage {
       String[] pair = (String[]) header;
       headers.put(pair[0], pair[1]);
     }
+  }
+
+  private static String text(ResultSet row, String column, String fallback) throws SQLException {
+    byte[] bytes = row.getBytes(column);
+    return bytes == null ? fallback : new String(bytes, StandardCharsets.UTF_8);
+  }
+
+  private static OffsetDateTime time(String text) {
+    return text == null ? null : OffsetDateTime.parse(text);
   }
 
   /** Returns the message id. */

@@ -20,7 +20,8 @@ final class Errors {
   }
 
   static boolean hasOutageState(Throwable error) {
-    return sqlStates(error).anyMatch(state -> state.matches("08...|53...|57P..|25006"));
+    return sqlStates(error).anyMatch(state -> state.matches("08...|53...|57P..|25006"))
+        || MySql.isOutage(error);
   }
 
   /** Returns the error and those of its causes that add information. */

@@ -51,6 +51,20 @@ final class Ids {
     return id != null ? id : version5(AMQP_IDS, queue + "\n" + messageId);
   }
 
+  static byte[] bytes(UUID id) {
+    return ByteBuffer.allocate(16)
+        .putLong(id.getMostSignificantBits())
+        .putLong(id.getLeastSignificantBits())
+        .array();
+  }
+
+  static UUID version7() {
+    UUID random = UUID.randomUUID();
+    long high =
+        System.currentTimeMillis() << 16 | 0x7000L | random.getMostSignificantBits() & 0xfffL;
+    return new UUID(high, random.getLeastSignificantBits());
+  }
+
   private static UUID version5(UUID namespace, String name) {
     MessageDigest sha1;
     try {
@@ -58,11 +72,7 @@ final class Ids {
     } catch (NoSuchAlgorithmException e) {
       throw new IllegalStateException("this JVM has no SHA-1", e);
     }
-    sha1.update(
-        ByteBuffer.allocate(16)
-            .putLong(namespace.getMostSignificantBits())
-            .putLong(namespace.getLeastSignificantBits())
-            .array());
+    sha1.update(bytes(namespace));
     ByteBuffer hash = ByteBuffer.wrap(sha1.digest(name.getBytes(StandardCharsets.UTF_8)));
     long high = (hash.getLong() & ~0xf000L) | 0x5000L;
     long low = (hash.getLong() & (-1L >>> 2)) | Long.MIN_VALUE;

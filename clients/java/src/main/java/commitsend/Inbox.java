@@ -38,7 +38,7 @@ public final class Inbox {
     this.schema = schema;
   }
 
-  /** Returns a copy that uses another schema. */
+  /** Returns a copy that uses another schema. The schema does not apply to MySQL. */
   public Inbox withSchema(String name) {
     return new Inbox(consumer, transactions, new Schema(name));
   }
@@ -74,6 +74,9 @@ public final class Inbox {
           "cannot accept a message outside a transaction: the connection is in auto-commit mode."
               + " Hint: call setAutoCommit(false) on it, or use Inbox.handle");
     }
+    if (MySql.is(tx)) {
+      return MySql.call(tx, "accept", consumer, messageId) == 1;
+    }
     return schema.call(
         tx, "accept(?::text, ?::uuid)", row -> row.getBoolean(1), consumer, messageId);
   }
@@ -98,8 +101,12 @@ public final class Inbox {
   /** Runs user code, and fails unless the transaction can still commit afterwards. */
   static <E extends Exception> void runGuarded(Connection tx, TransactionalWork<E> work)
       throws SQLException, E {
-    work.run(guard(tx));
-    ping(tx);
+    if (MySql.is(tx)) {
+      MySql.<E>inSameTransaction(tx, same -> work.run(guard(same)));
+    } else {
+      work.run(guard(tx));
+      ping(tx);
+    }
   }
 
   /** The driver reports success for the COMMIT of an aborted transaction, so this runs first. */

@@ -2,6 +2,7 @@ package commitsend;
 
 import java.io.StringWriter;
 import java.util.Map;
+import java.util.function.Consumer;
 import tools.jackson.core.JsonGenerator;
 import tools.jackson.core.JsonParser;
 import tools.jackson.core.ObjectReadContext;
@@ -33,11 +34,18 @@ final class Json {
   }
 
   static String object(Map<String, String> members) {
+    return write(
+        generator -> {
+          generator.writeStartObject();
+          members.forEach(generator::writeStringProperty);
+          generator.writeEndObject();
+        });
+  }
+
+  static String write(Consumer<JsonGenerator> content) {
     var out = new StringWriter();
     try (JsonGenerator generator = FACTORY.createGenerator(ObjectWriteContext.empty(), out)) {
-      generator.writeStartObject();
-      members.forEach(generator::writeStringProperty);
-      generator.writeEndObject();
+      content.accept(generator);
     }
     return out.toString();
   }

@@ -1,7 +1,10 @@
 package commitsend;
 
+import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.time.Instant;
+import java.util.Arrays;
 import java.util.Objects;
 import java.util.concurrent.Executors;
 import java.util.concurrent.ScheduledExecutorService;
@@ -46,7 +49,15 @@ final class Maintenance {
     };
     String call = "report_consumer(?::text, ?::text::timestamptz, ?::bigint, ?::text)";
     try {
-      inbox.transactions.run(tx -> inbox.schema.call(tx, call, row -> null, values));
+      inbox.transactions.run(
+          tx -> {
+            if (MySql.is(tx)) {
+              // The two rates are null.
+              MySql.call(tx, "report_consumer", Arrays.copyOf(values, values.length + 2));
+            } else {
+              inbox.schema.call(tx, call, row -> null, values);
+            }
+          });
     } catch (SQLException | RuntimeException e) {
       warn("cannot report progress", e);
     }
@@ -54,16 +65,25 @@ final class Maintenance {
 
   /** Deletes one batch, so that progress reports run between batches. */
   private void prune() {
-    Object[] values = {inbox.consumer, settings.retention().toString(), PRUNE_BATCH};
-    String call = "prune_inbox(?::text, ?::text::interval, ?::integer)";
     var deleted = new AtomicLong();
     try {
-      inbox.transactions.run(
-          tx -> deleted.set(inbox.schema.call(tx, call, row -> row.getLong(1), values)));
+      inbox.transactions.run(tx -> deleted.set(pruneBatch(tx)));
     } catch (SQLException | RuntimeException e) {
       warn("cannot prune the inbox", e);
     }
     timer.schedule(this::prune, deleted.get() < PRUNE_BATCH ? 10 : 0, TimeUnit.MINUTES);
+  }
+
+  private long pruneBatch(Connection tx) throws SQLException {
+    Duration age = settings.retention();
+    if (MySql.is(tx)) {
+      // The procedure runs its own transaction, so it must be the first statement.
+      double seconds = age.getSeconds() + age.getNano() / 1e9;
+      return MySql.call(tx, "prune_inbox", inbox.consumer, seconds, PRUNE_BATCH);
+    }
+    String call = "prune_inbox(?::text, ?::text::interval, ?::integer)";
+    return inbox.schema.call(
+        tx, call, row -> row.getLong(1), inbox.consumer, age.toString(), PRUNE_BATCH);
   }
 
   private void warn(String problem, Exception cause) {

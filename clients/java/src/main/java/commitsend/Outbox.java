@@ -4,6 +4,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.util.LinkedHashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
 
@@ -41,7 +42,7 @@ public final class Outbox {
     this.autoCommitAllowed = autoCommitAllowed;
   }
 
-  /** Returns a copy that uses another schema. */
+  /** Returns a copy that uses another schema. The schema does not apply to MySQL. */
   public Outbox withSchema(String name) {
     return new Outbox(new Schema(name), serializer, autoCommitAllowed);
   }
@@ -69,6 +70,9 @@ public final class Outbox {
    */
   public UUID enqueue(Connection tx, Message message) throws SQLException {
     requireTransaction(tx);
+    if (MySql.is(tx)) {
+      return enqueueOnMySql(tx, List.of(message)).get(0);
+    }
     return schema.call(tx, ENQUEUE, row -> row.getObject(1, UUID.class), values(message));
   }
 
@@ -77,6 +81,9 @@ public final class Outbox {
     requireTransaction(tx);
     if (messages.isEmpty()) {
       return List.of();
+    }
+    if (MySql.is(tx)) {
+      return enqueueOnMySql(tx, messages);
     }
     List<Object[]> rows = messages.stream().map(this::values).toList();
     Object[] arrays = new Object[rows.get(0).length];
@@ -100,19 +107,28 @@ public final class Outbox {
     }
   }
 
-  /** Returns the statement's parameters: bytes for the payload, and text for all others. */
-  private Object[] values(Message message) {
+  private List<UUID> enqueueOnMySql(Connection tx, List<Message> messages) throws SQLException {
+    var batch = messages.stream().map(m -> new MySqlEnqueue.Encoded(m, payload(m), headers(m)));
+    return MySqlEnqueue.enqueue(tx, batch.toList());
+  }
+
+  private static Map<String, String> headers(Message message) {
     if (message.key == null && "true".equals(message.headers.get(Message.TOMBSTONE))) {
       throw new IllegalArgumentException("a tombstone needs a key. Hint: call Message.key");
     }
     var headers = new LinkedHashMap<>(message.headers);
     Tracing.inject(headers);
+    return headers;
+  }
+
+  /** Returns the statement's parameters: bytes for the payload, and text for all others. */
+  private Object[] values(Message message) {
     return new Object[] {
       message.topic,
       payload(message),
       message.contentType,
       message.key,
-      Json.object(headers),
+      Json.object(headers(message)),
       Objects.toString(message.deliverAfter, null),
       Objects.toString(message.delay, null),
       Objects.toString(message.expiresAt, null),

@@ -19,6 +19,14 @@ public final class OutboxRecorder {
       from {schema}.message where seq > ?::bigint order by seq\
       """;
 
+  private static final String MYSQL_MESSAGES =
+      """
+      select hex(id) as id, topic, message_key, payload, content_type, headers,
+        concat(replace(deliver_after, ' ', 'T'), 'Z') as deliver_after,
+        concat(replace(expires_at, ' ', 'T'), 'Z') as expires_at
+      from outbox_message where n > ? order by n\
+      """;
+
   private final Outbox outbox;
   private final Connection connection;
   private final long mark;
@@ -32,19 +40,25 @@ public final class OutboxRecorder {
   /** Starts recording. The recorder reads through {@code connection} and does not close it. */
   public static OutboxRecorder start(Outbox outbox, Connection connection) throws SQLException {
     String sql = "select seq from {schema}.message order by seq desc limit 1";
-    long mark = outbox.schema.query(connection, sql, ROLE, row -> row.next() ? row.getLong(1) : 0L);
+    Schema.Reader<Long> last = row -> row.next() ? row.getLong(1) : 0L;
+    long mark =
+        MySql.is(connection)
+            ? MySql.query(connection, "select max(n) from outbox_message", ROLE, last)
+            : outbox.schema.query(connection, sql, ROLE, last);
     return new OutboxRecorder(outbox, connection, mark);
   }
 
   /** Returns the new messages in order: committed ones, and those of the connection's own work. */
   public List<EnqueuedMessage> messages() throws SQLException {
-    return outbox.schema.query(connection, MESSAGES, ROLE, this::read, mark);
+    return MySql.is(connection)
+        ? MySql.query(connection, MYSQL_MESSAGES, ROLE, this::read, mark)
+        : outbox.schema.query(connection, MESSAGES, ROLE, this::read, mark);
   }
 
   private List<EnqueuedMessage> read(ResultSet rows) throws SQLException {
     var messages = new ArrayList<EnqueuedMessage>();
     while (rows.next()) {
-      messages.add(new EnqueuedMessage(rows, outbox.serializer));
+      messages.add(new EnqueuedMessage(rows, MySql.is(connection), outbox.serializer));
     }
     return List.copyOf(messages);
   }

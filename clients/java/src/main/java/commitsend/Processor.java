@@ -95,7 +95,8 @@ final class Processor {
 
   private static boolean isSetupError(Exception error) {
     return error instanceof NoTransactionException
-        || Errors.sqlStates(error).anyMatch(Schema::isSetupError);
+        || Errors.sqlStates(error).anyMatch(Schema::isSetupError)
+        || MySql.isSetupError(error);
   }
 
   /** An outage after the handler started. Its SQLSTATE says nothing about the outbox schema. */
@@ -128,7 +129,7 @@ final class Processor {
       outage = false;
       Runnable leaveTrace = Tracing.enter(message.headers());
       try {
-        inbox.transactions.<Exception>run(this::acceptAndHandle);
+        inbox.transactions.<Exception>run(this::transact);
       } catch (Throwable e) {
         if (!started) {
           throw e;
@@ -139,6 +140,18 @@ final class Processor {
         error = e;
       } finally {
         leaveTrace.run();
+      }
+    }
+
+    private void transact(Connection tx) throws Exception {
+      try {
+        acceptAndHandle(tx);
+      } catch (Exception e) {
+        // After a failover, a pooled connection to the old primary stays read-only.
+        if (MySql.isReadOnly(e) && !tx.isClosed() && MySql.is(tx)) {
+          tx.abort(Runnable::run);
+        }
+        throw e;
       }
     }
 
@@ -170,7 +183,8 @@ final class Processor {
   private static boolean isOutage(Connection tx, Throwable error) {
     try {
       Inbox.ping(tx);
-      return false;
+      // MySQL's errors leave the connection usable, so there the error decides.
+      return MySql.is(tx) && MySql.isOutage(error);
     } catch (SQLException e) {
       if (Errors.hasOutageState(error)) {
         return true;
