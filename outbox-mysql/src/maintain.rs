@@ -33,7 +33,7 @@ pub(crate) async fn round(
     let mut db = store.db(CONTEXT).await?;
     recovery::ensure(&mut db, None).await?;
     sweep::sweep(&mut db).await?;
-    prune_strict_keys(&mut db, deadline).await?;
+    prune_strict_keys(&mut db, Instant::now() + RETENTION_ROUND / 4).await?;
     let gone = sql!(
         "select instance from outbox_relay where beat_at < utc_timestamp(6) - interval 7 day \
             and instance not in (select owner from outbox_lease where owner is not null)"
@@ -129,18 +129,17 @@ async fn prune_strict_keys(db: &mut Db, deadline: Instant) -> Result<(), StoreEr
         let old: Vec<(uuid::Uuid, DateTime<Utc>)> = db.all(old).await?;
         let Some((_, last)) = old.last() else { break };
         after = *last;
-        // One packet, so that a relay that freezes holds no lock that a writer needs.
+        // A transaction for each key, so that its writer waits for one commit at most.
         let deletes = old.iter().map(|(hash, _)| {
             sql!(
-                "select count(*) into @free from outbox_strict_key \
+                "start transaction; \
+                 select count(*) into @free from outbox_strict_key \
                   where hash = {hash} for update skip locked; \
-                 delete from outbox_strict_key where hash = if(@free, {hash}, null)",
+                 delete from outbox_strict_key where hash = if(@free, {hash}, null); commit",
                 hash
             )
         });
-        let deletes = Sql::join(deletes, "; ", "");
-        db.run(sql!("start transaction; {deletes}; commit", deletes))
-            .await?;
+        db.run(Sql::join(deletes, "; ", "")).await?;
     }
     Ok(())
 }
