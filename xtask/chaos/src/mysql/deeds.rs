@@ -67,6 +67,12 @@ impl Services {
         Ok(())
     }
 
+    /// Commits one small transaction.
+    pub async fn send_one(&self, seed: &mut Seed) -> Result<()> {
+        let writer = self.connect("shop").await?;
+        self.act(Deed::Send, writer, seed).await.map(drop)
+    }
+
     /// Leaves an XA transaction prepared until [`Self::release`].
     pub async fn leave_prepared(&self, seed: &mut Seed) -> Result<()> {
         let writer = self.connect("shop").await?;

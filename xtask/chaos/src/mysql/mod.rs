@@ -65,6 +65,9 @@ pub async fn run(
     let services = Arc::new(Services::new(servers.clone(), options.direct_percent));
     let mut judge = Judge::new(&rig, services.ledger.clone(), options.patience());
     let (mut seed, mut findings) = (Seed::new(seed), Vec::new());
+    // A relay must have opened the store before the failover, or that would be its first start.
+    services.send_one(&mut seed).await?;
+    findings.extend(judge.expect_delivery("before any fault").await?);
     let end = Instant::now() + Duration::from_secs(options.seconds);
     let length = ROUND.min(Duration::from_secs(options.seconds) / ROUNDS_MIN);
     for number in 1.. {
