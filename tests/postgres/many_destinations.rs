@@ -4,6 +4,7 @@ use outbox_core::{Admin, PageLimit, Store};
 use outbox_postgres::{Outbox, PostgresOptions, PostgresStore};
 use outbox_tests::conformance::stage::{destination, keyed, lead, messages, through};
 use outbox_tests::postgres::{Meter, Server, ServerOptions, TestDb};
+use sqlx::AssertSqlSafe;
 
 use crate::stage::Stage;
 
@@ -13,16 +14,35 @@ async fn declare(store: &PostgresStore, count: usize) {
     store.declare(&destinations).await.expect("declare");
 }
 
-/// Every settle, and every session that opens, reads its destination's progress.
+/// A settle, a session that opens and a new destination each read one destination's progress.
 #[tokio::test]
 async fn progress_of_one_destination_is_read_without_that_of_the_others() {
+    const SCANS: &str = "select sum(pg_stat_get_xact_numscans(oid))::bigint from pg_class
+                          where relname like 'progress\\_0%'";
+    const SETTLE: &str = "select outbox.settle(destination, epoch, route_version, 'x', 0, 0, null,
+            '{}', 0, '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}', '{}',
+            '{}', '{}', '{}', '{}', '{}', owner, null, null)
+          from outbox.lease where destination = $1";
+    const BEGIN: &str = "select outbox.begin_progress($1, 'x', 0)";
+    let open = include_str!("../../outbox-postgres/src/sql/open_lease.sql");
+    let open = open.replace("{schema}", "outbox");
     let stage = Stage::new().await;
     declare(&stage.store, 30).await;
-    let explain = "explain (analyze) select cursor from outbox.progress where destination = 'd7'";
-    let plan = sqlx::query_scalar(explain).fetch_all(stage.pool()).await;
-    let plan: Vec<String> = plan.expect("explain");
-    let scan = plan.iter().find(|line| line.contains(" on progress_0 "));
-    assert!(scan.expect("a scan").ends_with("loops=1)"), "{plan:#?}");
+    let _session = lead(&stage.store, "d7", "first").await;
+    stage
+        .run("delete from outbox.progress_0 where destination = 'd8'")
+        .await;
+    for (sql, name) in [(SETTLE, "d7"), (&open, "d7"), (BEGIN, "d8")] {
+        let mut tx = stage.pool().begin().await.expect("begin");
+        let before = sqlx::query_scalar(SCANS).fetch_one(&mut *tx).await;
+        let before: i64 = before.expect("scans");
+        let statement = sqlx::query(AssertSqlSafe(sql.to_owned())).bind(name);
+        statement.fetch_one(&mut *tx).await.expect(sql);
+        let after = sqlx::query_scalar(SCANS).fetch_one(&mut *tx).await;
+        let after: i64 = after.expect("scans");
+        assert_eq!(after - before, 1, "{sql}");
+        tx.rollback().await.expect("rollback");
+    }
 }
 
 #[tokio::test]

@@ -42,11 +42,9 @@ create table {schema}.rotation (
 );
 insert into {schema}.rotation default values;
 
--- The newest progress of each destination. The name is d's, because a condition on p's column is
--- checked only after the progress of every destination has been read.
+-- The newest progress of each destination.
 create view {schema}.progress as
-    select d.name as destination, p.id, p.incarnation, p.epoch, p.cursor, p.high_water, p.settled_at,
-           p.snapshot, p.gaps, p.gaps_since, p.look, p.look_through
+    select p.*
       from {schema}.destination d
      cross join lateral (
            select * from (

@@ -103,7 +103,14 @@ begin
     then
         return null;
     end if;
-    select (select p.cursor from {schema}.progress p where p.destination = settle.destination),
+    -- The view progress would read the rows of every destination.
+    select (select p.cursor from (
+                (select a.id, a.cursor from {schema}.progress_0 a
+                  where a.destination = settle.destination order by a.id desc limit 1)
+                union all
+                (select b.id, b.cursor from {schema}.progress_1 b
+                  where b.destination = settle.destination order by b.id desc limit 1)) p
+             order by p.id desc limit 1),
            case when s.is_called then s.last_value else 0 end, r.active
       into settled, last_seq, active
       from {schema}.message_seq s, {schema}.rotation r;

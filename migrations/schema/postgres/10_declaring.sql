@@ -219,7 +219,9 @@ begin
     -- Nobody else gives the destination a cursor, or another name, meanwhile.
     perform {schema}.declare_begin();
     perform {schema}.note_decision('declare', begin_progress.destination, 0);
-    if exists (select from {schema}.progress p where p.destination = begin_progress.destination) then
+    if exists (select from {schema}.progress_0 a where a.destination = begin_progress.destination)
+       or exists (select from {schema}.progress_1 b where b.destination = begin_progress.destination)
+    then
         raise exception using errcode = '22023',
             message = format('destination %s has a cursor, and only its relay moves it', begin_progress.destination);
     elsif begin_progress.cursor not between 0 and last_seq then

@@ -1,6 +1,7 @@
 -- Caller: Session::open, first of all. Locks: none. Index: primary keys.
 -- control_version is read before what it stands for, so that a later change is noticed.
 -- counted: up to here messages that no route covers were counted, by whichever destination.
+-- The view progress is not used, because it would read the rows of every destination.
 select l.owner, l.epoch, l.route_version, d.control_version, d.config, d.paused, d.publisher,
        (select coalesce(max(last), 0) from {schema}.unrouted) as counted,
        (select case when is_called then last_value else 0 end from {schema}.message_seq) as last_seq,
@@ -11,5 +12,9 @@ select l.owner, l.epoch, l.route_version, d.control_version, d.config, d.paused,
            and w.next_attempt is not null) as waiting
   from {schema}.destination d
   left join {schema}.lease l on l.destination = d.name
-  left join {schema}.progress p on p.destination = d.name
+  left join (select * from (
+                 (select * from {schema}.progress_0 a where a.destination = $1 order by a.id desc limit 1)
+                 union all
+                 (select * from {schema}.progress_1 b where b.destination = $1 order by b.id desc limit 1)
+             ) both_tables order by id desc limit 1) p on true
  where d.name = $1
