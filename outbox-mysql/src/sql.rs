@@ -173,8 +173,6 @@ impl<T: Literal + ?Sized> Literal for &T {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-
     #[test]
     fn text_cannot_leave_its_literal() {
         let (plain, hostile) = ("orders.placed", "'\\\0ü");
