@@ -27,7 +27,7 @@ pub use mysql::roles_script as mysql_roles_script;
 pub enum StoreUrl {
     /// `postgres://…`, or any other form in `docs/guides/postgres.md`
     Postgres(String),
-    /// `mysql://…` or `mariadb://…`
+    /// `mysql://…`, or any other form in `docs/guides/mysql.md`
     MySql(String),
     /// `sqlite:path` or `sqlite://path`
     Sqlite(PathBuf),
@@ -41,7 +41,7 @@ impl StoreUrl {
     pub fn parse(url: &str) -> Result<Self, String> {
         let known =
             "expected postgres://user@host/database, mysql://user@host/database or sqlite:path";
-        if url.starts_with("mysql://") || url.starts_with("mariadb://") {
+        if mysql::is_url(url) {
             mysql::check_url(url).map_err(|problem| format!("store.url: {problem}"))?;
             return Ok(Self::MySql(url.to_owned()));
         }

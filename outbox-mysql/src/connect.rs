@@ -1,5 +1,6 @@
 //! Opens connections: the URL, rotated passwords, and the session's settings.
 
+mod dialect;
 mod tls;
 mod tunnel;
 mod url;
@@ -16,8 +17,9 @@ use sqlx::{ConnectOptions, MySqlConnection};
 use tokio::sync::Mutex;
 
 use crate::error::{ACCESS_DENIED, failed, number, outage, refused};
+pub use dialect::{is_url, standard_url};
 use url::Address;
-pub use url::{check_url, is_url};
+pub use url::check_url;
 
 /// How long a provider's password is reused, unless the server rejects it.
 const PASSWORD_REUSE: Duration = Duration::from_secs(60);

@@ -53,7 +53,7 @@ mod report;
 mod inbox;
 mod inbox_admin;
 
-pub use connect::{ConnectionSettings, Login, PasswordProvider, check_url, is_url};
+pub use connect::{ConnectionSettings, Login, PasswordProvider, check_url, is_url, standard_url};
 pub use enqueue::Outbox;
 pub use inbox::MySqlInbox;
 pub use roles::Role;

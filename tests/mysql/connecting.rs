@@ -11,6 +11,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, 
 on_each_server! {
     tls_options_mean_what_they_do_for_the_mysql_client,
     url_file_is_read_again_and_connections_are_bounded,
+    urls_of_other_frameworks_log_in,
 }
 
 #[test]
@@ -24,6 +25,10 @@ fn invalid_url_is_rejected_without_its_password() {
             "mysql://app:hush@db/shop?ssl-cipher=x",
             "unknown URL option",
         ),
+        ("jdbc:mysql://app:a?hush@db/shop", "percent-encode"),
+        ("jdbc:mysql://app:12/a?hush@db/shop", "percent-encode"),
+        ("jdbc:mysql://db/shop?user=app&password=a&hush", "%26"),
+        ("jdbc:mysql://db/shop?useSSL=true", "ssl-mode"),
         ("mysql://app:hush@db/shop?ssl-mode=on", "VERIFY_IDENTITY"),
         ("mysql://app:hush@db/shop?ssl-mode=VERIFY_CA", "ssl-ca"),
     ] {
@@ -34,6 +39,32 @@ fn invalid_url_is_rejected_without_its_password() {
         );
     }
     check_url("mariadb://app:s@cret@[::1]/shop?sslMode=required&parseTime=true").expect("valid");
+}
+
+async fn urls_of_other_frameworks_log_in(flavor: Flavor) {
+    let db = TestDb::new(flavor).await;
+    let name = db.name();
+    db.run(&format!(
+        "create user {name}@'%' identified by 'p@/&s'; grant select on {name}.* to {name}@'%'"
+    ))
+    .await;
+    let own = db.url();
+    let (_, place) = own.rsplit_once('@').expect("a login");
+    let place = place.split('?').next().expect("a host");
+    let login = format!("{name}:p%40%2F%26s");
+    for url in [
+        format!("mysql+pymysql://{login}@{place}?charset=utf8mb4"),
+        format!(" MYSQL2://{login}@{place}\n"),
+        format!("jdbc:mariadb://{login}@{place}"),
+        format!(
+            "jdbc:mysql://{place}?user={name}&password=p@/%26s&useSSL=false&connectTimeout=30000"
+        ),
+    ] {
+        MySqlStore::connect(&url).await.expect(&url);
+    }
+    let wrong = format!("jdbc:mysql://{place}?user={name}&password=other");
+    let error = MySqlStore::connect(&wrong).await.expect_err("denied");
+    assert!(error.to_string().contains("denied"), "{error}");
 }
 
 /// Writes an authority as `<name>.pem`, and what it signs as `<name>-cert.pem` and `<name>-key.pem`.

@@ -63,7 +63,8 @@ pub struct MySqlShop {
 impl MySqlShop {
     /// Returns a shop on the server of `store`. Its database has a new name in each run.
     pub async fn open(store: &StoreSettings, names: Names) -> Result<Self, Problem> {
-        let given = store.url.expose();
+        let given = outbox_mysql::standard_url(store.url.expose()).unwrap_or_default();
+        let given = given.as_str();
         let (base, query) = given.split_once('?').unwrap_or((given, ""));
         let mut options = query.split('&').filter_map(|pair| pair.split('=').next());
         if let Some(other) = options.find(|o| !o.is_empty() && !POOL_OPTIONS.contains(o)) {

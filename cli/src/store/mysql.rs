@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Severity, StoreError};
+pub(super) use outbox_mysql::is_url;
 use outbox_mysql::{ConnectionSettings, Login, MySqlStore, PasswordProvider, Role};
 use outbox_postgres_connect as postgres;
 

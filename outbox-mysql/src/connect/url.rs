@@ -7,6 +7,7 @@ use percent_encoding::percent_decode_str;
 use sqlx::mysql::MySqlConnectOptions;
 
 use super::Login;
+use super::dialect::standard_url;
 use super::tls::Tls;
 use crate::error::refused;
 use crate::limits::CONNECT_TIMEOUT;
@@ -17,25 +18,25 @@ const OPTIONS: &str = "the options are ssl-mode, ssl-ca, ssl-capath, ssl-cert, s
      ssl-verify-server-cert, tls-version, socket, connect-timeout and enable-cleartext-plugin";
 
 /// Other clients' options that the store does not need. One URL can then serve both.
-const IGNORED: [&str; 12] = [
+const IGNORED: [&str; 17] = [
     "allowpublickeyretrieval",
+    "autoreconnect",
+    "characterencoding",
     "charset",
     "collation",
     "connectionlimit",
+    "connectiontimezone",
     "getserverpublickey",
     "loc",
     "multistatements",
     "parsetime",
     "pooltimeout",
+    "rewritebatchedstatements",
     "servertimezone",
     "statementcachecapacity",
     "timezone",
+    "useunicode",
 ];
-
-/// Returns whether `text` has the scheme `mysql` or `mariadb`.
-pub fn is_url(text: &str) -> bool {
-    text.starts_with("mysql://") || text.starts_with("mariadb://")
-}
 
 /// Validates a URL without connecting.
 ///
@@ -56,9 +57,11 @@ pub(super) struct Address {
 
 impl Address {
     pub fn parse(url: &str) -> Result<Self, StoreError> {
-        let Some((_, rest)) = url.split_once("://").filter(|_| is_url(url)) else {
+        let has_password_option = url.contains("password=");
+        let Some(url) = &standard_url(url) else {
             return Err(refused("the URL has another scheme than mysql", FORM));
         };
+        let rest = url.trim_start_matches("mysql://");
         let (authority, tail) = rest.split_at(rest.find(['/', '?', '#']).unwrap_or(rest.len()));
         // Otherwise a part of the password would be read, and shown, as a host or a database.
         if tail.contains(['@', '#']) {
@@ -87,14 +90,18 @@ impl Address {
         };
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, "true"));
-            address.set(name, &decoded(value))?;
+            if !address.set(name, &decoded(value))? {
+                // An ignored option could be one that was meant to secure the connection.
+                return Err(unknown_option(name, has_password_option));
+            }
         }
         address.tls.validate()?;
         Ok(address)
     }
 
     /// Names match regardless of case, `-` and `_`: `ssl-mode`, `ssl_mode` and `sslMode` are one.
-    fn set(&mut self, name: &str, value: &str) -> Result<(), StoreError> {
+    /// Returns whether the name is known.
+    fn set(&mut self, name: &str, value: &str) -> Result<bool, StoreError> {
         let invalid = |expected| refused(format!("invalid value {value:?} for {name}"), expected);
         let flag = || match value.to_ascii_lowercase().as_str() {
             "1" | "true" | "on" => Ok(true),
@@ -120,10 +127,9 @@ impl Address {
                 self.connect_timeout = Duration::from_secs(seconds);
             }
             other if IGNORED.contains(&other) => {}
-            // An ignored option could be one that was meant to secure the connection.
-            _ => return Err(refused(format!("unknown URL option {name:?}"), OPTIONS)),
+            _ => return Ok(false),
         }
-        Ok(())
+        Ok(true)
     }
 
     pub fn host(&self) -> &str {
@@ -155,6 +161,15 @@ impl Address {
         let machine = rustix::system::uname();
         format!("{place} on {}", machine.nodename().to_string_lossy())
     }
+}
+
+fn unknown_option(name: &str, has_password_option: bool) -> StoreError {
+    if has_password_option && name != "password" {
+        // The name may be the rest of a password with an `&` in it.
+        let hint = format!("write & in a password as %26; {OPTIONS}");
+        return refused("unknown URL option", hint);
+    }
+    refused(format!("unknown URL option {name:?}"), OPTIONS)
 }
 
 fn decoded(text: &str) -> String {

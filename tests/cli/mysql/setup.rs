@@ -21,6 +21,12 @@ fn invalid_settings_are_rejected_without_showing_the_password() {
     };
     let valid = check(&[], &format!("{url}?ssl-mode=REQUIRED"));
     assert!(valid.ended_with(0).stdout.contains("ssl-mode=REQUIRED"));
+    for form in [
+        "mysql+pymysql://app:hunter2@127.0.0.1:1/shop",
+        "jdbc:mysql://127.0.0.1:1/shop?user=app&password=hunter2",
+    ] {
+        check(&[], form).ended_with(0);
+    }
     for (url, cause) in [
         ("mariadb://app:hunter2@127.0.0.1:1", "names no database"),
         ("mysql://app:1/hunter2@127.0.0.1:1/shop", "percent-encode"),
