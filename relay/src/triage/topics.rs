@@ -231,7 +231,6 @@ impl Topic {
         }
         self.page_failed = Some(now);
         self.page_failures += usize::from(!still_works);
-        self.page_held = self.page_held.saturating_sub(HELD_PER_PROBE);
     }
 
     /// Judges the messages at `indexes`, which are this topic's.
@@ -274,6 +273,10 @@ impl Topic {
                 Some(_) => self.suspect_failed = Some(now),
                 None => {
                     self.new_message_failed(lane, still_works, now);
+                    // Failures that open the breaker are free, or the next page would get no probe.
+                    if were_probes && lane == Lane::Pages {
+                        self.page_held = self.page_held.saturating_sub(HELD_PER_PROBE);
+                    }
                     if still_works && trailing == [*n] {
                         deferred = Some(*n);
                     }

@@ -144,6 +144,34 @@ async fn healthy_messages_within_the_end_of_a_failing_transaction_are_not_held()
     relay.stop().await;
 }
 
+/// A probe passes, the breaker closes, and the rest of that page opens it again.
+#[tokio::test(start_paused = true)]
+async fn healthy_messages_after_a_page_that_reopens_the_breaker_are_not_held() {
+    let bed = Bed::new(ScriptedBroker::plain());
+    bed.broker.script(accepts_only_healthy);
+    let relay = bed.start("a");
+    let mut keys = (0..).map(|n| format!("bad-{n}"));
+    let mut enqueue_bad = |count| {
+        let seqs = keys.by_ref().take(count).map(|key| bed.enqueue(&key));
+        seqs.max().unwrap()
+    };
+    let until_read = async |seq| {
+        let cursor = || bed.store.tables().destinations["d"].cursor;
+        bed.until("the cursor passes", || cursor() == seq).await;
+    };
+    until_read(enqueue_bad(5_000)).await;
+    enqueue_bad(60);
+    let mut healthy = vec![bed.enqueue("healthy")];
+    until_read(enqueue_bad(2)).await;
+    assert_eq!(bed.broker.seqs(), healthy);
+    healthy.extend((0..50).map(|n| bed.enqueue(&format!("healthy-{n}"))));
+    until_read(healthy[50]).await;
+    let mut sent = bed.broker.seqs();
+    sent.sort_unstable();
+    assert_eq!(sent, healthy);
+    relay.stop().await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn failing_retries_hold_no_other_retry_while_new_messages_pass() {
     let bed = Bed::new(ScriptedBroker::plain());
