@@ -19,7 +19,7 @@ const WORDS_MAX: usize = 200;
 const SECRET_BYTES_MIN: usize = 8;
 /// How long a connection is kept for the next request. Many servers close theirs after five seconds, and a
 /// request that meets the end of its connection looks like an outage.
-const IDLE_MAX: Duration = Duration::from_secs(4);
+pub const IDLE_MAX: Duration = Duration::from_secs(4);
 /// Redirects of one request.
 const REDIRECTS_MAX: usize = 3;
 

@@ -1,9 +1,15 @@
 //! Bounds the connections of all webhook destinations of a process together.
 //!
-//! Each concurrent request needs a connection, with a file descriptor and about 25 KiB. No call
+//! Each concurrent request needs a connection, with a file descriptor and about 25 KiB. It stays
+//! open for [`IDLE_MAX`] after the call, so recent calls count as well as those in progress. No call
 //! waits for another one here, so a slow receiver cannot stop the others.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use tokio::time::Instant;
+
+use crate::client::IDLE_MAX;
 
 /// Up to this many calls at a time get their full concurrency. More divide theirs.
 const FULL_CALLS: usize = 64;
@@ -11,36 +17,92 @@ const FULL_CALLS: usize = 64;
 /// The concurrency that a call keeps however many others there are.
 const CONCURRENCY_MIN: usize = 2;
 
-static CALLS: AtomicUsize = AtomicUsize::new(0);
+static PROCESS: Crowd = Crowd::new();
+
+/// The calls of all destinations.
+struct Crowd {
+    members: AtomicU64,
+    calls: AtomicUsize,
+    /// The widest recent call of each destination, if it exceeded [`CONCURRENCY_MIN`].
+    recent: Mutex<Vec<Recent>>,
+}
+
+struct Recent {
+    member: u64,
+    /// The part of its concurrency that it had messages for, up to 1.
+    part: f64,
+    until: Instant,
+}
+
+impl Crowd {
+    const fn new() -> Self {
+        Self {
+            members: AtomicU64::new(0),
+            calls: AtomicUsize::new(0),
+            recent: Mutex::new(Vec::new()),
+        }
+    }
+
+    fn join(&'static self) -> Member {
+        let id = self.members.fetch_add(1, Ordering::Relaxed);
+        Member { crowd: self, id }
+    }
+
+    /// Records a call of `member`. Returns how many full calls all recent ones add up to.
+    fn record(&self, member: u64, part: f64) -> usize {
+        let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
+        let now = Instant::now();
+        recent.retain(|call| call.until > now && (call.member != member || call.part > part));
+        if recent.iter().all(|call| call.member != member) {
+            let until = now + IDLE_MAX;
+            recent.push(Recent {
+                member,
+                part,
+                until,
+            });
+        }
+        recent.iter().map(|call| call.part).sum::<f64>() as usize
+    }
+}
+
+/// One destination.
+pub struct Member {
+    crowd: &'static Crowd,
+    id: u64,
+}
+
+impl Member {
+    /// Adds a destination to those of this process.
+    pub fn join() -> Self {
+        PROCESS.join()
+    }
+
+    /// Begins a call that has `messages` to send, and wants `wanted` requests at a time.
+    pub fn begin(&self, messages: usize, wanted: usize) -> Call {
+        let crowd = self.crowd;
+        let calls = crowd.calls.fetch_add(1, Ordering::Relaxed) + 1;
+        let recent = match messages.min(wanted) {
+            ..=CONCURRENCY_MIN => 0,
+            requests => crowd.record(self.id, requests as f64 / wanted as f64),
+        };
+        let concurrency = (wanted * FULL_CALLS / calls.max(recent))
+            .max(CONCURRENCY_MIN)
+            .min(wanted);
+        Call { crowd, concurrency }
+    }
+}
 
 /// A call in progress, until it is dropped.
 pub struct Call {
-    /// The calls in progress when it began, including itself.
-    calls: usize,
-}
-
-impl Call {
-    pub fn begin() -> Self {
-        let calls = CALLS.fetch_add(1, Ordering::Relaxed) + 1;
-        Self { calls }
-    }
-
-    /// Returns this call's part of the `wanted` concurrency.
-    pub fn concurrency(&self, wanted: usize) -> usize {
-        share(wanted, self.calls)
-    }
+    crowd: &'static Crowd,
+    /// Its part of the wanted concurrency.
+    pub concurrency: usize,
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        CALLS.fetch_sub(1, Ordering::Relaxed);
+        self.crowd.calls.fetch_sub(1, Ordering::Relaxed);
     }
-}
-
-fn share(wanted: usize, calls: usize) -> usize {
-    (wanted * FULL_CALLS / calls)
-        .max(CONCURRENCY_MIN)
-        .min(wanted)
 }
 
 #[cfg(test)]
@@ -49,8 +111,30 @@ mod tests {
 
     #[test]
     fn concurrency_shrinks_only_among_many_calls_and_never_grows() {
-        let shares = [1, 64, 128, 1_000].map(|calls| share(16, calls));
+        static CROWD: Crowd = Crowd::new();
+        let calls: Vec<Call> = (0..1_000).map(|_| CROWD.join().begin(1, 16)).collect();
+        let shares = [1, 64, 128, 1_000].map(|n| calls[n - 1].concurrency);
         assert_eq!(shares, [16, 16, 8, 2]);
-        assert_eq!(share(1, 1_000), 1);
+        assert_eq!(CROWD.join().begin(100, 1).concurrency, 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn ended_calls_count_while_their_connections_are_open() {
+        static CROWD: Crowd = Crowd::new();
+        let call = |messages| CROWD.join().begin(messages, 16).concurrency;
+        let shares: Vec<usize> = (0..1_000).map(|_| call(100)).collect();
+        assert_eq!([1, 64, 128, 1_000].map(|n| shares[n - 1]), [16, 16, 8, 2]);
+        tokio::time::advance(IDLE_MAX).await;
+        assert_eq!(call(100), 16);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_busy_destination_keeps_its_concurrency_beside_light_traffic() {
+        static CROWD: Crowd = Crowd::new();
+        for messages in [[2; 1_000].as_slice(), &[4; 200]].concat() {
+            CROWD.join().begin(messages, 16);
+        }
+        let busy = CROWD.join();
+        assert!((0..1_000).all(|_| busy.begin(100, 16).concurrency == 16));
     }
 }

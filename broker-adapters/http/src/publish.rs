@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use crate::classify::{Blame, Refusal, confirm_unprocessable};
 use crate::client::Client;
-use crate::crowd::Call;
+use crate::crowd::Member;
 use crate::options::Options;
 use crate::places::{Places, server};
 use crate::request::request_of;
@@ -27,6 +27,7 @@ pub struct Webhooks {
     options: Options,
     client: Client,
     places: Places,
+    crowd: Member,
     /// Held by the call that uses the second half of `concurrency`.
     second_half: Mutex<()>,
 }
@@ -38,6 +39,7 @@ impl Webhooks {
             client: Client::new(&options)?,
             options,
             places: Places::default(),
+            crowd: Member::join(),
             second_half: Mutex::default(),
         })
     }
@@ -99,10 +101,9 @@ impl Webhooks {
         let servers = servers.len();
         let server_of = |message: &Pending| &targets[&message.topic].0;
         let url_of = |message: &Pending| targets[&message.topic].1.clone();
-        let call = Call::begin();
+        let call = self.crowd.begin(batch.messages.len(), width);
         let mut answer = side_by_side(batch, server_of, async |part| {
-            let width = call.concurrency(width);
-            lanes(&part, width, |message| {
+            lanes(&part, call.concurrency, |message| {
                 self.send(message, url_of(message), servers)
             })
             .await
