@@ -105,6 +105,12 @@ pub trait Admin: Operate + CommitLedger {
         Ok(Vec::new())
     }
 
+    /// Returns the relays whose last [visit](crate::Visitable::visit) is still valid. They serve
+    /// this store without a heartbeat while it is idle.
+    async fn visitors(&self) -> Result<Vec<crate::Visitor>, StoreError> {
+        Ok(Vec::new())
+    }
+
     /// Measures or estimates the disk use of the messages. `None`: this store cannot.
     async fn disk_use(&self) -> Result<Option<crate::DiskUse>, StoreError> {
         Ok(None)

@@ -95,4 +95,16 @@ pub trait AlertSink: Send + Sync {
     /// # Errors
     /// Whatever the sink could not do, for the log.
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
+
+    /// Like [`AlertSink::send`], for an alert about one of several stores. Its text names the store.
+    ///
+    /// # Errors
+    /// As [`AlertSink::send`].
+    async fn send_for_store(
+        &self,
+        _store: &str,
+        alert: &Alert,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        self.send(alert).await
+    }
 }

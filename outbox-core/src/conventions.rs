@@ -17,6 +17,9 @@ pub const KEY_ENCODING_HEADER: &str = "outbox-key-encoding";
 /// Kafka Connect's type of the key, for Kafka's `debezium` format: `string`, `uuid`, `int16`, `int32`
 /// or `int64`, after `optional ` for a nullable column. The default is `string`.
 pub const KEY_TYPE_HEADER: &str = "outbox-key-type";
+/// The name of the message's store. A relay that serves several stores sets it on every message,
+/// and replaces a value that the service has set.
+pub const STORE_HEADER: &str = "outbox-store";
 
 const TRUE: &str = "true";
 const BASE64_NAME: &str = "base64";

@@ -12,6 +12,7 @@
 //! - [`Inspect`]: searches and history, for the dashboard.
 //! - [`store_rules`]: the rules that every store applies, for store implementers.
 //! - [`RelayReport`], [`delivery_findings`]: how relays do, and what waits all the same.
+//! - [`Visitable`]: an idle store, as a relay for many stores sees it.
 //! - [`PreparedStore`]: messages of services whose data is in another database.
 //! - [`Broker`]: where a batch is published, with one [`Outcome`] for each message.
 //! - [`Targets`]: the parts of a broker that fail alone.
@@ -54,6 +55,7 @@ mod store;
 mod target;
 mod topic;
 mod trace;
+mod visit;
 
 pub use admin::*;
 pub use alert::{Alert, AlertKind, AlertSink, AlertState, FiringAlert};
@@ -71,7 +73,7 @@ pub use contract::{
     InboxClaim, InboxCommitError, InboxContract, InboxHeartbeat, InboxTicket, SubscriptionTerms,
 };
 pub use conventions::{
-    KEY_ENCODING_HEADER, KEY_TYPE_HEADER, TOMBSTONE_HEADER, decode_key, encode_key,
+    KEY_ENCODING_HEADER, KEY_TYPE_HEADER, STORE_HEADER, TOMBSTONE_HEADER, decode_key, encode_key,
 };
 pub use delivery::{DeliveryState, Exception, KeyRef, Pending, Seq};
 #[allow(deprecated)]
@@ -97,3 +99,4 @@ pub use store::*;
 pub use target::{Attempt, Response, Targets};
 pub use topic::{InvalidPattern, TopicPattern};
 pub use trace::TraceContext;
+pub use visit::{Visit, Visitable, Visited, Visitor, check_store_name};

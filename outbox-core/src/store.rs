@@ -114,6 +114,10 @@ pub trait Store: Send + Sync {
             cure: "remove the size limit".to_owned(),
         })
     }
+
+    /// Closes the connections of this store and its clones, and returns when they are closed. Later
+    /// calls may fail. The caller bounds it in time.
+    async fn close(&self) {}
 }
 
 /// The instances and leases of a store at one moment.
