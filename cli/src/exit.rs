@@ -36,6 +36,8 @@ pub enum Exit {
     Refused = 7,
     /// No such destination, message, topic, group or log.
     NotFound = 8,
+    /// `outbox relay --once` has ended, and due messages remain undelivered.
+    Backlog = 9,
     /// Ended by SIGINT or SIGTERM before it was done. What was reported is done.
     Interrupted = 130,
 }
@@ -43,7 +45,7 @@ pub enum Exit {
 impl Exit {
     /// All of them, in the order of the table.
     #[cfg(test)]
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Ok,
         Self::Failed,
         Self::Usage,
@@ -53,6 +55,7 @@ impl Exit {
         Self::Schema,
         Self::Refused,
         Self::NotFound,
+        Self::Backlog,
         Self::Interrupted,
     ];
 
@@ -73,6 +76,7 @@ impl Exit {
             Self::Schema => "schema",
             Self::Refused => "refused",
             Self::NotFound => "not_found",
+            Self::Backlog => "backlog",
             Self::Interrupted => "interrupted",
         }
     }

@@ -1,11 +1,12 @@
 //! The command line.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use clap_complete::Shell;
 
-use crate::config::value::Address;
+use crate::config::value::{Address, Span};
 use crate::config::{DestinationFlags, Overrides};
 use crate::input::Charset;
 use crate::time::Moment;
@@ -57,8 +58,8 @@ pub struct Global {
     #[arg(long, global = true, value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// Database URL: postgres://user@host/db, mysql://user@host/db or sqlite:path [variable:
-    /// OUTBOX_STORE_URL]
-    #[arg(long, global = true, value_name = "URL")]
+    /// OUTBOX_STORE_URL], or the name of one of several configured stores
+    #[arg(long, global = true, value_name = "URL|NAME")]
     pub store: Option<String>,
     /// PostgreSQL schema of the outbox tables [variable: OUTBOX_STORE_SCHEMA]
     #[arg(long, global = true, value_name = "NAME")]
@@ -177,6 +178,19 @@ pub struct Relay {
     /// How long delivered messages are kept [default: 7d]
     #[arg(long, value_name = "TIME")]
     pub retention: Option<String>,
+    /// Deliver what is committed and due, run maintenance, and exit; status 9 if a backlog remains
+    #[arg(long)]
+    pub once: bool,
+    /// With --once: stop after this long, such as 50s [default: no limit]
+    #[arg(long, value_name = "DURATION", requires = "once", value_parser = deadline)]
+    pub deadline: Option<Duration>,
+}
+
+fn deadline(text: &str) -> Result<Duration, String> {
+    match text.parse::<Span>()?.0 {
+        Duration::ZERO => Err("expected a time above zero, such as 50s".to_owned()),
+        deadline => Ok(deadline),
+    }
 }
 
 /// `outbox broker`
