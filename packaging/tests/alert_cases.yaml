@@ -44,6 +44,21 @@ healthy:
   outbox_consumer_dead_total{instance="service",consumer="c"}: 7x60
   outbox_consumer_offsets_lost_total{instance="service",consumer="c"}: 7x60
 
+# What differs in the scenarios with `stores: many`. All stores are dormant.
+dormant:
+  outbox_relay_stores{instance="a",state="dormant"}: 500x60
+  outbox_relay_stores{instance="b",state="dormant"}: 500x60
+  outbox_relay_beats_total{instance="a"}: 9x60
+  outbox_relay_beats_total{instance="b"}: 0x60
+  outbox_relay_sent_total{instance="a",destination="d"}: 5x60
+  outbox_relay_oldest_pending_seconds{instance="a",destination="d"}: 0x60
+  outbox_relay_lag_seconds{instance="a",destination="d"}: 0x60
+  outbox_relay_maintenance_total{instance="a",result="ok"}: 7x60
+  outbox_relay_server_outage{instance="a",server="db1"}: 0x60
+  outbox_relay_server_outage{instance="b",server="db1"}: 0x60
+  outbox_relay_store_failing{instance="a",store="t1"}: 0x60
+  outbox_relay_discovery_failing{instance="a"}: 0x60
+
 scenarios:
   every value is just below its threshold:
     series: {}
@@ -312,3 +327,50 @@ scenarios:
     firing:
       OutboxConsumerDeadLetters: { consumer: c, job: billing }
       OutboxConsumerRecordsLost: { consumer: c, job: billing }
+
+  all stores are dormant:
+    stores: many
+    series: {}
+
+  several stores fail, and the only one that is awake loses its heartbeats:
+    stores: many
+    series:
+      outbox_relay_store_failing{instance="a",store="t1"}: 1x60
+      outbox_relay_store_failing{instance="a",store="t2"}: 1x26 stale
+      outbox_relay_store_failing{instance="b",store="t2"}: _x27 1x30
+      outbox_relay_beat_failures_total{instance="a"}: 0+12x60
+    firing:
+      OutboxStoresFailing: {}
+
+  the heartbeats of one store fail, and a check of another:
+    stores: many
+    series:
+      outbox_relay_beat_failures_total{instance="a"}: 0+12x60
+      outbox_relay_check_state{instance="a",check="capture"}: 3x60
+    firing:
+      OutboxCheckFailed: { check: capture }
+
+  a new store is migrated after three minutes:
+    stores: many
+    series:
+      outbox_relay_store_failing{instance="a",store="t1"}: 0x26 1x2 0x30
+
+  one of several servers is down:
+    stores: many
+    series:
+      outbox_relay_server_outage{instance="a",server="db2"}: 1x60
+      outbox_relay_server_outage{instance="b",server="db2"}: 1x60
+      outbox_relay_store_failing{instance="a",store="t2"}: 1x60
+      outbox_relay_store_failing{instance="b",store="t3"}: 1x60
+      outbox_relay_beats_total{instance="a"}: 0+80x60
+      outbox_relay_beat_failures_total{instance="a"}: 0+12x60
+    firing:
+      OutboxServerUnavailable: { server: db2 }
+
+  discovery fails:
+    stores: many
+    series:
+      outbox_relay_discovery_failing{instance="a"}: 1x60
+      outbox_relay_discovery_failing{instance="b"}: 1x60
+    firing:
+      OutboxDiscoveryFailing: {}

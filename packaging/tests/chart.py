@@ -9,12 +9,16 @@ from tools import tool
 
 CHART = PACKAGING / "helm/outbox"
 REQUIRED = {"image": {"repository": "registry.example/outbox"}, "store": {"secretName": "outbox"}}
+# The sections of the manual whose examples replace values of the others.
+ALTERNATIVES = ["Several stores", "On a schedule"]
 
 
-def documented_values():
-    """The YAML examples of the manual, merged."""
-    page = (ROOT / "docs/operations/kubernetes.md").read_text()
-    examples = re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)
+def documented_values(alternative=None):
+    """The YAML examples of the manual, merged, or those of one alternative."""
+    sections = (ROOT / "docs/operations/kubernetes.md").read_text().split("\n## ")
+    titled = dict(section.split("\n", 1) for section in sections)
+    titles = [alternative] if alternative else [t for t in titled if t not in ALTERNATIVES]
+    examples = re.findall(r"```yaml\n(.*?)```", "".join(map(titled.get, titles)), re.DOTALL)
     return {key: value for text in examples for key, value in yaml.safe_load(text).items()}
 
 
@@ -37,6 +41,8 @@ def render(values, release="shop", chart=CHART, kubernetes="1.29.0"):
 
 def pod(item):
     """Returns the pod template of an object, if it has one."""
+    if item["kind"] == "CronJob":
+        return item["spec"]["jobTemplate"]["spec"]["template"]
     return item if item["kind"] == "Pod" else item.get("spec", {}).get("template")
 
 

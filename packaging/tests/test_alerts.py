@@ -16,7 +16,8 @@ JOBS = {"a": "outbox-relay", "b": "outbox-relay", "broker": "outbox-broker", "se
 
 
 def input_series(scenario):
-    for series, values in (CASES["healthy"] | scenario["series"]).items():
+    base = CASES["healthy"] | (CASES["dormant"] if scenario.get("stores") == "many" else {})
+    for series, values in (base | scenario["series"]).items():
         job = JOBS[re.search(r'instance="(\w+)"', series)[1]]
         yield {"series": series.replace("{", f'{{namespace="shop",job="{job}",'), "values": values}
 
@@ -72,4 +73,5 @@ def test_every_alert_fires_in_a_scenario_with_the_labels_that_its_text_uses():
 
 def test_healthy_scenario_has_every_metric_of_the_rules():
     used = set(re.findall(r"\boutbox_\w+", RULES.read_text()))
-    assert used - {series.split("{")[0] for series in CASES["healthy"]} == set()
+    healthy = CASES["healthy"] | CASES["dormant"]
+    assert used - {series.split("{")[0] for series in healthy} == set()

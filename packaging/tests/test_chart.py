@@ -154,6 +154,7 @@ def test_trusted_proxies_that_are_set_elsewhere_are_never_overridden(elsewhere):
         ({"config": "# trusted_proxies = []"}, True),
         ({"config": '[ui]\ntrusted_header = "x-user"\n'}, False),
         ({"envFrom": [{"secretRef": {"name": "settings"}}]}, False),
+        ({"ui": UNTRUSTING["ui"] | {"envFrom": [{"secretRef": {"name": "settings"}}]}}, False),
     ],
 )
 def test_ingress_trusts_private_ranges_unless_a_proxy_may_name_the_user(values, is_trusting):
@@ -171,6 +172,37 @@ def test_migration_uses_only_objects_that_exist_before_the_first_install(minimal
     maps = [volume["configMap"]["name"] for volume in spec["volumes"] if "configMap" in volume]
     assert maps == [copy["metadata"]["name"]]
     assert "serviceAccountName" not in spec
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        'stores.billing = { env = "BILLING" }',
+        '\ufeffstores = { billing = { env = "BILLING" } }',
+        '[relay]\r\n  [ stores ]\r\nbilling = { env = "BILLING" }',
+        '[stores."eu-1"]\nurl = { env = "EU" }',
+        "[[discovery]]",
+    ],
+)
+def test_several_stores_need_no_store_url(config):
+    objects = render({"store": {}, "config": config})
+    for item in filter(pod, objects.values()):
+        assert "OUTBOX_STORE_URL" not in [entry["name"] for entry in container(item)["env"]]
+    assert container(objects["Job/migrate"])["args"] == ["migrate", "--allow-failures", "10"]
+
+
+def test_cron_job_replaces_the_relays(minimal):
+    values = documented_values("On a schedule")
+    objects = render(values)
+    assert set(objects) ^ set(minimal) == {
+        "CronJob/relay",
+        "Deployment/relay",
+        "PodDisruptionBudget/relay",
+        "Service/relay",
+    }
+    kubernetes_validate.validate(objects["CronJob/relay"], "1.27", strict=True)
+    [longest] = [o for o in render(values, release="r" * 53).values() if o["kind"] == "CronJob"]
+    assert len(longest["metadata"]["name"]) == 52
 
 
 def test_changed_configuration_restarts_the_relays(minimal):
@@ -221,6 +253,9 @@ def test_digest_replaces_the_tag():
     [
         ({"image": {"repository": ""}}, "image.repository is not set"),
         ({"store": {"secretName": ""}}, "store.secretName is not set"),
+        ({"store": {}, "config": "# [stores]\nstores_max = 1"}, "store.secretName is not set"),
+        ({"store": {}, "config": "[stores]", "migration": {"secretName": "a"}}, "envFrom"),
+        ({"cronJob": {"schedule": "@daily"}, "prepared": {"enabled": True}}, "keep running"),
         ({"store": {"url": "postgres://"}}, "url"),
         ({"replicaCount": 3}, "replicaCount"),
         ({"relay": {"replicas": "two"}}, "replicas"),

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from chart import container, documented_values, pod, render
-from servers import Container, MySqlDatabase
+from servers import Container, Database, MySqlDatabase
 from support import binary, free_address, get, request, run, unique
 
 PREPARED = """
@@ -128,6 +128,43 @@ def test_documented_release_migrates_and_delivers_on_mysql(broker, tmp_path):
             assert "orders: ok" in release.container("Pod/test").run()
             release.container("Job/migrate").run()
             process.stop()
+
+
+def test_several_stores_migrate_and_deliver_although_one_is_broken(db, broker, tmp_path):
+    with Database() as tenant:
+        db.execute("create table tenant (name text)")
+        db.execute(f"insert into tenant values ('{tenant.name}'), ('{unique('dropped')}')")
+        login = db.login_name("relay")
+        db.execute(f"create role {login} login password 'relay'")
+        db.execute(f"grant select on tenant to {login}")
+
+        def urls(*login):
+            tenants = db.url(*login).replace(db.name, "{store}")
+            return {"SHOP_URL": db.url(*login), "TENANT_URL": tenants}
+
+        relays = urls(login, "relay") | {"BROKER_URL": f"kafka://{broker.address}"}
+        values = {"store": {}} | documented_values("Several stores")
+        release = Release(tmp_path, values, {"outbox": relays, "outbox-owner": urls()})
+        release.container("Job/migrate").run()
+        db.execute(f"grant outbox_relay, outbox_operator to {login}")
+        broker.create_topic("orders.placed")
+        for store in (db, tenant):
+            store.execute("select outbox.enqueue('orders.placed', '{}'::jsonb)")
+        relay = release.container("Deployment/relay")
+        with relay.start() as process:
+            release.pass_probes("Deployment/relay", relay, process)
+            process.until_sent(release.address("Deployment/relay", relay, "metrics"), 2)
+            process.stop()
+
+
+def test_cron_job_delivers_and_exits(install, db, broker):
+    release = install(documented_values("On a schedule"), broker.address)
+    broker.create_topic("orders.placed")
+    db.execute("select outbox.enqueue('orders.placed', '{}'::jsonb)")
+    job = release.container("CronJob/relay")
+    job.run()
+    [destination] = json.loads(job.run("status", "--json"))["destinations"]
+    assert (destination["cursor"], destination["owner"]) == (1, None)
 
 
 def test_probes_pass_during_a_broker_outage(install, db):

@@ -1,4 +1,4 @@
-"""Runs the rules and Grafana's queries in Prometheus, while it scrapes two relays and a broker."""
+"""Runs the rules and Grafana's queries in Prometheus, while it scrapes relays and a broker."""
 
 import contextlib
 import json
@@ -44,6 +44,8 @@ VARIABLES = {
 # These need a consumer, a prepared client or a scheduled reconciliation. test_sources.py finds
 # them in the metric tables.
 OPTIONAL = re.compile(r"outbox_(consumer_|relay_(consumer_|reconciled_|prepared_|undecided))")
+# Only a relay with several stores exports these.
+SEVERAL = re.compile(r"outbox_relay_(store|server_|visits_|wakes_|discovery_)")
 
 
 class Prometheus(Process):
@@ -109,6 +111,52 @@ def prometheus(tmp_path_factory):
         yield server
 
 
+@pytest.fixture(scope="module")
+def many_stores(tmp_path_factory):
+    """Two stores have a dead message each, one is not migrated, and one has no server."""
+    directory = tmp_path_factory.mktemp("many_stores")
+    relays = [free_address(), free_address()]
+    with contextlib.ExitStack() as stack:
+        broker = stack.enter_context(Broker(directory))
+        server = stack.enter_context(Prometheus(directory, {"outbox-relay": relays}))
+        stores = {name: stack.enter_context(Database()) for name in ["eu", "us", "new"]}
+        broker.create_topic("orders.small", "--set", "max.message.bytes=1024")
+        for db in (stores["eu"], stores["us"]):
+            run(binary(), "migrate", cwd=directory, OUTBOX_STORE_URL=db.url())
+            db.execute(MESSAGES)
+        urls = {name: db.url() for name, db in stores.items()}
+        urls["lost"] = f"postgres://relay@{free_address()}/lost"
+        text = "".join(f'stores.{name} = "{url}"\n' for name, url in urls.items())
+        text += f'[[destination]]\nname = "all"\ntopics = ["*"]\nbroker = "log://{broker.address}"'
+        (directory / "outbox.toml").write_text(text)
+        for address in relays:
+            command = [binary(), "relay", "--listen", address]
+            stack.enter_context(Process(command, directory, {})).until_served(address, "/livez")
+        server.until_served(server.address, "/-/ready")
+        yield server
+
+
+def test_several_stores_are_added_up_and_their_failures_are_named(many_stores):
+    queries = {p["title"]: [t["expr"] for t in p.get("targets", [])] for p in panels()}
+
+    def shown(title):
+        results = [series for query in queries[title] for series in many_stores.query(query)]
+        return {"".join(series["metric"].values()): series["value"][1] for series in results}
+
+    def until_shown(title, expected):
+        many_stores.until(lambda: expected.items() <= shown(title).items(), f"{title}: {expected}")
+
+    until_shown("Dead", {"": "2"})
+    until_shown("Stores with dead messages", {"eu": "1", "us": "1"})
+    until_shown("Failing servers and stores", {"new": "1"})
+    until_shown("State over time", {"all": "1"})
+    many_stores.until(lambda: "OutboxServerUnavailable" in many_stores.active(), "the outage")
+    many_stores.until(lambda: shown("Visits and wakes per second"), "two scrapes")
+    used = set(re.findall(r"\boutbox_\w+", RULES.read_text() + GRAFANA.read_text()))
+    exported = set(many_stores.api("label/__name__/values"))
+    assert set(filter(SEVERAL.match, used)) - exported == set()
+
+
 def test_real_failures_activate_their_alerts(prometheus):
     alerts = prometheus.active()
     assert alerts["OutboxBrokerUnavailable"]["labels"]["destination"] == "mail"
@@ -126,14 +174,16 @@ def test_every_rule_evaluates_and_its_text_expands(prometheus):
 def test_every_metric_is_exported(prometheus):
     used = set(re.findall(r"\boutbox_\w+", RULES.read_text() + GRAFANA.read_text()))
     missing = used - set(prometheus.api("label/__name__/values"))
-    assert [name for name in missing if not OPTIONAL.match(name)] == []
+    required = {name for name in missing if not OPTIONAL.match(name)}
+    assert required == set(filter(SEVERAL.match, used))
 
 
 def test_every_grafana_query_returns_series_with_the_labels_of_its_legend(prometheus):
     for panel in panels():
         for target in panel.get("targets", []):
             result = prometheus.query(target["expr"])
-            assert result or OPTIONAL.search(target["expr"]), panel["title"]
+            first = re.search(r"\boutbox_\w+|$", target["expr"])[0]
+            assert result or OPTIONAL.match(first) or SEVERAL.match(first), panel["title"]
             legend = set(re.findall(r"{{(\w+)}}", target.get("legendFormat", "")))
             assert all(legend <= set(series["metric"]) for series in result), panel["title"]
     for annotation in json.loads(GRAFANA.read_text())["annotations"]["list"]:

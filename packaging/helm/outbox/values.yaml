@@ -13,7 +13,7 @@ imagePullSecrets: []
 # The existing Secret that holds the relays' PostgreSQL, MySQL or MariaDB URL. It overrides store.url
 # in `config`.
 store:
-  # Required.
+  # Required, unless `config` has `stores` or `discovery`.
   secretName: ""
   secretKey: DATABASE_URL
 
@@ -103,12 +103,23 @@ relay:
     timeoutSeconds: 5
     failureThreshold: 2
 
+# Runs `outbox relay --once` on a schedule, instead of the relays' Deployment and Service.
+cronJob:
+  # Such as "*/5 * * * *". Empty: no CronJob.
+  schedule: ""
+  # A run that leaves a backlog after this long fails, and the next one continues.
+  deadlineSeconds: 50
+
 # Runs `outbox migrate` before each install and upgrade.
 migration:
   enabled: true
   # The Secret with the URL of the schema's owner. Each default is the value under `store`.
   secretName: ""
   secretKey: ""
+  # Overrides variables of `envFrom`, such as the URLs of several stores with the owner's.
+  envFrom: []
+  # With several stores, the upgrade continues if at most this many cannot be migrated.
+  allowFailures: 10
   # An existing service account. The chart's own does not exist before the first install.
   serviceAccountName: ""
   backoffLimit: 3
@@ -133,6 +144,8 @@ ui:
   # The Secret with the dashboard's own database URL. Each default is the value under `store`.
   secretName: ""
   secretKey: ""
+  # Overrides variables of `envFrom`, such as the URLs of several stores.
+  envFrom: []
   # Such as /outbox.
   pathPrefix: ""
   # Host names in addition to localhost, the Service's names and the Ingress's host.

@@ -1,10 +1,13 @@
 # Prometheus alert rules for the outbox. Setup: docs/operations/monitoring.md.
 #
 # The names of the jobs that scrape relays and the bundled broker must contain "outbox". Give the
-# relays of each store a job of their own, and scrape them at least every 30 s.
+# relays of each configuration a job of their own, and scrape them at least every 30 s.
 #
 # Only a destination's leader measures its gauges, so the rules take the maximum over the relays.
 # max_over_time() covers the seconds in which a destination moves from one relay to another.
+#
+# Only a relay with several stores exports outbox_relay_stores. Its heartbeats are those of the few
+# stores that are awake, so the rules about heartbeats do not apply to it.
 
 groups:
   # The Helm chart installs this first group.
@@ -50,6 +53,7 @@ groups:
         expr: |
           sum by (cluster, namespace, job) (rate(outbox_relay_beat_failures_total{job=~".*outbox.*"}[2m])) > 0
           and sum by (cluster, namespace, job) (rate(outbox_relay_beats_total{job=~".*outbox.*"}[2m])) == 0
+          unless on (cluster, namespace, job) outbox_relay_stores{job=~".*outbox.*"}
         for: 1m
         labels:
           severity: critical
@@ -64,6 +68,7 @@ groups:
           rate(outbox_relay_beat_failures_total{job=~".*outbox.*"}[5m])
             > 0.1 * rate(outbox_relay_beats_total{job=~".*outbox.*"}[5m])
           and on (cluster, namespace, job) rate(outbox_relay_beats_total{job=~".*outbox.*"}[2m]) > 0
+          unless on (cluster, namespace, job) outbox_relay_stores{job=~".*outbox.*"}
         for: 10m
         labels:
           severity: warning
@@ -73,6 +78,51 @@ groups:
             {{ $labels.instance }} fails more than one heartbeat for every ten that succeed, so it
             may lose its destinations.
           runbook_url: docs/operations/runbooks.md#the-store-is-unavailable
+
+      - alert: OutboxServerUnavailable
+        expr: |
+          max by (cluster, namespace, job, server) (
+            max_over_time(outbox_relay_server_outage{job=~".*outbox.*"}[1m])
+          ) == 1
+        for: 3m
+        labels:
+          severity: critical
+        annotations:
+          summary: A database server is unavailable
+          description: >-
+            A relay of job {{ $labels.job }} reaches no store on {{ $labels.server }}.
+          runbook_url: docs/operations/runbooks.md#a-server-or-one-of-many-stores-fails
+
+      # One alert for all stores. OutboxServerUnavailable covers the time of a server's outage.
+      - alert: OutboxStoresFailing
+        expr: |
+          count by (cluster, namespace, job) (
+            max by (cluster, namespace, job, store) (
+              max_over_time(outbox_relay_store_failing{job=~".*outbox.*"}[1m])
+            ) == 1
+          )
+          unless on (cluster, namespace, job)
+            max_over_time(outbox_relay_server_outage{job=~".*outbox.*"}[1m]) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Some stores deliver nothing
+          description: >-
+            Failing stores of job {{ $labels.job }}: {{ $value | printf "%.0f" }}. `outbox status`
+            lists them.
+          runbook_url: docs/operations/runbooks.md#a-server-or-one-of-many-stores-fails
+
+      - alert: OutboxDiscoveryFailing
+        expr: max by (cluster, namespace, job) (outbox_relay_discovery_failing{job=~".*outbox.*"}) == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The discovery of stores is failing
+          description: >-
+            A relay of job {{ $labels.job }} serves the stores that it knows, but finds no new ones.
+          runbook_url: docs/operations/runbooks.md#a-server-or-one-of-many-stores-fails
 
       - alert: OutboxBrokerUnavailable
         expr: |
@@ -154,6 +204,7 @@ groups:
           unless on (cluster, namespace, job) (
             sum by (cluster, namespace, job) (rate(outbox_relay_beat_failures_total{job=~".*outbox.*"}[2m])) > 0
             and sum by (cluster, namespace, job) (rate(outbox_relay_beats_total{job=~".*outbox.*"}[2m])) == 0
+            unless on (cluster, namespace, job) outbox_relay_stores{job=~".*outbox.*"}
           )
         for: 2m
         labels:
@@ -174,6 +225,7 @@ groups:
           unless on (cluster, namespace, job) (
             sum by (cluster, namespace, job) (rate(outbox_relay_beat_failures_total{job=~".*outbox.*"}[2m])) > 0
             and sum by (cluster, namespace, job) (rate(outbox_relay_beats_total{job=~".*outbox.*"}[2m])) == 0
+            unless on (cluster, namespace, job) outbox_relay_stores{job=~".*outbox.*"}
           )
         for: 10m
         labels:

@@ -25,31 +25,44 @@ initContainers:
 {{- end }}
 {{- end }}
 
-{{/* The fields that all containers share. */}}
+{{/* The fields that all containers share. Takes (list ROOT SECTION). The section's envFrom wins. */}}
 {{- define "outbox.container" -}}
-image: {{ include "outbox.image" . | quote }}
-imagePullPolicy: {{ .Values.image.pullPolicy }}
-{{- range $field, $value := pick .Values "securityContext" "envFrom" }}
+{{- $values := (first .).Values -}}
+image: {{ include "outbox.image" (first .) | quote }}
+imagePullPolicy: {{ $values.image.pullPolicy }}
+{{- $envFrom := concat ($values.envFrom | default list) ((last .).envFrom | default list) }}
+{{- range $field, $value := dict "securityContext" $values.securityContext "envFrom" $envFrom }}
 {{- if $value }}
 {{ dict $field $value | toYaml }}
 {{- end }}
 {{- end }}
 {{- end }}
 
+{{/* Not empty if `config` has the key or table `stores` or `discovery`. */}}
+{{- define "outbox.hasManyStores" -}}
+{{- regexFind "(?m)^[\\x{feff} \\t\\[\"']*(stores|discovery)[\"' \\t]*[.=\\]]" .Values.config -}}
+{{- end }}
+
 {{/* Takes (list ROOT SECTION). The section's secretName and secretKey override those of `store`. */}}
 {{- define "outbox.env" -}}
 {{- $values := (first .).Values -}}
-{{- $secret := required "store.secretName is not set. Hint: create a Secret with the database URL, and set its name" $values.store.secretName -}}
+{{- if not (or $values.store.secretName (include "outbox.hasManyStores" (first .))) }}
+{{- fail "store.secretName is not set. Hint: create a Secret with the database URL and set its name, or add `stores` or `discovery` to config" }}
+{{- else if and (last .).secretName (not $values.store.secretName) }}
+{{- fail "migration.secretName and ui.secretName replace the URL of store.secretName, which is not set. Hint: use migration.envFrom and ui.envFrom for the URLs in config" }}
+{{- end }}
 {{- with $values.env }}
 {{- toYaml . }}
 {{ end -}}
 - name: OUTBOX_CONFIG
   value: /etc/outbox/config/outbox.toml
+{{- with (last .).secretName | default $values.store.secretName }}
 - name: OUTBOX_STORE_URL
   valueFrom:
     secretKeyRef:
-      name: {{ (last .).secretName | default $secret | quote }}
-      key: {{ (last .).secretKey | default $values.store.secretKey | quote }}
+      name: {{ quote . }}
+      key: {{ (last $).secretKey | default $values.store.secretKey | quote }}
+{{- end }}
 {{- if $values.prepared.enabled }}
 {{- /* Only relays listen, but other commands also reject [[prepared.client]] without an address. */}}
 - name: OUTBOX_PREPARED_LISTEN

@@ -41,8 +41,12 @@ spec:
       restartPolicy: Never
       containers:
         - name: migrate
-          {{- include "outbox.container" . | nindent 10 }}
+          {{- include "outbox.container" (list . $migration) | nindent 10 }}
+          {{- if include "outbox.hasManyStores" . }}
+          args: [migrate, --allow-failures, {{ int64 $migration.allowFailures | quote }}]
+          {{- else }}
           args: [migrate]
+          {{- end }}
           env:
             {{- include "outbox.env" (list . $migration) | nindent 12 }}
           resources:

@@ -1,3 +1,4 @@
+{{- if not .Values.cronJob.schedule -}}
 {{- $relay := .Values.relay -}}
 {{- $selector := include "outbox.selector" (list . "relay") -}}
 apiVersion: apps/v1
@@ -36,7 +37,7 @@ spec:
         {{- end }}
       containers:
         - name: relay
-          {{- include "outbox.container" . | nindent 10 }}
+          {{- include "outbox.container" (list . .Values.store) | nindent 10 }}
           args: [relay]
           env:
             {{- include "outbox.env" (list . .Values.store) | nindent 12 }}
@@ -87,4 +88,5 @@ spec:
   selector:
     matchLabels:
       {{- $selector | nindent 6 }}
+{{- end }}
 {{- end }}

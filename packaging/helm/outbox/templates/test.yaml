@@ -12,7 +12,7 @@ spec:
   restartPolicy: Never
   containers:
     - name: test
-      {{- include "outbox.container" . | nindent 6 }}
+      {{- include "outbox.container" (list . .Values.store) | nindent 6 }}
       args: [config, check, --connect]
       env:
         {{- include "outbox.env" (list . .Values.store) | nindent 8 }}

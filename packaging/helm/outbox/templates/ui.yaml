@@ -13,7 +13,7 @@
 {{- fail "ui.trustedProxies is set, and so is trusted_proxies in config or env. Hint: remove one of them" -}}
 {{- else if and $ui.ingress.enabled (not (or $proxies $inConfig $inEnv)) -}}
 {{- /* A wide default is not safe where a proxy may also name the user, which envFrom could set. */ -}}
-{{- if not (or (regexMatch "(?m)^[^#\n]*\\btrusted_header\\b" .Values.config) (contains "\"OUTBOX_UI_TRUSTED_HEADER\"" (toJson .Values.env)) .Values.envFrom) -}}
+{{- if not (or (regexMatch "(?m)^[^#\n]*\\btrusted_header\\b" .Values.config) (contains "\"OUTBOX_UI_TRUSTED_HEADER\"" (toJson .Values.env)) .Values.envFrom $ui.envFrom) -}}
 {{- $proxies = list "10.0.0.0/8" "100.64.0.0/10" "172.16.0.0/12" "192.168.0.0/16" "fc00::/7" -}}
 {{- end -}}
 {{- end -}}
@@ -35,7 +35,7 @@ spec:
       serviceAccountName: {{ include "outbox.serviceAccountName" . }}
       containers:
         - name: ui
-          {{- include "outbox.container" . | nindent 10 }}
+          {{- include "outbox.container" (list . $ui) | nindent 10 }}
           args: [ui]
           env:
             {{- include "outbox.env" (list . $ui) | nindent 12 }}
