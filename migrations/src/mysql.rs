@@ -46,7 +46,8 @@ const MYSQL: &[MySqlMigration] = &[
             include_str!("../mysql/0004_consumers.sql"),
             include_str!("../mysql/0004_store.sql"),
             include_str!("../mysql/0004_capture.sql"),
-            include_str!("../mysql/0004_audit.sql")
+            include_str!("../mysql/0004_audit.sql"),
+            include_str!("../mysql/0004_visits.sql")
         ),
     },
 ];

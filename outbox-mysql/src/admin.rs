@@ -19,7 +19,7 @@ use async_trait::async_trait;
 use outbox_core::{
     Admin, Adoption, AuditFilter, Decision, Destination, DiskUse, Edit, ExceptionFilter,
     ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reconciled,
-    RequestAction, Selection, Status, StoreError,
+    RequestAction, Selection, Status, StoreError, Visitor,
 };
 use uuid::Uuid;
 
@@ -113,6 +113,10 @@ impl Admin for MySqlStore {
 
     async fn alerts(&self) -> Result<Vec<FiringAlert>, StoreError> {
         crate::report::alerts(&mut self.db("read the alerts").await?).await
+    }
+
+    async fn visitors(&self) -> Result<Vec<Visitor>, StoreError> {
+        crate::visit::visitors(&mut self.db("read the visits").await?).await
     }
 
     async fn disk_use(&self) -> Result<Option<DiskUse>, StoreError> {

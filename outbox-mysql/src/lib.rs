@@ -3,6 +3,7 @@
 //! - [`Outbox`]: enqueues inside the caller's own transaction.
 //! - [`MySqlStore`]: the [`Store`](outbox_core::Store) that relays lead, and the
 //!   [`Admin`](outbox_core::Admin) that operators use.
+//! - [`MySqlVisitor`]: checks an idle store for work, for a relay that serves many.
 //! - [`MySqlInbox`]: what a consumer has applied, in its own database.
 //! - [`capture`]: a trigger that copies the inserts of an existing outbox table.
 //! - [`Role`]: the privileges that each kind of login needs.
@@ -47,6 +48,7 @@ mod session;
 mod settle;
 mod store;
 mod unrouted;
+mod visit;
 
 mod admin;
 mod backlog;
@@ -66,3 +68,4 @@ pub use enqueue::Outbox;
 pub use inbox::MySqlInbox;
 pub use roles::Role;
 pub use store::MySqlStore;
+pub use visit::MySqlVisitor;

@@ -42,6 +42,12 @@ pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// While a statement runs, another connection checks this often that the server still has it.
 pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(4);
 
+/// A visit waits this long for a lock. It is below [`WATCH_INTERVAL`], so one connection suffices.
+pub(crate) const VISIT_LOCK_SECONDS: u32 = 1;
+
+/// Dead messages that a visit counts for each destination.
+pub(crate) const VISIT_DEAD_MAX: u32 = 1_000;
+
 /// Rows of one multi-row statement.
 pub(crate) const STATEMENT_ROWS: usize = 500;
 

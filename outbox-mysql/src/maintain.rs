@@ -11,7 +11,7 @@ use crate::recovery::{self, Caller};
 use crate::runs::{self, IN_ORDER, SEQ};
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
-use crate::sweep;
+use crate::{sweep, visit};
 
 const CONTEXT: &str = "run maintenance";
 
@@ -49,6 +49,7 @@ pub(crate) async fn round(
         ))
         .await?;
     }
+    visit::prune(&mut db).await?;
     let now: DateTime<Utc> = db.one(sql!("select utc_timestamp(6)")).await?;
     let before = |policy: &Maintenance| {
         let retention = TimeDelta::from_std(policy.retention).ok()?;

@@ -56,9 +56,13 @@ struct Open {
     since: Instant,
 }
 
+fn general_slots(connector: &Connector) -> u32 {
+    connector.settings.connections_max.max(4) - 3
+}
+
 impl Pool {
     pub(crate) fn new(connector: Connector) -> Arc<Self> {
-        let general = connector.settings.connections_max.max(4) as usize - 3;
+        let general = general_slots(&connector) as usize;
         Arc::new(Self {
             connector,
             lanes: [1, 1, 1, general].map(|slots| Arc::new(Semaphore::new(slots))),
@@ -110,6 +114,18 @@ impl Pool {
     /// Replaces every connection, because the server has failed or changed.
     pub(crate) fn retire_all(&self) {
         self.state().generation += 1;
+    }
+
+    /// Waits until the calls that are running have returned their connections, and rejects later
+    /// ones. The heartbeats keep theirs.
+    pub(crate) async fn drain(&self) {
+        // A caller that has a general connection may still need the sequencer's.
+        let general = general_slots(&self.connector);
+        for (lane, slots) in [(Lane::General, general), (Lane::Sequencer, 1)] {
+            let lane = &self.lanes[lane as usize];
+            let _all = lane.acquire_many(slots).await;
+            lane.close();
+        }
     }
 
     /// Closes the idle connections, and lends no more.

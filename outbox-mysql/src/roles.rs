@@ -46,7 +46,11 @@ const TABLES: &[(Role, &str, &str)] = &[
         "update (log_id, log_address, reconciled)",
         "destination",
     ),
-    (Relay, "insert, update, delete", "relay unrouted prepared"),
+    (
+        Relay,
+        "insert, update, delete",
+        "relay visit unrouted prepared",
+    ),
     (
         Relay,
         "insert, delete",

@@ -239,4 +239,9 @@ impl Store for MySqlStore {
         let disk = crate::disk::measure(self).await?;
         maintain::round(self, policy, &disk.fit(policy, max_bytes)).await
     }
+
+    async fn close(&self) {
+        self.pool().drain().await;
+        Self::close(self).await;
+    }
 }

@@ -19,12 +19,12 @@ use async_trait::async_trait;
 use outbox_core::{
     Admin, Adoption, AuditFilter, Decision, Destination, DiskUse, Edit, ExceptionFilter,
     ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reconciled,
-    RequestAction, Selection, Status, StoreError,
+    RequestAction, Selection, Status, StoreError, Visitor,
 };
 use uuid::Uuid;
 
 use crate::store::SqliteStore;
-use crate::{doctor, report};
+use crate::{doctor, report, visit};
 
 #[async_trait]
 impl Admin for SqliteStore {
@@ -105,6 +105,10 @@ impl Admin for SqliteStore {
 
     async fn alerts(&self) -> Result<Vec<FiringAlert>, StoreError> {
         report::alerts(&mut *self.read().await?).await
+    }
+
+    async fn visitors(&self) -> Result<Vec<Visitor>, StoreError> {
+        visit::visitors(&mut *self.read().await?).await
     }
 
     async fn disk_use(&self) -> Result<Option<DiskUse>, StoreError> {

@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use outbox_core::StoreError;
-use sqlx::Connection;
 use sqlx::sqlite::{
     SqliteConnectOptions, SqliteJournalMode, SqlitePool, SqlitePoolOptions, SqliteSynchronous,
 };
+use sqlx::{ConnectOptions, Connection, SqliteConnection};
 
-use crate::error::{failed, is_busy};
+use crate::error::{MIGRATE, failed, is_busy};
 use crate::{identity, limits};
 
 /// A pool on the file at `path`, created if missing, for a service's own transactions.
@@ -122,17 +122,46 @@ pub(crate) async fn open_pool(
             Box::pin(async move { Ok(free) })
         })
         .acquire_timeout(limits::BUSY_TIMEOUT + Duration::from_secs(5));
+    let opened = retry_open(|| pool.clone().connect_with(options.clone())).await;
+    file.note_creation();
+    opened
+}
+
+/// How long a visit waits for a writer before it skips its record.
+const VISIT_TIMEOUT: Duration = Duration::from_millis(100);
+
+/// Opens the connection of a visit. It creates nothing and keeps the journal mode. Its commits are
+/// not flushed, so it holds the write lock only for a moment.
+pub(crate) async fn visiting(path: &Path) -> Result<SqliteConnection, StoreError> {
+    let refused = |problem: &str, cure: String| {
+        let problem = format!("{} {problem}", path.display());
+        Err(StoreError::Refused { problem, cure })
+    };
+    if !path.is_file() {
+        let cure = format!("correct the path, or {MIGRATE} to create the file");
+        return refused("does not exist, or is not a file", cure);
+    }
+    if is_read_only(path) {
+        let cure = "give this user write permission on the file and its directory";
+        return refused("cannot be written", cure.to_owned());
+    }
+    let options = common_options(path)
+        .synchronous(SqliteSynchronous::Normal)
+        .busy_timeout(VISIT_TIMEOUT);
+    retry_open(|| options.connect()).await
+}
+
+async fn retry_open<T, F>(open: impl Fn() -> F) -> Result<T, StoreError>
+where
+    F: Future<Output = sqlx::Result<T>>,
+{
     let mut attempts = 1..OPEN_ATTEMPTS;
     loop {
-        match pool.clone().connect_with(options.clone()).await {
-            Err(e) if is_busy(&e) && attempts.next().is_some() => {
-                tokio::time::sleep(OPEN_PAUSE).await;
-            }
-            opened => {
-                file.note_creation();
-                return opened.map_err(|e| failed("open the file", e));
-            }
+        match open().await {
+            Err(e) if is_busy(&e) && attempts.next().is_some() => {}
+            opened => return opened.map_err(|e| failed("open the file", e)),
         }
+        tokio::time::sleep(OPEN_PAUSE).await;
     }
 }
 

@@ -6,6 +6,7 @@
 //! - [`Outbox`]: enqueue inside the caller's own transaction.
 //! - [`SqliteStore`]: the [`Store`](outbox_core::Store) that relays lead, and the
 //!   [`Admin`](outbox_core::Admin) that operators use.
+//! - [`SqliteVisitor`]: checks an idle store for work, for a relay that serves many.
 //! - [`SqliteInbox`]: what a consumer has applied, in its own file.
 //!
 //! # How it differs from PostgreSQL
@@ -50,6 +51,7 @@ mod routes;
 mod session;
 mod settle;
 mod unrouted;
+mod visit;
 
 mod admin;
 mod backlog;
@@ -69,3 +71,4 @@ pub use connect::{existing_pool, pool};
 pub use enqueue::Outbox;
 pub use inbox::SqliteInbox;
 pub use store::SqliteStore;
+pub use visit::SqliteVisitor;

@@ -15,6 +15,7 @@ use crate::limits::{
 use crate::recovery::recover;
 use crate::row::{get, now};
 use crate::store::SqliteStore;
+use crate::visit;
 
 /// The oldest message, and the seq that every destination has passed. Without a destination nothing
 /// has been passed: one may still be declared. One whose cursor was deleted has passed nothing.
@@ -78,6 +79,7 @@ pub(crate) async fn round(
     let sent = now().saturating_sub(micros(policy));
     for (sql, before) in [
         (GONE_RELAYS, relays),
+        (visit::EXPIRED, now()),
         (OLD_HISTORY, sent),
         (OLD_SENT_LATE, sent),
         (OLD_ATTEMPTS, sent),

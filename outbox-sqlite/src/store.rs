@@ -15,6 +15,7 @@ use sqlx::{Row, Sqlite, SqliteConnection, Transaction};
 use crate::admin::migrate;
 use crate::connect::{check_folder, existing_options, is_read_only, open_pool, options};
 use crate::error::failed;
+use crate::inbox::SqliteInbox;
 use crate::row::{get, now};
 use crate::session::SqliteSession;
 use crate::witness::Witness;
@@ -58,8 +59,8 @@ impl SqliteStore {
         Ok(Self::new(path, writer, readers, witness))
     }
 
-    /// Opens a store that exists, for tools. Opening it creates and changes nothing, and the file
-    /// may be read-only. A relay needs [`SqliteStore::open`].
+    /// Opens a store that exists, for tools and for a relay that serves many. Opening it creates
+    /// and changes nothing, and the file may be read-only.
     ///
     /// # Errors
     /// As [`SqliteStore::open`], and [`StoreError::Schema`] if the file is not migrated.
@@ -91,6 +92,11 @@ impl SqliteStore {
     /// The file.
     pub fn path(&self) -> &Path {
         &self.inner.path
+    }
+
+    /// Returns the inbox in the same file, over the store's connections.
+    pub fn inbox(&self) -> SqliteInbox {
+        SqliteInbox::new(self.readers().clone())
     }
 
     /// Closes every connection and waits until they are; the last one to close empties the
@@ -283,6 +289,10 @@ impl Store for SqliteStore {
     ) -> Result<Maintained, StoreError> {
         let disk = crate::disk::measure(self).await?;
         maintain::round(self, policy, &disk.fit(policy, max_bytes)).await
+    }
+
+    async fn close(&self) {
+        Self::close(self).await;
     }
 }
 

@@ -65,3 +65,11 @@ create table outbox_lease (
     -- When the owner last changed.
     changed_at  integer
 ) strict, without rowid;
+
+-- The last visit of each relay that serves many stores. It sends no heartbeat to an idle store.
+create table outbox_visit (
+    instance   text    not null primary key,
+    visited_at integer not null,
+    -- Microseconds.
+    valid_for  integer not null
+) strict, without rowid;

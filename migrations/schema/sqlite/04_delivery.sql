@@ -50,6 +50,8 @@ create index outbox_delivery_due on outbox_delivery (destination, next_attempt, 
 create index outbox_delivery_key on outbox_delivery (destination, topic, key, seq)
     where key is not null;
 create index outbox_delivery_seq on outbox_delivery (seq);
+create index outbox_delivery_state on outbox_delivery (destination, state, topic, key, blocks_key)
+    where state = 'retrying' or state = 'parked' or state = 'dead';
 
 -- A key with more followers than rows are kept for: from_seq and all later seqs of the key wait.
 create table outbox_parked_key (
