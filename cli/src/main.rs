@@ -20,6 +20,7 @@ mod redact;
 mod send;
 mod signals;
 mod store;
+mod stores;
 mod time;
 mod traces;
 

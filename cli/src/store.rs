@@ -4,8 +4,10 @@
 //! in [`StoreUrl`], an arm in [`backend`] and a file beside `postgres.rs`.
 
 mod inbox;
+mod location;
 #[cfg_attr(not(feature = "mysql"), path = "store/no_mysql.rs")]
 mod mysql;
+mod names;
 mod postgres;
 mod sqlite;
 
@@ -13,14 +15,16 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Store};
+use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Store, Visitable};
 use outbox_postgres_connect::{ConnectError, Connector, is_connection_string};
 
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
 use crate::redact::redact_url;
 pub use inbox::InboxAddress;
+pub use location::{Kind, Location, database_name, server};
 pub use mysql::roles_script as mysql_roles_script;
+pub use names::NameQuery;
 pub use sqlite::close;
 
 /// A store's address, told apart by its scheme.
@@ -102,6 +106,38 @@ pub struct OpenStore {
     pub admin: Arc<dyn Admin>,
 }
 
+impl OpenStore {
+    fn of(store: impl Store + Admin + 'static) -> Self {
+        let store = Arc::new(store);
+        Self {
+            store: store.clone(),
+            admin: store,
+        }
+    }
+}
+
+/// One of several stores. [`Store::close`] closes all three ports.
+#[derive(Clone)]
+pub struct UnsharedStore {
+    /// For the relay.
+    pub store: Arc<dyn Store>,
+    /// For everybody else.
+    pub admin: Arc<dyn Admin>,
+    /// The inbox in the same database.
+    pub inbox: Arc<dyn InboxAdmin>,
+}
+
+impl UnsharedStore {
+    fn of(inbox: Arc<dyn InboxAdmin>, store: impl Store + Admin + 'static) -> Self {
+        let OpenStore { store, admin } = OpenStore::of(store);
+        Self {
+            store,
+            admin,
+            inbox,
+        }
+    }
+}
+
 /// What to do about an embedded store that is not there yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfMissing {
@@ -117,6 +153,15 @@ pub trait Backend: Send + Sync {
     /// Opens the store. An embedded one is also brought to this program's schema when it may be
     /// created; one on a server is migrated by `outbox migrate` only.
     async fn open(&self, missing: IfMissing) -> Result<OpenStore, Problem>;
+
+    /// Like [`Self::open`], but this process keeps no reference to the store.
+    async fn open_unshared(&self, missing: IfMissing) -> Result<UnsharedStore, Problem>;
+
+    /// Returns the port for visits.
+    fn visitable(&self) -> Result<Arc<dyn Visitable>, Problem>;
+
+    /// Runs a discovery query read-only, on a connection of its own. `None` stands for NULL.
+    async fn names(&self, query: NameQuery<'_>) -> Result<Vec<Option<String>>, Problem>;
 
     /// Opens the inbox in this database, which need not hold an outbox.
     async fn inbox(&self) -> Result<Arc<dyn InboxAdmin>, Problem>;
@@ -166,6 +211,10 @@ pub trait Backend: Send + Sync {
 /// # Errors
 /// [`Exit::Config`] if the URL is invalid.
 pub fn backend(settings: &StoreSettings) -> Result<Box<dyn Backend>, Problem> {
+    if settings.url.expose().is_empty() {
+        let text = "open the store: several stores are configured. Hint: pass --store NAME";
+        return Err(Problem::new(Exit::Usage, text));
+    }
     let url = StoreUrl::parse(settings.url.expose()).map_err(|e| Problem::new(Exit::Config, e))?;
     let invalid = |problem: String| Problem::new(Exit::Config, format!("[store]: {problem}"));
     Ok(match url {
@@ -183,6 +232,25 @@ pub fn backend(settings: &StoreSettings) -> Result<Box<dyn Backend>, Problem> {
 /// [`Exit::Unreachable`] and what the store said, without the password.
 pub async fn open(settings: &StoreSettings, missing: IfMissing) -> Result<OpenStore, Problem> {
     backend(settings)?.open(missing).await
+}
+
+/// Opens one of several stores. End it with [`Store::close`].
+///
+/// # Errors
+/// As [`open`].
+pub async fn open_unshared(
+    settings: &StoreSettings,
+    missing: IfMissing,
+) -> Result<UnsharedStore, Problem> {
+    backend(settings)?.open_unshared(missing).await
+}
+
+/// Returns the port for visits to a store. It opens nothing until it is called.
+///
+/// # Errors
+/// [`Exit::Config`] if the URL is invalid.
+pub fn visitable(settings: &StoreSettings) -> Result<Arc<dyn Visitable>, Problem> {
+    backend(settings)?.visitable()
 }
 
 #[cfg(test)]

@@ -24,6 +24,8 @@ pub struct DestinationSettings {
     pub says_start: bool,
     /// `on_dead` is set, even if to its default.
     pub says_on_dead: bool,
+    /// The name of the store that it is used for, if that has one.
+    pub store: Option<String>,
     /// The broker's address in full.
     broker: Secret,
     /// Options that stand beside the address.
@@ -46,6 +48,7 @@ impl DestinationSettings {
             .parse::<Address>()?
             .with_options(options)?;
         let address = address.with_rename(self.rename.clone());
+        let address = address.with_store(self.store.as_deref());
         Ok(address.with_exactly_once(self.exactly_once))
     }
 
@@ -305,6 +308,7 @@ impl From<Section> for DestinationSettings {
             exactly_once: section.exactly_once,
             rate: section.rate,
             says_start: start.is_some(),
+            store: None,
             says_on_dead: section.on_dead.is_some(),
         }
     }

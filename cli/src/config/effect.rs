@@ -4,11 +4,14 @@
 //! causes a warning if it permits or tunes something that is off, or if another program with the
 //! same file or URL may use it. A default value is never reported.
 
+use std::collections::BTreeSet;
+
 use outbox_core::{Order, RetryPolicy, limits};
+use serde_json::json;
 
 use super::value::Span;
-use super::{DestinationSettings, Secret, Settings};
-use crate::store::StoreUrl;
+use super::{DestinationSettings, Secret, Settings, StoreSettings};
+use crate::store::{Kind, StoreUrl};
 
 /// Checks the `sections` that a command runs, and returns the warnings.
 ///
@@ -22,9 +25,13 @@ pub fn check(settings: &Settings, sections: &[&str]) -> Result<Vec<String>, Stri
         warnings: Vec::new(),
     };
     let runs = |section: &str| sections.contains(&section);
-    check.store_url();
-    if runs("store") {
-        check.store();
+    if !settings.has_many_stores() {
+        check.store_url();
+        if runs("store") {
+            check.store();
+        }
+    } else if runs("store") && settings.selected.is_none() {
+        check.store_defaults();
     }
     if runs("destination") {
         settings
@@ -51,6 +58,41 @@ pub fn check(settings: &Settings, sections: &[&str]) -> Result<Vec<String>, Stri
         .map_or(Ok(check.warnings), Err)
 }
 
+/// Checks one of several stores.
+///
+/// # Errors
+/// Names a setting that does not apply to its kind.
+pub fn check_listed(store: &StoreSettings) -> Result<(), String> {
+    if has_sqlite_query(&store.url) {
+        return Err(format!("the query has no effect: {ONLY_A_PATH}"));
+    }
+    match foreign(store, Kind::of(store.url.expose())?).first() {
+        None => Ok(()),
+        Some(name) => Err(format!(
+            "{name} has no effect: it does not apply to this kind of store. Hint: remove it"
+        )),
+    }
+}
+
+/// Returns the settings of `store` that are set, but do not apply to `kind`.
+fn foreign(store: &StoreSettings, kind: Kind) -> Vec<String> {
+    let (all, kept) = (json!(store), json!(store.for_kind(kind)));
+    let names = all.as_object().into_iter().flat_map(|all| all.keys());
+    let foreign = names.filter(|&name| all[name] != kept[name]);
+    foreign.cloned().collect()
+}
+
+const ONLY_A_PATH: &str = "a sqlite: URL is only a path, so it would name another file. Hint: \
+                           remove everything from the ? on";
+
+fn has_sqlite_query(url: &Secret) -> bool {
+    let Ok(StoreUrl::Sqlite(path)) = StoreUrl::parse(url.expose()) else {
+        return false;
+    };
+    let text = path.to_string_lossy();
+    text.split_once('?').is_some_and(|(_, q)| q.contains('=')) && !path.exists()
+}
+
 /// Returns the keys whose values are not the defaults.
 fn changed(settings: &Settings) -> Vec<String> {
     let (defaults, mut all) = (Settings::default().in_force(), settings.in_force());
@@ -66,20 +108,9 @@ enum Response {
 }
 use Response::{Reject, Warn};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
-    Postgres,
-    MySql,
-    Sqlite,
-}
-
 /// Returns `None` if the URL is invalid, or a secret that this command did not resolve.
 fn kind(url: &Secret) -> Option<Kind> {
-    Some(match StoreUrl::parse(url.expose()).ok()? {
-        StoreUrl::Postgres(_) => Kind::Postgres,
-        StoreUrl::MySql(_) => Kind::MySql,
-        StoreUrl::Sqlite(_) => Kind::Sqlite,
-    })
+    Kind::of(url.expose()).ok()
 }
 
 struct Check<'a> {
@@ -125,14 +156,8 @@ impl Check<'_> {
 
     /// Applies to every command, because each would use other tables than the user means.
     fn store_url(&mut self) {
-        if let Ok(StoreUrl::Sqlite(path)) = StoreUrl::parse(self.settings.store.url.expose())
-            && let Some((_, query)) = path.to_string_lossy().split_once('?')
-            && query.contains('=')
-            && !path.exists()
-        {
-            let reason = "a sqlite: URL is only a path, so it would name another file. Hint: remove \
-                          everything from the ? on";
-            self.report(Reject, "store.url", "the query of store.url", reason);
+        if has_sqlite_query(&self.settings.store.url) {
+            self.report(Reject, "store.url", "the query of store.url", ONLY_A_PATH);
         }
         if kind(&self.settings.store.url) == Some(Kind::MySql) {
             let keys = [
@@ -143,6 +168,34 @@ impl Check<'_> {
             ];
             let reason = "it applies only to PostgreSQL, but store.url is a MySQL URL";
             self.unused(Reject, &keys, reason);
+        }
+    }
+
+    /// Only warns, because a store that uses the setting may be added later.
+    fn store_defaults(&mut self) {
+        let settings = self.settings;
+        let listed = settings.listed_stores().map(|(_, store)| &store.url);
+        let discovered = settings
+            .discovery
+            .iter()
+            .flat_map(|d| [&d.url, &d.store_url]);
+        let inboxes = settings.inboxes.iter().map(|of| &of.url);
+        let kinds: BTreeSet<_> = listed
+            .chain(discovered)
+            .chain(inboxes)
+            .filter_map(kind)
+            .collect();
+        let by_kind = kinds.into_iter().map(|kind| foreign(&settings.store, kind));
+        let unused = by_kind.reduce(|mut all, these| {
+            all.retain(|name| these.contains(name));
+            all
+        });
+        for name in unused.unwrap_or_default() {
+            let reason = "no store is of a kind that it applies to";
+            self.unused(Warn, &[&format!("store.{name}")], reason);
+        }
+        if !settings.origins.contains_key("store.url") {
+            self.unused(Warn, &["store.name"], "it names the store at store.url");
         }
     }
 
@@ -221,6 +274,10 @@ impl Check<'_> {
     fn relay(&mut self) {
         let settings = self.settings;
         self.needs(Reject, "alerts.command_env", "alerts.command");
+        if !settings.has_many_stores() {
+            let reason = "it applies only with [stores] or [[discovery]]";
+            self.unused(Warn, &["relay.visit_interval"], reason);
+        }
         self.needs(Warn, "relay.allow_remote", "relay.listen");
         self.needs(Warn, "prepared.allow_remote", "prepared.listen");
         self.needs(Warn, "prepared.undecided_max", "prepared.listen");

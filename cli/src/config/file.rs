@@ -74,6 +74,16 @@ impl Document<'_> {
         let line = self.text[before.rfind('\n').map_or(0, |end| end + 1)..]
             .lines()
             .next()?;
+        let is_in_table = before
+            .lines()
+            .any(|line| line.trim_start().starts_with('['));
+        if line.trim_start().starts_with("stores.") && is_in_table {
+            return Some(
+                "this line belongs to the table above it. Move it to the top of the file, or write \
+                 NAME = … under [stores]"
+                    .to_owned(),
+            );
+        }
         let header = line
             .trim()
             .strip_prefix('[')

@@ -46,12 +46,12 @@ impl Layers {
         for (section, value) in table {
             find_references(&value, &mut self.referenced);
             match value {
-                toml::Value::Table(settings) => {
+                toml::Value::Table(settings) if section != "stores" => {
                     for (name, value) in settings {
                         self.put(&section, &name, Written::Value(value), &origin);
                     }
                 }
-                // `[[destination]]`
+                // `[[destination]]` and `[stores]`
                 value => drop(self.written.insert(section, Written::Value(value))),
             }
         }
@@ -75,6 +75,19 @@ impl Layers {
         checked.map_err(|problem| format!("{origin}: {problem}"))?;
         self.put(section, name, Written::Text(text.to_owned()), origin);
         Ok(())
+    }
+
+    /// Removes the other stores, because `--store URL` alone decides.
+    pub fn drop_stores(&mut self) {
+        self.written.remove("stores");
+        self.written.remove("discovery");
+        // The name belongs to the URL beside it.
+        if let Some(Written::Section(store)) = self.written.get_mut("store")
+            && store.contains_key("url")
+        {
+            store.remove("name");
+            self.origins.remove("store.name");
+        }
     }
 
     /// Applies the variables and flags that configure destinations. Returns warnings.

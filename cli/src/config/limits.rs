@@ -14,6 +14,16 @@ pub const LEASE_TTL_MAX: u64 = 600 * SECOND;
 pub const POLL_IDLE_MIN: u64 = 50;
 /// Longest wait of the idle poll: a message waits at most this long for its relay to look.
 pub const POLL_IDLE_MAX: u64 = 3_600 * SECOND;
+/// Shortest time between two visits of an idle store: each visit opens a connection.
+pub const VISIT_INTERVAL_MIN: u64 = 100;
+/// Longest time between two visits: a message in an idle store waits at most this long.
+pub const VISIT_INTERVAL_MAX: u64 = 3_600 * SECOND;
+/// Shortest time between two discovery queries: each opens a connection.
+pub const DISCOVERY_INTERVAL_MIN: u64 = 100;
+/// Longest time between two discovery queries.
+pub const DISCOVERY_INTERVAL_MAX: u64 = DAY;
+/// The default of `store.connections_max` with several stores, where it applies to each server.
+pub const SERVER_CONNECTIONS: u32 = 50;
 /// Largest `relay.page_rows` that any release accepted. The relay reads at most
 /// [`core::PAGE_ROWS_MAX`] rows at a time, whatever is set.
 pub const PAGE_ROWS_MAX: u64 = 65_536;

@@ -8,6 +8,7 @@ mod access;
 mod broker;
 mod destination;
 mod destination_overrides;
+mod discovery;
 mod effect;
 pub mod file;
 mod inbox;
@@ -18,11 +19,13 @@ mod prepared;
 mod reconcile;
 mod sections;
 mod spelling;
+mod stores;
 mod ui;
 pub mod value;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -31,6 +34,7 @@ use crate::exit::{Exit, Problem};
 pub use broker::BrokerSettings;
 pub use destination::DestinationSettings;
 pub use destination_overrides::{DEFAULT_NAME, DestinationFlags, is_destination_variable};
+pub use discovery::DiscoverySettings;
 use file::Document;
 pub use inbox::{InboxSettings, unapplied_after};
 use layers::Layers;
@@ -63,6 +67,21 @@ pub const DEFAULT_LOG: &str = "./outbox-data/log";
 pub struct Settings {
     /// `[store]`
     pub store: StoreSettings,
+    /// `[stores]` as it is written. Loading moves it to `stores`.
+    #[serde(rename = "stores", skip_serializing)]
+    entries: Option<BTreeMap<stores::StoreName, stores::Entry>>,
+    /// The stores of `store.url` and `[stores]`; `None`: `store` is the only one.
+    #[serde(skip)]
+    stores: Option<Arc<BTreeMap<String, StoreSettings>>>,
+    /// `[[discovery]]`
+    #[serde(skip_serializing)]
+    pub discovery: Vec<DiscoverySettings>,
+    /// The name in `--store NAME`, until [`crate::stores::select`] has found it.
+    #[serde(skip)]
+    pub selected: Option<String>,
+    /// The name of `store`, if it is one of several or `store.name` is set. Its messages carry it.
+    #[serde(skip)]
+    pub store_name: Option<String>,
     /// `[[destination]]`; when none is configured, one named `log` for all topics.
     #[serde(rename = "destination", skip_serializing)]
     pub destinations: Vec<DestinationSettings>,
@@ -177,7 +196,16 @@ impl Settings {
                 layers.text(&variable, key, text)?;
             }
         }
+        let mut selected = None;
         for (flag, key, text) in &overrides.flags {
+            if *key == "store.url" {
+                // Every URL has a character that a name cannot have.
+                if outbox_core::check_store_name(text).is_ok() {
+                    selected = Some(text.clone());
+                    continue;
+                }
+                layers.drop_stores();
+            }
             layers.text(flag, key, text)?;
         }
         let is_used =
@@ -188,6 +216,8 @@ impl Settings {
         };
         let mut settings = layers.settings()?;
         settings.warnings = warnings;
+        settings.selected = selected;
+        settings.keep_selected_entry();
         let places = file
             .as_ref()
             .map(|(path, text)| Document { path, text }.brokers());
@@ -199,9 +229,17 @@ impl Settings {
         let variable = |name: &str| overrides.variables.get(name).cloned();
         settings.fetch(variable, is_used, &places.unwrap_or_default())?;
         crate::store::validate(&settings)?;
+        let resolved = settings.resolve_stores(variable);
+        resolved.map_err(|e| format!("{}: {e}", overrides.path().display()))?;
         let warnings = effect::check(&settings, overrides.runs)?;
         settings.warnings.extend(warnings);
-        Ok(settings)
+        if overrides.runs.contains(&"relay") {
+            let has_name = settings.has_many_stores() || settings.store_name.is_some();
+            for destination in &settings.destinations {
+                crate::brokers::check_store_placeholder(destination, has_name)?;
+            }
+        }
+        settings.select_listed()
     }
 
     /// Fetches secrets from where they are kept: only those that are in force, of sections that are used. `places`:
@@ -338,7 +376,7 @@ mod tests {
                 .filter_map(|a| Some((a.get_long()?, a)))
             {
                 line.push(format!("--{}", flag.0));
-                line.extend(flag.1.get_action().takes_values().then(|| "x".to_owned()));
+                line.extend(flag.1.get_action().takes_values().then(|| "1s".to_owned()));
             }
             line.extend(["--store", "x", "--schema", "x"].map(str::to_owned));
             let flags = Cli::parse_from(line).overrides(std::iter::empty()).flags;

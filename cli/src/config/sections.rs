@@ -10,6 +10,8 @@ use serde::{Deserialize, Serialize};
 use super::DEFAULT_STORE;
 use super::limits::{LEASE_TTL_MAX, LEASE_TTL_MIN, PAGE_BYTES_MAX, PAGE_BYTES_MIN, PAGE_ROWS_MAX};
 use super::limits::{POLL_IDLE_MAX, POLL_IDLE_MIN, SCHEMA_BYTES_MAX};
+use super::limits::{VISIT_INTERVAL_MAX, VISIT_INTERVAL_MIN};
+use super::stores::StoreName;
 use super::value::{self, Address, Name, Secret, Size, Span, SpanWithin, Text, Within};
 
 /// The default of `relay.poll_idle`. Twenty polls a second cost the relay and PostgreSQL about 1 % of
@@ -17,9 +19,11 @@ use super::value::{self, Address, Name, Secret, Size, Span, SpanWithin, Text, Wi
 const POLL_DORMANT: Duration = Duration::from_millis(250);
 
 /// `[store]`: where the store is.
-#[derive(Clone, Debug, Deserialize, Serialize)]
+#[derive(Clone, Debug, PartialEq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct StoreSettings {
+    /// The name of the store at `url`; `None`: that of its database.
+    pub name: Option<StoreName>,
     /// `postgres://…`, `mysql://…` or `sqlite:path`.
     pub url: Secret,
     /// A program, with its arguments, that prints the database password.
@@ -42,11 +46,15 @@ pub struct StoreSettings {
     pub wait_for_standbys: Option<Text<outbox_postgres::Standbys>>,
     /// Accept a server that does not flush each commit, on MySQL.
     pub allow_non_durable: bool,
+    /// It was found by `[[discovery]]`.
+    #[serde(skip)]
+    pub is_discovered: bool,
 }
 
 impl Default for StoreSettings {
     fn default() -> Self {
         Self {
+            name: None,
             url: Secret::new(DEFAULT_STORE),
             password_command: None,
             rds_iam: false,
@@ -57,6 +65,7 @@ impl Default for StoreSettings {
             connections_max: Within(10),
             wait_for_standbys: None,
             allow_non_durable: false,
+            is_discovered: false,
         }
     }
 }
@@ -75,6 +84,8 @@ pub struct RelaySettings {
     pub lease_ttl: SpanWithin<LEASE_TTL_MIN, LEASE_TTL_MAX>,
     /// Longest wait between two looks at a store in which nothing happens.
     pub poll_idle: SpanWithin<POLL_IDLE_MIN, POLL_IDLE_MAX>,
+    /// With several stores: the time between two visits of an idle one.
+    pub visit_interval: SpanWithin<VISIT_INTERVAL_MIN, VISIT_INTERVAL_MAX>,
     /// A page ends at so many rows …
     pub page_rows: Within<usize, 1, PAGE_ROWS_MAX>,
     /// … or so many bytes of payload.
@@ -90,6 +101,7 @@ impl Default for RelaySettings {
             allow_remote: false,
             lease_ttl: SpanWithin(options.lease_ttl),
             poll_idle: SpanWithin(POLL_DORMANT),
+            visit_interval: SpanWithin(Duration::from_secs(25)),
             page_rows: Within(page.rows),
             page_bytes: Size(page.bytes),
         }
@@ -162,7 +174,7 @@ impl Default for Alerts {
 }
 
 /// Checks the name of a Postgres schema.
-fn schema<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
+pub(super) fn schema<'de, D: Deserializer<'de>>(deserializer: D) -> Result<String, D::Error> {
     let text = String::deserialize(deserializer)?;
     let bytes = text.len();
     let starts_well = text.starts_with(|c: char| c.is_ascii_lowercase() || c == '_');

@@ -46,6 +46,16 @@ impl Secret {
         Self(Kept::Here(text.into()))
     }
 
+    /// A reference to an environment variable.
+    pub fn in_variable(name: String) -> Self {
+        Self(Kept::Env(name))
+    }
+
+    /// A reference to a file.
+    pub fn in_file(path: PathBuf) -> Self {
+        Self(Kept::File(path))
+    }
+
     /// Puts the text in the place of the reference to it.
     ///
     /// # Errors

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Severity, StoreError};
+use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Severity, StoreError, Visitable};
 pub(super) use outbox_mysql::is_url;
-use outbox_mysql::{ConnectionSettings, Login, MySqlStore, PasswordProvider, Role};
+use outbox_mysql::{ConnectionSettings, Login, MySqlStore, MySqlVisitor, PasswordProvider, Role};
 use outbox_postgres_connect as postgres;
+use sqlx::mysql::MySqlConnectOptions;
+use sqlx::{AssertSqlSafe, Connection, Executor, SqlSafeStr};
 
-use super::{Backend, IfMissing, OpenStore};
+use super::{Backend, IfMissing, NameQuery, OpenStore, UnsharedStore, names};
 use crate::config::StoreSettings;
 use crate::exit::{Exit, Problem};
 use crate::output::shell_word;
@@ -23,6 +25,23 @@ pub(super) fn check_url(url: &str) -> Result<(), String> {
         StoreError::Refused { problem, cure } => format!("{problem}. Hint: {cure}"),
         error => error.to_string(),
     })
+}
+
+/// Returns the server and the database of a valid URL.
+pub(super) fn place(url: &str) -> Result<(String, String), String> {
+    let url = outbox_mysql::standard_url(url).unwrap_or_default();
+    let (base, query) = url.split_once('?').unwrap_or((&url, ""));
+    let options: MySqlConnectOptions = base.parse().map_err(|_| "invalid URL")?;
+    let mut pairs = query.split('&').filter_map(|pair| pair.split_once('='));
+    let socket = pairs.find(|(name, _)| name.to_ascii_lowercase().ends_with("socket"));
+    let (host, port) = (options.get_host().to_ascii_lowercase(), options.get_port());
+    let server = match (socket, host.as_str()) {
+        (Some((_, path)), _) => path.to_owned(),
+        (None, "127.0.0.1" | "[::1]") => format!("localhost:{port}"),
+        (None, host) => format!("{host}:{port}"),
+    };
+    let database = options.get_database().unwrap_or_default();
+    Ok((server, database.to_owned()))
 }
 
 pub(super) fn backend(url: String, settings: &StoreSettings) -> Result<Box<dyn Backend>, String> {
@@ -68,12 +87,16 @@ struct MySql {
 }
 
 impl MySql {
+    async fn connect_unshared(&self) -> Result<MySqlStore, Problem> {
+        Ok(MySqlStore::connect_with(&self.url, self.connection.clone()).await?)
+    }
+
     async fn connect(&self) -> Result<MySqlStore, Problem> {
         let open = || OPEN.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(store) = open().get(&self.url) {
             return Ok(store.clone());
         }
-        let store = MySqlStore::connect_with(&self.url, self.connection.clone()).await?;
+        let store = self.connect_unshared().await?;
         Ok(open().entry(self.url.clone()).or_insert(store).clone())
     }
 }
@@ -81,11 +104,39 @@ impl MySql {
 #[async_trait]
 impl Backend for MySql {
     async fn open(&self, _: IfMissing) -> Result<OpenStore, Problem> {
-        let store = self.connect().await?;
-        Ok(OpenStore {
-            store: Arc::new(store.clone()),
-            admin: Arc::new(store),
-        })
+        self.connect().await.map(OpenStore::of)
+    }
+
+    async fn open_unshared(&self, _: IfMissing) -> Result<UnsharedStore, Problem> {
+        let store = self.connect_unshared().await?;
+        Ok(UnsharedStore::of(store.inbox(), store))
+    }
+
+    fn visitable(&self) -> Result<Arc<dyn Visitable>, Problem> {
+        let visitor = MySqlVisitor::new(&self.url, self.connection.clone());
+        Ok(Arc::new(visitor?))
+    }
+
+    async fn names(&self, query: NameQuery<'_>) -> Result<Vec<Option<String>>, Problem> {
+        let store = self.connect_unshared().await?;
+        store.close().await;
+        let mut db = store.connection().await?;
+        // MySQL knows only the first variable, and MariaDB only the second.
+        for limit in [
+            format!("set max_execution_time = {}", query.timeout.as_millis()),
+            format!("set max_statement_time = {}", query.timeout.as_secs()),
+        ] {
+            db.execute(AssertSqlSafe(limit)).await.ok();
+        }
+        let read = async {
+            db.execute("set session transaction read only").await?;
+            // Preparing rejects a second statement. The text protocol returns numbers as text.
+            db.prepare(AssertSqlSafe(query.sql).into_sql_str()).await?;
+            query.read(db.fetch(AssertSqlSafe(query.sql))).await
+        };
+        let read = read.await;
+        db.close().await.ok();
+        read.map_err(names::failed)
     }
 
     async fn inbox(&self) -> Result<Arc<dyn InboxAdmin>, Problem> {
@@ -101,23 +152,10 @@ impl Backend for MySql {
             let text = "migrate: --trust-owner applies only to PostgreSQL. Hint: omit it";
             return Err(Problem::new(Exit::Usage, text));
         }
-        let store = self.connect().await?;
-        let version = store.migrate().await?;
-        let undone = match store.create_roles().await {
-            Ok(()) => Vec::new(),
-            Err(StoreError::Refused { problem, cure }) => vec![Finding {
-                severity: Severity::Warning,
-                check: "roles".to_owned(),
-                text: format!("create or update the roles that other logins need: {problem}"),
-                cure: format!(
-                    "a single login needs no roles. Otherwise {cure}, or have an administrator run \
-                     the output of `outbox migrate --print --roles {}`",
-                    shell_word(store.database())
-                ),
-            }],
-            Err(error) => return Err(error.into()),
-        };
-        Ok((version, undone))
+        let store = self.connect_unshared().await?;
+        let migrated = migrate(&store).await;
+        store.close().await;
+        migrated
     }
 
     async fn mysql(&self) -> Result<Option<MySqlStore>, Problem> {
@@ -127,4 +165,23 @@ impl Backend for MySql {
     fn is_server(&self) -> bool {
         true
     }
+}
+
+async fn migrate(store: &MySqlStore) -> Result<(u32, Vec<Finding>), Problem> {
+    let version = store.migrate().await?;
+    let undone = match store.create_roles().await {
+        Ok(()) => Vec::new(),
+        Err(StoreError::Refused { problem, cure }) => vec![Finding {
+            severity: Severity::Warning,
+            check: "roles".to_owned(),
+            text: format!("create or update the roles that other logins need: {problem}"),
+            cure: format!(
+                "a single login needs no roles. Otherwise {cure}, or have an administrator run \
+                     the output of `outbox migrate --print --roles {}`",
+                shell_word(store.database())
+            ),
+        }],
+        Err(error) => return Err(error.into()),
+    };
+    Ok((version, undone))
 }

@@ -15,6 +15,10 @@ pub(super) fn check_url(_: &str) -> Result<(), String> {
     Err(MISSING.to_owned())
 }
 
+pub(super) fn place(_: &str) -> Result<(String, String), String> {
+    Err(MISSING.to_owned())
+}
+
 pub(super) fn backend(_: String, _: &StoreSettings) -> Result<Box<dyn Backend>, String> {
     Err(MISSING.to_owned())
 }

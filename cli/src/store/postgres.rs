@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
-use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Severity};
-use outbox_postgres::{ConnectionSettings, PostgresOptions, PostgresStore};
+use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Severity, Store, Visitable};
+use outbox_postgres::{ConnectionSettings, PostgresOptions, PostgresStore, PostgresVisitor};
+use sqlx::{AssertSqlSafe, Connection, Executor};
 
-use super::{Backend, IfMissing, OpenStore};
+use super::{Backend, IfMissing, NameQuery, OpenStore, UnsharedStore, names};
 use crate::config::StoreSettings;
 use crate::exit::Problem;
 
@@ -46,14 +47,23 @@ impl Postgres {
         })
     }
 
+    async fn plain_connection(&self) -> Result<sqlx::PgConnection, Problem> {
+        let connector = outbox_postgres::Connector::new(&self.options.url)?;
+        let connector = connector.with_settings(&self.connection);
+        Ok(connector.connect().await?.0)
+    }
+
+    async fn connect_unshared(&self) -> Result<PostgresStore, Problem> {
+        Ok(PostgresStore::connect_with(self.options.clone(), self.connection.clone()).await?)
+    }
+
     async fn connect(&self) -> Result<PostgresStore, Problem> {
         let key = (self.options.url.clone(), self.options.schema.clone());
         let open = || OPEN.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(store) = open().get(&key) {
             return Ok(store.clone());
         }
-        let store = PostgresStore::connect_with(self.options.clone(), self.connection.clone());
-        let store = store.await?;
+        let store = self.connect_unshared().await?;
         Ok(open().entry(key).or_insert(store).clone())
     }
 }
@@ -61,11 +71,36 @@ impl Postgres {
 #[async_trait]
 impl Backend for Postgres {
     async fn open(&self, _: IfMissing) -> Result<OpenStore, Problem> {
-        let store = self.connect().await?;
-        Ok(OpenStore {
-            store: Arc::new(store.clone()),
-            admin: Arc::new(store),
-        })
+        self.connect().await.map(OpenStore::of)
+    }
+
+    async fn open_unshared(&self, _: IfMissing) -> Result<UnsharedStore, Problem> {
+        let store = self.connect_unshared().await?;
+        Ok(UnsharedStore::of(Arc::new(store.inbox()), store))
+    }
+
+    fn visitable(&self) -> Result<Arc<dyn Visitable>, Problem> {
+        let visitor = PostgresVisitor::new(self.options.clone(), self.connection.clone());
+        Ok(Arc::new(visitor?))
+    }
+
+    async fn names(&self, query: NameQuery<'_>) -> Result<Vec<Option<String>>, Problem> {
+        let mut db = self.plain_connection().await?;
+        let millis = query.timeout.as_millis();
+        let begin = format!("begin read only; set local statement_timeout = {millis}");
+        // As a subquery of a prepared statement, it cannot end the transaction.
+        let (sql, limit) = (query.sql.trim_end().trim_end_matches(';'), query.rows_max);
+        let select = format!("select name::text from ({sql}\n) as found (name) limit {limit}");
+        let read = async {
+            db.execute(AssertSqlSafe(begin)).await?;
+            let select = sqlx::query(AssertSqlSafe(select)).persistent(false);
+            query.read(select.fetch(&mut db)).await
+        };
+        let read = read.await;
+        // A pooler discards a server connection that is left in a transaction.
+        db.execute("rollback").await.ok();
+        db.close().await.ok();
+        read.map_err(names::failed)
     }
 
     async fn inbox(&self) -> Result<Arc<dyn InboxAdmin>, Problem> {
@@ -77,18 +112,21 @@ impl Backend for Postgres {
     }
 
     async fn migrate(&self, trust_owner: Option<&str>) -> Result<(u32, Vec<Finding>), Problem> {
-        let store = self.connect().await?;
-        let schema_version = match trust_owner {
-            Some(owner) => store.migrate_trusting(owner).await?,
-            None => store.migrate().await?,
+        let store = self.connect_unshared().await?;
+        let migrated = async {
+            let schema_version = match trust_owner {
+                Some(owner) => store.migrate_trusting(owner).await?,
+                None => store.migrate().await?,
+            };
+            Ok((schema_version, undone(&store).await))
         };
-        Ok((schema_version, undone(&store).await))
+        let migrated = migrated.await;
+        Store::close(&store).await;
+        migrated
     }
 
     async fn postgres_connection(&self) -> Result<Option<sqlx::PgConnection>, Problem> {
-        let connector = outbox_postgres::Connector::new(&self.options.url)?;
-        let connector = connector.with_settings(&self.connection);
-        Ok(Some(connector.connect().await?.0))
+        self.plain_connection().await.map(Some)
     }
 
     async fn postgres(&self) -> Result<Option<PostgresStore>, Problem> {

@@ -3,13 +3,15 @@
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
-use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore};
-use outbox_sqlite::{SqliteInbox, SqliteStore};
+use outbox_core::{Admin, Finding, InboxAdmin, PreparedStore, Visitable};
+use outbox_sqlite::{SqliteInbox, SqliteStore, SqliteVisitor};
+use sqlx::sqlite::SqliteConnectOptions;
+use sqlx::{AssertSqlSafe, ConnectOptions, Connection, Executor};
 
-use super::{Backend, IfMissing, OpenStore};
+use super::{Backend, IfMissing, NameQuery, OpenStore, UnsharedStore, names};
 use crate::exit::{Exit, Problem};
 
 /// A command opens fewer files than this. A relay opens its inboxes again and again.
@@ -53,23 +55,54 @@ pub(super) struct Sqlite {
     pub path: PathBuf,
 }
 
+impl Sqlite {
+    async fn connect(&self, missing: IfMissing) -> Result<SqliteStore, Problem> {
+        prepare_folder(&self.path, missing)?;
+        if missing == IfMissing::Fail {
+            return Ok(SqliteStore::open_existing(&self.path).await?);
+        }
+        let store = SqliteStore::open(&self.path).await?;
+        store.migrate().await?;
+        Ok(store)
+    }
+}
+
 #[async_trait]
 impl Backend for Sqlite {
     async fn open(&self, missing: IfMissing) -> Result<OpenStore, Problem> {
-        prepare_folder(&self.path, missing)?;
-        let store = match missing {
-            IfMissing::Create => {
-                let store = SqliteStore::open(&self.path).await?;
-                store.migrate().await?;
-                store
-            }
-            IfMissing::Fail => SqliteStore::open_existing(&self.path).await?,
-        };
+        let store = self.connect(missing).await?;
         close_at_exit(Opened::Store(store.clone()));
-        Ok(OpenStore {
-            store: Arc::new(store.clone()),
-            admin: Arc::new(store),
-        })
+        Ok(OpenStore::of(store))
+    }
+
+    async fn open_unshared(&self, missing: IfMissing) -> Result<UnsharedStore, Problem> {
+        let store = self.connect(missing).await?;
+        Ok(UnsharedStore::of(Arc::new(store.inbox()), store))
+    }
+
+    fn visitable(&self) -> Result<Arc<dyn Visitable>, Problem> {
+        Ok(Arc::new(SqliteVisitor::new(&self.path)))
+    }
+
+    async fn names(&self, query: NameQuery<'_>) -> Result<Vec<Option<String>>, Problem> {
+        let options = SqliteConnectOptions::new().filename(&self.path);
+        let options = options.read_only(true).pragma("query_only", "on");
+        let mut db = options.connect().await.map_err(|error| {
+            let text = format!("open {}: {error}", self.path.display());
+            Problem::new(Exit::Unreachable, text)
+        })?;
+        let read = async {
+            // Dropping this future would not stop the connection's thread.
+            let deadline = Instant::now() + query.timeout;
+            let goes_on = move || Instant::now() < deadline;
+            db.lock_handle()
+                .await?
+                .set_progress_handler(10_000, goes_on);
+            query.read(db.fetch(AssertSqlSafe(query.sql))).await
+        };
+        let read = read.await;
+        db.close().await.ok();
+        read.map_err(names::failed)
     }
 
     async fn inbox(&self) -> Result<Arc<dyn InboxAdmin>, Problem> {
@@ -89,8 +122,10 @@ impl Backend for Sqlite {
     }
 
     async fn migrate(&self, _: Option<&str>) -> Result<(u32, Vec<Finding>), Problem> {
-        let store = self.open(IfMissing::Create).await?;
-        Ok((store.admin.migrate().await?, Vec::new()))
+        let store = self.connect(IfMissing::Create).await?;
+        let version = store.migrate().await;
+        store.close().await;
+        Ok((version?, Vec::new()))
     }
 
     fn is_to_be_made(&self) -> bool {
