@@ -17,28 +17,41 @@ const SHORTEST: Duration = Duration::from_millis(100);
 /// Hands a broker its messages at a bounded [`Rate`], in order. What waits for its turn waits in the store.
 pub struct Paced {
     broker: Arc<dyn Broker>,
-    pacer: Mutex<Pacer>,
-    began: Instant,
+    pacer: Arc<SharedPacer>,
 }
 
 impl Paced {
     /// Everything that goes through the answer counts together.
     pub fn new(broker: Arc<dyn Broker>, rate: Rate) -> Self {
+        Self::sharing(broker, Arc::new(SharedPacer::new(rate)))
+    }
+
+    /// Everything that goes through `pacer` counts together.
+    pub(crate) fn sharing(broker: Arc<dyn Broker>, pacer: Arc<SharedPacer>) -> Self {
+        Self { broker, pacer }
+    }
+}
+
+/// Divides a rate between calls, in the order of their arrival.
+pub(crate) struct SharedPacer {
+    pacer: Mutex<Pacer>,
+    began: Instant,
+}
+
+impl SharedPacer {
+    pub fn new(rate: Rate) -> Self {
         Self {
-            broker,
             pacer: Mutex::new(Pacer::new(rate)),
             began: Instant::now(),
         }
     }
 
-    /// How many messages may go next, once this resolves.
+    /// How many messages may go next, once this resolves. The lock is held during the wait, so a
+    /// call that is cancelled in the queue uses none of the rate.
     async fn turn(&self, waiting: usize) -> usize {
-        let (count, wait) = {
-            let mut pacer = self.pacer.lock().await;
-            let count = waiting.min(pacer.burst());
-            (count, pacer.grant(count, self.began.elapsed()))
-        };
-        sleep(wait).await;
+        let mut pacer = self.pacer.lock().await;
+        let count = waiting.min(pacer.burst());
+        sleep(pacer.grant(count, self.began.elapsed())).await;
         count
     }
 }
@@ -74,7 +87,7 @@ impl Broker for Paced {
         while !waiting.is_empty()
             && (answer.outcomes.is_empty() || began.elapsed() < batch.patience)
         {
-            let (turn, rest) = waiting.split_at(self.turn(waiting.len()).await);
+            let (turn, rest) = waiting.split_at(self.pacer.turn(waiting.len()).await);
             let turn = Batch {
                 messages: turn.to_vec(),
                 fence: batch.fence.clone(),
