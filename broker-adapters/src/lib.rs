@@ -3,6 +3,7 @@
 //! - [`ADAPTERS`] and [`endpoint`]: the table, and what an address can be used as.
 //! - [`connect`] and [`source`]: straight from the text of an address to a broker, and to what consumers read.
 //! - [`unused`]: the parts of an address that have no effect on a publisher.
+//! - [`names_stores`]: whether an address uses `{store}`.
 //! - `log`: the bundled log, in this process or behind an address. Needs the default feature `log`.
 
 mod effect;
@@ -20,4 +21,4 @@ pub use log::{
     Drain, DrainError, DrainPlan, DrainStep, LogBroker, LogBrokerOptions, LogSource,
     RemoteLogSource,
 };
-pub use table::{ADAPTERS, connect, endpoint, source, unused};
+pub use table::{ADAPTERS, connect, endpoint, names_stores, source, unused};

@@ -83,6 +83,37 @@ pub fn unused(address: &Address) -> Vec<Unused> {
     adapter.map_or(Vec::new(), |adapter| effect::unused(adapter.name, address))
 }
 
+/// Returns whether a name template of `address` contains `{store}`.
+///
+/// # Errors
+/// When `{store}` is in a part of the address that is no name template.
+pub fn names_stores(address: &Address) -> Result<bool, AddressError> {
+    let has = |text: &str| text.contains("{store}");
+    let has_option = |name: &str| address.option(name).is_some_and(has);
+    let in_host = address.hosts().iter().any(|host| has(&host.name));
+    let in_path = has(address.path());
+    let is_misplaced = match adapter(address)?.name {
+        "http" => false,
+        "aws" => in_host,
+        _ => in_host || in_path,
+    };
+    if is_misplaced || has_option("secret_query") {
+        return Err(address.error(
+            "{store} is expanded only where {topic} is. Hint: remove it; consumers find the \
+             store's name in the header outbox-store",
+        ));
+    }
+    let templates = [
+        "topic",
+        "subject",
+        "stream",
+        "address",
+        "exchange",
+        "routing_key",
+    ];
+    Ok(in_host || in_path || templates.into_iter().any(has_option))
+}
+
 fn adapter(address: &Address) -> Result<&'static Adapter, AddressError> {
     let scheme = match address.scheme().split_once('+') {
         // SQLAlchemy appends the name of its driver.

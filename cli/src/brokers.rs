@@ -7,14 +7,15 @@ use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
 use outbox_broker_adapters::log::{folder, open_log};
-use outbox_broker_adapters::{Address, AddressError, ConnectError, endpoint};
+use outbox_broker_adapters::{Address, AddressError, ConnectError, endpoint, names_stores};
 use outbox_broker_kit::Reopening;
 use outbox_core::{Admin, Broker, Capabilities, CheckError};
 use outbox_log_broker::Log;
-use outbox_relay::Paced;
+use outbox_relay::{Paced, SharedBroker};
 
 use crate::config::DestinationSettings;
 use crate::exit::{Exit, Problem};
+use crate::traces::traced;
 
 /// How long each broker has to say that it is one of ours.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -22,18 +23,61 @@ const PATIENCE: Duration = Duration::from_secs(2);
 /// Brokers that are checked at a time. One by one, each that is unavailable would delay the start.
 const CHECKS_AT_ONCE: usize = 32;
 
+/// Stores that can publish to a destination at the same time, each with its own connections.
+const SHARED_INSTANCES: usize = 16;
+
 /// Opens the broker of each destination. One that is away is waited for; one that is not what its address
-/// says is not.
+/// says is not. Messages of a named store get its header.
 pub async fn open(
     destinations: &[DestinationSettings],
 ) -> Result<BTreeMap<String, Arc<dyn Broker>>, Problem> {
+    let mut brokers = BTreeMap::new();
+    for (destination, broker) in open_checked(destinations, false).await? {
+        let broker = match &destination.store {
+            Some(store) => SharedBroker::new(broker).for_store(store),
+            None => broker,
+        };
+        let broker = match destination.rate {
+            Some(rate) => Arc::new(Paced::new(broker, rate)),
+            None => broker,
+        };
+        brokers.insert(destination.destination.name.clone(), broker);
+    }
+    Ok(brokers)
+}
+
+/// Like [`open`], for a relay with several stores.
+pub async fn open_shared(
+    destinations: &[DestinationSettings],
+) -> Result<BTreeMap<String, SharedBroker>, Problem> {
+    let mut brokers = BTreeMap::new();
+    for (destination, first) in open_checked(destinations, true).await? {
+        // One instance that takes concurrent calls is enough, and keeps a webhook's `concurrency`.
+        let is_serial = !first.targets().is_independent();
+        let mut shared = SharedBroker::new(first);
+        for _ in 1..if is_serial { SHARED_INSTANCES } else { 1 } {
+            let instance = instance(destination, true).await?;
+            shared = shared.with_instance(traced(destination, instance));
+        }
+        if let Some(rate) = destination.rate {
+            shared = shared.with_rate(rate);
+        }
+        brokers.insert(destination.destination.name.clone(), shared);
+    }
+    Ok(brokers)
+}
+
+async fn open_checked(
+    destinations: &[DestinationSettings],
+    is_shared: bool,
+) -> Result<Vec<(&DestinationSettings, Arc<dyn Broker>)>, Problem> {
     let mut checks = Vec::new();
     for destination in destinations {
-        let broker = connect(destination).await?;
+        let broker = instance(destination, is_shared || destination.store.is_some()).await?;
         checks.push(async move { (destination, ask(&*broker, PATIENCE).await, broker) });
     }
     let mut checks = stream::iter(checks).buffered(CHECKS_AT_ONCE);
-    let mut brokers = BTreeMap::new();
+    let mut brokers = Vec::new();
     while let Some((destination, checked, broker)) = checks.next().await {
         let name = &destination.destination.name;
         match checked {
@@ -44,12 +88,7 @@ pub async fn open(
             }
             Err(unfit) => return Err(refused(name, &unfit)),
         }
-        let broker = crate::traces::traced(destination, broker);
-        let broker = match destination.rate {
-            Some(rate) => Arc::new(Paced::new(broker, rate)),
-            None => broker,
-        };
-        brokers.insert(name.clone(), broker);
+        brokers.push((destination, traced(destination, broker)));
     }
     Ok(brokers)
 }
@@ -114,16 +153,47 @@ pub async fn check_kind(destination: &DestinationSettings) -> Result<(), Problem
     }
 }
 
+/// Checks where `destination` uses `{store}`. `has_name`: there are several stores, or a named one.
+///
+/// # Errors
+/// The problem and a hint, if `{store}` cannot be expanded.
+pub fn check_store_placeholder(
+    destination: &DestinationSettings,
+    has_name: bool,
+) -> Result<(), String> {
+    let name = &destination.destination.name;
+    let is_used = destination
+        .address()
+        .and_then(|address| names_stores(&address));
+    match is_used.map_err(|error| format!("destination {name:?}: {error}"))? && !has_name {
+        true => Err(format!(
+            "destination {name:?} uses {{store}}, but the only store has no name. Hint: set \
+             store.name, or write its name in place of {{store}}"
+        )),
+        false => Ok(()),
+    }
+}
+
 /// The broker of `destination`. A server is not tried before it is used.
 pub async fn connect(destination: &DestinationSettings) -> Result<Arc<dyn Broker>, Problem> {
+    instance(destination, false).await
+}
+
+/// `is_shared`: it is for a [`SharedBroker`].
+async fn instance(
+    destination: &DestinationSettings,
+    is_shared: bool,
+) -> Result<Arc<dyn Broker>, Problem> {
     let name = &destination.destination.name;
+    let marked = move |address: Address| if is_shared { address.shared() } else { address };
     let opened = async {
         let address = destination.address()?;
         if folder(&address)?.is_some() {
             return endpoint(&address)?.broker().await;
         }
         let destination = destination.clone();
-        let broker = Reopening::open(endpoint, address, move || server_address(&destination));
+        let reread = move || server_address(&destination).map(marked);
+        let broker = Reopening::open(endpoint, marked(address), reread);
         Ok(Arc::new(broker.await?) as Arc<dyn Broker>)
     };
     let broker = opened.await.map_err(|e: ConnectError| unopened(name, &e))?;

@@ -134,7 +134,7 @@ mod tests {
             ("amqp1://a?kind=exchange", "kind must be queue or topic"),
             (
                 "amqp1://a?address={queue}",
-                "valid placeholders: {topic} and {key}",
+                "valid placeholders: {topic}, {key} and {store}",
             ),
             ("amqp1://a?max_message_size=0", "a positive number of bytes"),
         ] {

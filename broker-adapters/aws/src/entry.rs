@@ -140,6 +140,7 @@ fn attributes<'a>(ours: Vec<Header<'a>>, mut headers: Vec<Header<'a>>) -> Vec<(S
 /// policies see only attributes, so the message's own headers come before those of tracing.
 fn rank(name: &str) -> u8 {
     match name {
+        outbox_core::STORE_HEADER => 0,
         "traceparent" => 2,
         "ce_specversion" => 3,
         "ce_time" => 4,

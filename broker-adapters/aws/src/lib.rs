@@ -56,7 +56,7 @@ impl Endpoint for Options {
     }
 
     fn keeps_order(&self) -> bool {
-        let name = self.name("topic", Some("key"));
+        let name = self.example_name("topic");
         name.is_ok_and(|name| is_fifo(&name))
     }
 
@@ -73,7 +73,7 @@ impl Endpoint for Options {
                  sqs://eu-central-1/billing.fifo";
             return Err(local(problem));
         }
-        let name = self.name("", None).map_err(|problem| local(&problem))?;
+        let name = self.example_name("").map_err(|problem| local(&problem))?;
         let queues = Queues::new(&service::config(self).await?, self.account.clone());
         let queue = SqsQueue::new(queues, name.clone());
         Ok(Arc::new(QueueSource::new(queue, &name)))

@@ -79,7 +79,8 @@ impl Options {
         if template.is_empty() || (kind == Kind::Topic && account.is_none()) {
             return Err(wrong());
         }
-        let naming = Naming::new(template, address.rename());
+        let template = address.fill_store(template);
+        let naming = Naming::new(&template, address.rename());
         let plaintext = address
             .option("endpoint")
             .is_some_and(|url| url.starts_with("http://"));
@@ -98,7 +99,7 @@ impl Options {
         };
         let topics = address.rename().keys().map(String::as_str);
         for topic in topics.chain(["topic"]) {
-            let name = options.name(topic, Some("key"));
+            let name = options.example_name(topic);
             name.map_err(|problem| address.error(problem))?;
         }
         Ok(options)
@@ -106,15 +107,20 @@ impl Options {
 
     /// The queue or topic where `message` goes.
     pub fn name_of(&self, message: &Pending) -> Result<String, String> {
-        self.name(&message.topic, message.key.as_deref())
+        self.legal(&message.topic, &self.naming.of(message))
+    }
+
+    /// The queue or topic of an ordinary message of `topic`.
+    pub fn example_name(&self, topic: &str) -> Result<String, String> {
+        let name = self.naming.name_in(Some("store"), topic, Some("key"));
+        self.legal(topic, &name)
     }
 
     /// Amazon's names have no dots, ours often do.
-    pub fn name(&self, topic: &str, key: Option<&str>) -> Result<String, String> {
-        let name = self.naming.name(topic, key);
+    fn legal(&self, topic: &str, name: &str) -> Result<String, String> {
         let (stem, end) = match name.strip_suffix(FIFO) {
             Some(stem) => (stem, FIFO),
-            None => (&*name, ""),
+            None => (name, ""),
         };
         let stem = stem.replace('.', "-");
         let name = format!("{stem}{end}");

@@ -55,7 +55,7 @@ impl Broker for Amazon {
 
     /// Looks for the queue or topic. Where topics have their own, any answer will do that lets us in.
     async fn check(&self) -> Result<(), CheckError> {
-        let name = self.options.name("topic", Some("key"));
+        let name = self.options.example_name("topic");
         let name = name.map_err(CheckError::Unfit)?;
         let found = within(0, self.service.find(&name)).await;
         match found.map_err(|refusal| refusal.at(&name)) {

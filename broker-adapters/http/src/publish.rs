@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use outbox_broker_kit::{ConnectError, deadline, lanes, side_by_side};
+use outbox_broker_kit::{ConnectError, deadline, lanes, side_by_side, store_of};
 use outbox_core::{
     Answer, Attempt, Batch, Broker, Capabilities, CheckError, Class, Failure, Outcome, Pending,
     Response, Seq, Stopped, Targets,
@@ -61,7 +61,8 @@ impl Broker for Webhooks {
         if !self.options.urls.share_server {
             return Ok(());
         }
-        let url = self.options.urls.of("topic").map_err(CheckError::Unfit)?;
+        let url = self.options.urls.of(Some("store"), "topic");
+        let url = url.map_err(CheckError::Unfit)?;
         let mut request = Request::new(Method::HEAD, url);
         *request.headers_mut() = self.options.headers.clone();
         match self.client.send(request).await {
@@ -86,12 +87,14 @@ impl Broker for Webhooks {
     }
 
     async fn deliver(&self, batch: &Batch, attempt: Attempt) -> Response {
+        let place =
+            |message: &Pending| (store_of(message).map(str::to_owned), message.topic.clone());
         let mut urls = HashMap::new();
         for message in &batch.messages {
-            let url = urls.entry(message.topic.clone());
-            url.or_insert_with(|| self.options.urls.of(&message.topic));
+            let url = urls.entry(place(message));
+            url.or_insert_with(|| self.options.urls.of(store_of(message), &message.topic));
         }
-        let url_of = |message: &Pending| &urls[&message.topic];
+        let url_of = |message: &Pending| &urls[&place(message)];
         let details = Mutex::default();
         let answer = side_by_side(batch, url_of, async |part| {
             match url_of(&part.messages[0]) {

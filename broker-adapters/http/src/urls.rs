@@ -14,7 +14,7 @@ pub struct Urls {
     query: Option<String>,
     /// Whether receivers may be in a private network.
     pub allow_private: bool,
-    /// All messages go to one URL.
+    /// All messages of a store go to one URL.
     pub are_one: bool,
     /// All messages go to one server.
     pub share_server: bool,
@@ -28,10 +28,10 @@ impl Urls {
                 .error("expected exactly one host, as in https://example.com/webhooks/{topic}"));
         };
         let port = host.port.map_or(String::new(), |port| format!(":{port}"));
-        let server = format!("{}://{}{port}", address.scheme(), host.name);
-        let template = format!("{server}{}", address.path());
+        let server = address.fill_store(&format!("{}://{}{port}", address.scheme(), host.name));
+        let template = format!("{server}{}", address.fill_store(address.path()));
         if template.contains("{key}") {
-            return Err(address.error("the URL may contain {topic}, but not {key}"));
+            return Err(address.error("the URL may contain {topic} and {store}, but not {key}"));
         }
         let naming = Naming::new(&template, address.rename());
         let urls = Self {
@@ -39,18 +39,22 @@ impl Urls {
             query: address.option("secret_query").map(str::to_owned),
             allow_private: address.flag("allow_private")?,
             are_one: !template.contains("{topic}"),
-            share_server: !server.contains("{topic}"),
+            share_server: !server.contains('{'),
         };
         let topics = address.rename().keys().map(String::as_str);
         for topic in topics.chain(["topic"]) {
-            urls.of(topic).map_err(|problem| address.error(problem))?;
+            urls.of(Some("store"), topic)
+                .map_err(|problem| address.error(problem))?;
         }
         Ok(urls)
     }
 
-    /// Where messages of `topic` go, or why they cannot go there.
-    pub fn of(&self, topic: &str) -> Result<Url, String> {
-        let url = Url::parse(&self.naming.name(topic, None));
+    /// Where messages of `store` and `topic` go, or why they cannot go there.
+    pub fn of(&self, store: Option<&str>, topic: &str) -> Result<Url, String> {
+        if store.is_none() && self.naming.parts_stores() {
+            return Err("the URL contains {store}, but the message names no store".to_owned());
+        }
+        let url = Url::parse(&self.naming.name_in(store, topic, None));
         let mut url = url.map_err(|e| format!("invalid URL for topic {topic:?}: {e}"))?;
         if self.query.is_some() {
             url.set_query(self.query.as_deref());

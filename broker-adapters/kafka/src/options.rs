@@ -148,6 +148,8 @@ pub(crate) struct Options {
     /// The same servers, login and TLS for librdkafka.
     connection: ClientConfig,
     positions: String,
+    /// The relay names the store of every message.
+    pub is_shared: bool,
 }
 
 impl Options {
@@ -184,6 +186,7 @@ impl Options {
             tls,
             tokens,
             positions: positions(address)?,
+            is_shared: address.is_shared(),
         })
     }
 
@@ -213,7 +216,10 @@ impl Options {
             .set("session.timeout.ms", "10000")
             .set("queued.max.messages.kbytes", "16384")
             // Nobody means these by `*`.
-            .set("topic.blacklist", format!("^__.*,^{positions}$"));
+            .set(
+                "topic.blacklist",
+                format!("^__.*,^{positions}$,^{positions}\\..*"),
+            );
         config
     }
 
@@ -240,9 +246,14 @@ impl Options {
         &self.positions[..end.unwrap_or(self.positions.len())]
     }
 
-    /// The topic that remembers what was published for `destination`.
-    pub fn positions_of(&self, destination: &str) -> String {
-        self.positions.replace(DESTINATION, destination)
+    /// The topic that remembers what was published for `destination`, by `store` if it is one of
+    /// several.
+    pub fn positions_of(&self, destination: &str, store: Option<&str>) -> String {
+        let topic = self.positions.replace(DESTINATION, destination);
+        match store {
+            Some(store) => format!("{topic}.{store}"),
+            None => topic,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ mod illegal;
 mod looking;
 mod policy;
 mod stand;
+mod stores;
 
 use outbox_broker_kit::conformance::{Refusal, Relay, Stand, judge};
 use outbox_broker_kit::testing::pending;
@@ -98,4 +99,19 @@ fn who_looks_sees_every_record_and_since_when_a_topic_is_whole() {
 #[test]
 fn tombstones_and_binary_keys_in_every_format() {
     GROUND.run_among_others(formats::tombstones_and_binary_keys_in_every_format);
+}
+
+#[test]
+fn takeover_of_one_store_leaves_the_other_alone() {
+    GROUND.run_among_others(stores::takeover_of_one_store_leaves_the_other_alone);
+}
+
+#[test]
+fn wake_finds_duplicates_before_its_bookmark() {
+    GROUND.run_among_others(stores::wake_finds_duplicates_before_its_bookmark);
+}
+
+#[test]
+fn store_that_joins_a_group_keeps_its_positions() {
+    GROUND.run_among_others(stores::store_that_joins_a_group_keeps_its_positions);
 }

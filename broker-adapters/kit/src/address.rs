@@ -8,6 +8,7 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 
 use crate::OptionHelp;
+use crate::naming::STORE;
 use crate::reopening::FILE_OPTIONS;
 use crate::span::parse_span;
 
@@ -48,6 +49,8 @@ pub struct Address {
     options: BTreeMap<String, String>,
     rename: BTreeMap<String, String>,
     exactly_once: bool,
+    store: Option<String>,
+    is_shared: bool,
 }
 
 /// Who connects.
@@ -159,6 +162,28 @@ impl Address {
     pub fn with_exactly_once(mut self, exactly_once: bool) -> Self {
         self.exactly_once = exactly_once;
         self
+    }
+
+    /// Selects one of several stores: name templates have `name` in place of `{store}`.
+    pub fn with_store(mut self, name: Option<&str>) -> Self {
+        self.store = name.map(str::to_owned);
+        self
+    }
+
+    /// Declares that the relay sets [`outbox_core::STORE_HEADER`] on every message.
+    pub fn shared(mut self) -> Self {
+        self.is_shared = true;
+        self
+    }
+
+    /// Whether the address is [shared](Self::shared) by stores.
+    pub fn is_shared(&self) -> bool {
+        self.is_shared
+    }
+
+    /// Returns `template` with the name of the [selected store](Self::with_store), if there is one.
+    pub fn fill_store(&self, template: &str) -> String {
+        template.replace(STORE, self.store.as_deref().unwrap_or(STORE))
     }
 
     /// The text of an option.
@@ -302,6 +327,8 @@ fn parse(text: &str) -> Result<Address, String> {
         options: parse_query(query, scheme == "log")?,
         rename: BTreeMap::new(),
         exactly_once: false,
+        store: None,
+        is_shared: false,
     })
 }
 

@@ -52,7 +52,7 @@ pub use connection::{InUse, SharedConnection};
 pub use envelope::{Envelope, Format, Opened, is_trace_header};
 pub use format::MessageFormat;
 pub use lanes::{grouped_lanes, lanes, lanes_with_window};
-pub use naming::Naming;
+pub use naming::{Naming, store_of};
 pub use places::Places;
 pub use properties::{AmqpProperties, time_to_live};
 pub use queue::{Delivery, HELD_MAX, Queue, QueueSource};

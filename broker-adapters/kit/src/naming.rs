@@ -3,14 +3,24 @@
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use outbox_core::{Pending, Targets};
+use outbox_core::{Pending, STORE_HEADER, Targets, check_store_name};
 
 use crate::{Address, AddressError};
+
+pub(crate) const STORE: &str = "{store}";
+
+/// Returns the store that `message` comes from. A header that is no store's name counts as absent,
+/// so it cannot add syntax to a URL.
+pub fn store_of(message: &Pending) -> Option<&str> {
+    let name = message.header(STORE_HEADER);
+    name.filter(|name| check_store_name(name).is_ok())
+}
 
 /// A template such as `shop.{topic}`, with names of their own for some topics.
 ///
 /// `{topic}` stands for the message's topic, or for the name that `rename` gives it, and `{key}` for its key,
-/// which is empty where it has none.
+/// which is empty where it has none. `{store}` stands for [its store](store_of), and stays as it is
+/// where that is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Naming {
     parts: Vec<Part>,
@@ -22,6 +32,7 @@ enum Part {
     Text(String),
     Topic,
     Key,
+    Store,
 }
 
 impl Naming {
@@ -40,10 +51,10 @@ impl Naming {
     ) -> Result<Self, AddressError> {
         let template = address.option(option).unwrap_or(usual);
         let bad = |problem| address.error(format!("{option} = {template:?}: {problem}"));
-        let naming = Self::new(template, address.rename()).map_err(bad)?;
+        let naming = Self::new(&address.fill_store(template), address.rename()).map_err(bad)?;
         let topics = naming.rename.keys().map(String::as_str);
         for topic in topics.chain(["topic"]) {
-            let name = naming.name(topic, Some("key"));
+            let name = naming.name_in(Some("store"), topic, Some("key"));
             check(&name).map_err(|problem| {
                 bad(format!(
                     "topic {topic:?} maps to the invalid name {name:?}: {problem}"
@@ -54,10 +65,10 @@ impl Naming {
     }
 
     /// Names that are certain before there is a message: those of renamed topics, and the only one of a
-    /// template that names neither topic nor key.
+    /// template that has no placeholder.
     pub fn known(&self) -> Vec<String> {
         let has = |part| self.parts.contains(&part);
-        match (has(Part::Topic), has(Part::Key)) {
+        match (has(Part::Topic), has(Part::Key) || has(Part::Store)) {
             (_, true) => Vec::new(),
             (false, false) => vec![self.name("", None).into_owned()],
             (true, false) => {
@@ -98,7 +109,12 @@ impl Naming {
         self.parts.contains(&Part::Key)
     }
 
-    /// Returns one target for each name.
+    /// Whether each store has names of its own.
+    pub fn parts_stores(&self) -> bool {
+        self.parts.contains(&Part::Store)
+    }
+
+    /// Returns one target for each name of a store.
     pub fn targets(&self) -> Targets {
         match (self.parts.contains(&Part::Topic), self.parts_keys()) {
             (false, false) => Targets::one(),
@@ -137,7 +153,8 @@ impl Naming {
 
     /// Where `message` goes.
     pub fn of<'a>(&'a self, message: &'a Pending) -> Cow<'a, str> {
-        self.name(&message.topic, message.key.as_deref())
+        let store = self.parts_stores().then(|| store_of(message)).flatten();
+        self.name_in(store, &message.topic, message.key.as_deref())
     }
 
     /// Keeps `message` out of names that begin with `reserved`, where servers have what is theirs, unless the template
@@ -167,11 +184,22 @@ impl Naming {
 
     /// Where a message of `topic` with `key` goes.
     pub fn name<'a>(&'a self, topic: &'a str, key: Option<&'a str>) -> Cow<'a, str> {
+        self.name_in(None, topic, key)
+    }
+
+    /// Where a message of `store` and `topic` with `key` goes.
+    pub fn name_in<'a>(
+        &'a self,
+        store: Option<&'a str>,
+        topic: &'a str,
+        key: Option<&'a str>,
+    ) -> Cow<'a, str> {
         let topic = self.rename.get(topic).map_or(topic, String::as_str);
         let part = |part: &'a Part| match part {
             Part::Text(text) => text.as_str(),
             Part::Topic => topic,
             Part::Key => key.unwrap_or_default(),
+            Part::Store => store.unwrap_or(STORE),
         };
         match &*self.parts {
             [only] => Cow::Borrowed(part(only)),
@@ -184,7 +212,7 @@ fn parse(template: &str) -> Result<Vec<Part>, String> {
     let mut parts = Vec::new();
     let mut rest = template;
     while let Some((text, behind)) = rest.split_once('{') {
-        let known = "valid placeholders: {topic} and {key}";
+        let known = "valid placeholders: {topic}, {key} and {store}";
         let (name, behind) = behind
             .split_once('}')
             .ok_or(format!("unclosed {{; {known}"))?;
@@ -194,6 +222,7 @@ fn parse(template: &str) -> Result<Vec<Part>, String> {
         parts.push(match name {
             "topic" => Part::Topic,
             "key" => Part::Key,
+            "store" => Part::Store,
             _ => return Err(format!("{{{name}}} is unknown; {known}")),
         });
         rest = behind;
@@ -231,6 +260,27 @@ mod tests {
         let naming = naming("shop.{topic}.{key}", &[("orders.placed", "orders")]).expect("valid");
         assert_eq!(naming.name("orders.placed", Some("7")), "shop.orders.7");
         assert_eq!(naming.name("refunds", None), "shop.refunds.");
+    }
+
+    #[test]
+    fn store_comes_from_a_valid_header_unless_the_address_selects_one() {
+        let from = |store: &str| Pending {
+            headers: Some(std::sync::Arc::new(
+                [(STORE_HEADER.into(), store.into())].into(),
+            )),
+            ..pending(1, "orders", None)
+        };
+        let any = naming("{store}.{topic}", &[]).expect("valid");
+        assert_eq!(any.of(&from("eu")), "eu.orders");
+        assert_eq!(any.of(&from("a/../b")), "{store}.orders");
+        assert_eq!(any.topic_of("eu.orders"), None);
+
+        let address = "kafka://a".parse::<Address>().expect("an address");
+        let address = address.with_store(Some("us"));
+        let one = Naming::of_address(&address, "topic", "{store}.{topic}", |_| Ok(()));
+        let one = one.expect("valid");
+        assert_eq!(one.of(&from("eu")), "us.orders");
+        assert_eq!(one.topic_of("us.orders"), Some("orders"));
     }
 
     #[test]
@@ -293,6 +343,7 @@ mod tests {
             ("shop.{topic}", &["shop.orders"]),
             ("shop", &["shop"]),
             ("shop.{key}", &[]),
+            ("{store}.{topic}", &[]),
         ] {
             let naming = naming(template, &[("orders.placed", "orders")]).expect("valid");
             assert_eq!(naming.known(), known, "{template}");
@@ -305,7 +356,7 @@ mod tests {
             (
                 "{topik}",
                 &[][..],
-                "{topik} is unknown; valid placeholders: {topic} and {key}",
+                "{topik} is unknown; valid placeholders: {topic}, {key} and {store}",
             ),
             ("shop.{topic", &[], "unclosed {"),
             ("shop/{topic}", &[], "name \"shop/topic\": a topic has no /"),

@@ -67,6 +67,11 @@ impl<S: Shelf> ShelfSource<S> {
                            instead (--inbox)";
             return Err(ConnectError::Local(problem.into()));
         }
+        if naming.parts_stores() {
+            let problem = "cannot locate the messages of a topic, because this destination's name \
+                           template contains {store}. Hint: select a store with --store NAME";
+            return Err(ConnectError::Local(problem.into()));
+        }
         Ok(Self {
             shelf,
             naming: naming.clone(),

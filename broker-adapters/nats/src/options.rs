@@ -226,7 +226,7 @@ impl Endpoint for Options {
         if self.subject.topic_of(&self.subject.name_of("a")).is_none() {
             let problem = "a consumer cannot derive the topic from this subject template. Hint: \
                            set the `subject` option to {topic}, with at most a fixed prefix and \
-                           suffix";
+                           suffix, such as a store's name in place of {store}";
             return Err(ConnectError::Local(problem.into()));
         }
         self.connect_options()?;

@@ -51,7 +51,7 @@ impl HeaderWriter {
     /// The shared and the own headers of `message`.
     pub fn write(&mut self, message: &Pending) -> (&HeaderBlock, &HeaderBlock) {
         let own_headers = message.headers.as_deref().filter(|h| !h.is_empty());
-        match own_headers {
+        match own_headers.filter(|own| own.contains_key(TYPE) || own.contains_key(SOURCE)) {
             None => self.share(&message.topic, &message.content_type),
             Some(headers) => self.unshared(message, headers),
         }

@@ -11,6 +11,7 @@ use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
 use uuid::Uuid;
 
+use super::bookmarks::{self, Bookmark};
 use super::positions::{Position, Positions};
 use crate::admin::{self, DEFAULT_REPLICAS};
 use crate::backoff::Backoff;
@@ -86,11 +87,36 @@ impl Journal {
         }
     }
 
-    /// Whether it is the one of this store, destination and cluster.
-    pub fn is_of(&self, fence: &Fence, generation: u64) -> bool {
-        self.fence.incarnation == fence.incarnation
+    /// Whether it is the one of this topic, store and cluster.
+    pub fn is_of(&self, topic: &str, fence: &Fence, generation: u64) -> bool {
+        self.topic == topic
+            && self.fence.incarnation == fence.incarnation
             && self.fence.destination == fence.destination
             && self.generation == generation
+    }
+
+    /// Whether nothing has been read or skipped.
+    pub fn is_unread(&self) -> bool {
+        self.next == Offset::Beginning
+    }
+
+    /// Skips what this process has read of the topic with this ID.
+    pub fn skip_to_bookmark(&mut self, topic_id: Uuid) {
+        if let Some(bookmark) = bookmarks::get(topic_id, &self.fence) {
+            self.next = bookmark.next;
+            self.positions = Positions::after(bookmark.summary);
+        }
+    }
+
+    /// Notes how far the topic with this ID has been read.
+    pub fn set_bookmark(&self, topic_id: Uuid) {
+        let (next, summary) = (self.next, self.positions.summary());
+        bookmarks::set(topic_id, &self.fence, Bookmark { next, summary });
+    }
+
+    /// Forgets what was read, so that the next read starts at the first record.
+    pub fn rewind(&mut self) {
+        (self.next, self.positions) = (Offset::Beginning, Positions::default());
     }
 
     /// Answers for the messages that are there already.

@@ -2,10 +2,14 @@
 //!
 //! `docs/brokers/kafka-exactly-once.md` says why that is enough.
 
+mod bookmarks;
 mod journal;
 mod positions;
 mod publisher;
+mod sessions;
 mod transactions;
+
+use std::sync::{Arc, Once, Weak};
 
 use async_trait::async_trait;
 use outbox_core::{Answer, Attempt, Batch, Broker, Capabilities, CheckError, Response, Targets};
@@ -23,14 +27,16 @@ use publisher::Publisher;
 /// A Kafka cluster where no message is stored twice.
 pub(crate) struct OnceBroker {
     options: Options,
-    publisher: Mutex<Publisher>,
+    publisher: Arc<Mutex<Publisher>>,
+    sweeper: Once,
     targets: CurrentTargets,
 }
 
 impl OnceBroker {
     pub fn new(options: Options) -> Self {
         Self {
-            publisher: Publisher::new(&options).into(),
+            publisher: Arc::new(Publisher::new(&options).into()),
+            sweeper: Once::new(),
             targets: CurrentTargets::new(&options),
             options,
         }
@@ -60,6 +66,10 @@ impl Broker for OnceBroker {
     }
 
     async fn deliver(&self, batch: &Batch, _attempt: Attempt) -> Response {
+        if self.options.is_shared {
+            let sweep = || drop(tokio::spawn(sweep(Arc::downgrade(&self.publisher))));
+            self.sweeper.call_once(sweep);
+        }
         let mut publisher = self.publisher.lock().await;
         let mut call = Call::new(Work::new(
             batch,
@@ -69,5 +79,14 @@ impl Broker for OnceBroker {
         let stopped = publisher.publish(&mut call).await.err();
         self.targets
             .update(publisher.producer.response(call, stopped))
+    }
+}
+
+/// Frees the sessions of stores that have stopped publishing, until the broker is dropped.
+async fn sweep(publisher: Weak<Mutex<Publisher>>) {
+    while let Some(publisher) = publisher.upgrade() {
+        publisher.lock().await.drop_idle_sessions();
+        drop(publisher);
+        tokio::time::sleep(sessions::IDLE_MAX / 3).await;
     }
 }

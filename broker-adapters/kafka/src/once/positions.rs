@@ -72,12 +72,48 @@ pub(crate) struct Positions {
     /// The newest epoch that has published or claimed.
     epoch: Option<i64>,
     highest: Option<Seq>,
+    /// The highest seq in the positions that were not read.
+    skipped: Option<Seq>,
     known: BTreeMap<(Seq, u32), Uuid>,
     /// The same, in the order in which they are forgotten.
     order: VecDeque<(Seq, u32)>,
 }
 
+/// What remains of [`Positions`] without their messages.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Summary {
+    epoch: Option<i64>,
+    highest: Option<Seq>,
+}
+
 impl Positions {
+    /// Continues after the positions that `summary` stands for.
+    pub(super) fn after(summary: Summary) -> Self {
+        Self {
+            epoch: summary.epoch,
+            highest: summary.highest,
+            skipped: summary.highest,
+            ..Self::default()
+        }
+    }
+
+    pub(super) fn summary(&self) -> Summary {
+        Summary {
+            epoch: self.epoch,
+            highest: self.highest,
+        }
+    }
+
+    /// Whether no relay has claimed or published.
+    pub fn is_empty(&self) -> bool {
+        self.epoch.is_none()
+    }
+
+    /// Whether [`Self::has`] can decide about `message`.
+    pub fn covers(&self, message: &Pending) -> bool {
+        Some(message.seq) > self.skipped
+    }
+
     pub fn add(&mut self, position: &Position) {
         self.epoch = self.epoch.max(Some(position.epoch));
         for &(seq, redelivery, id) in &position.messages {

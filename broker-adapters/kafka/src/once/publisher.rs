@@ -1,11 +1,16 @@
 //! The steps of a session: fence the previous relay, learn what was published, and publish in
 //! transactions.
 
+use std::collections::BTreeSet;
+
+use outbox_broker_kit::store_of;
 use outbox_core::{Class, Stopped};
+use proto_kafka::ResponseError as Code;
 use uuid::Uuid;
 
 use super::journal::{End, Journal, Reader, create_if_missing, unusable};
-use super::positions::{ENTRY, Position};
+use super::positions::{ENTRY, Position, Positions};
+use super::sessions::Sessions;
 use super::transactions::Transactions;
 use crate::options::Options;
 use crate::producer::{Call, Outgoing, Producer, Queue, outage, topic_problem};
@@ -14,11 +19,7 @@ use crate::work::failure;
 pub(super) struct Publisher {
     pub producer: Producer,
     options: Options,
-    /// It is taken during each transaction. After a failure or a cancellation the next call
-    /// therefore begins a new session, which ends that transaction and learns its result.
-    session: Option<Transactions>,
-    /// What was published, as far as it was read. It outlives sessions.
-    journal: Option<Journal>,
+    sessions: Sessions,
 }
 
 impl Publisher {
@@ -26,17 +27,24 @@ impl Publisher {
         Self {
             producer: Producer::new(options),
             options: options.clone(),
-            session: None,
-            journal: None,
+            sessions: Sessions::new(),
         }
     }
 
+    pub fn drop_idle_sessions(&mut self) {
+        self.sessions.drop_idle();
+    }
+
     pub async fn publish(&mut self, call: &mut Call<'_>) -> Result<(), Stopped> {
+        // Otherwise the header is the service's own, and must not select the positions.
+        let first = call.work.batch().messages.first();
+        let store = first.filter(|_| self.options.is_shared).and_then(store_of);
+        self.sessions.select(store, &mut self.producer);
         // The first failure may only mean that the session has expired, or was fenced. A new one
         // reads the positions, which tell who leads.
         let mut may_restart = true;
         while call.is_open() {
-            let was_open = self.session.is_some();
+            let was_open = self.sessions.current.transactions.is_some();
             match self.round(call).await {
                 Ok(()) => {}
                 Err(Stopped::Fenced { newer: None }) if may_restart => may_restart = false,
@@ -57,15 +65,22 @@ impl Publisher {
     async fn round(&mut self, call: &mut Call<'_>) -> Result<(), Stopped> {
         let batch = call.work.batch();
         let is_open = self.producer.id().is_some()
-            && (self.journal.as_ref()).is_some_and(|journal| journal.fence == batch.fence);
-        let mut session = match self.session.take().filter(|_| is_open) {
+            && (self.sessions.current.journal.as_ref())
+                .is_some_and(|journal| journal.fence == batch.fence && covers(journal, call));
+        let mut session = match self
+            .sessions
+            .current
+            .transactions
+            .take()
+            .filter(|_| is_open)
+        {
             Some(session) => session,
             None => self.begin(call).await?,
         };
-        if let Some(journal) = &self.journal {
+        if let Some(journal) = &self.sessions.current.journal {
             journal.leave_out_known(&mut call.work)?;
         }
-        let positions = self.positions_queue(call).await?;
+        let positions = self.positions_queue(&self.positions_topic(call)).await?;
         let queues = self.producer.route(call).await?;
         let records_max = self.producer.capacity(&positions, ENTRY);
         let batches = self.producer.encode(call, queues, records_max);
@@ -86,7 +101,7 @@ impl Publisher {
             };
             let ended = self.transaction(&mut session, call, batches, (positions, &position));
             let ended = ended.await;
-            match (&ended, &mut self.journal) {
+            match (&ended, &mut self.sessions.current.journal) {
                 (Ok(None), Some(journal)) => journal.positions.add(&position),
                 (Err(_), Some(journal)) => {
                     journal.unconfirmed = position.messages.into_iter().collect();
@@ -96,7 +111,7 @@ impl Publisher {
             }
             ended?;
         }
-        self.session = Some(session);
+        self.sessions.current.transactions = Some(session);
         Ok(())
     }
 
@@ -148,12 +163,14 @@ impl Publisher {
         }
     }
 
-    async fn positions_queue(&mut self, call: &Call<'_>) -> Result<Queue, Stopped> {
-        let topic = self
-            .options
-            .positions_of(&call.work.batch().fence.destination);
-        let queue = self.producer.first_partition(&topic).await;
-        queue.map_err(|problem| unusable(&topic, &problem))
+    fn positions_topic(&self, call: &Call<'_>) -> String {
+        let (fence, store) = (&call.work.batch().fence, self.sessions.store.as_deref());
+        self.options.positions_of(&fence.destination, store)
+    }
+
+    async fn positions_queue(&mut self, topic: &str) -> Result<Queue, Stopped> {
+        let queue = self.producer.first_partition(topic).await;
+        queue.map_err(|problem| unusable(topic, &problem))
     }
 
     /// Begins a session. What it reads stays in the journal, even if it fails.
@@ -161,9 +178,9 @@ impl Publisher {
     /// # Errors
     /// `Fenced` when a newer epoch has published.
     async fn begin(&mut self, call: &mut Call<'_>) -> Result<Transactions, Stopped> {
-        let (fence, cluster) = (&call.work.batch().fence, &mut self.producer.cluster);
-        let topic = self.options.positions_of(&fence.destination);
-        if create_if_missing(cluster, &topic).await? && self.journal.is_some() {
+        let (fence, topic) = (&call.work.batch().fence, self.positions_topic(call));
+        let cluster = &mut self.producer.cluster;
+        if create_if_missing(cluster, &topic).await? && self.sessions.current.journal.is_some() {
             tracing::warn!(
                 topic,
                 "the positions topic of exactly_once was deleted, and has been created again. \
@@ -171,15 +188,80 @@ impl Publisher {
             );
         }
         let generation = cluster.generation;
+        let topic_id = cluster.topic(&topic).map_or(Uuid::nil(), |topic| topic.id);
         let known = self
+            .sessions
+            .current
             .journal
-            .take_if(|journal| journal.is_of(fence, generation));
-        let mut journal = known.unwrap_or_else(|| Journal::new(topic, fence, generation));
+            .take_if(|journal| journal.is_of(&topic, fence, generation));
+        let mut journal = known.unwrap_or_else(|| {
+            let mut journal = Journal::new(topic, fence, generation);
+            journal.skip_to_bookmark(topic_id);
+            journal
+        });
         journal.fence = fence.clone();
-        self.journal = Some(journal);
-        // A relay that has been replaced must not fence its successor.
+        if !covers(&journal, call) {
+            journal.rewind();
+        }
+        let has_name = self.sessions.store.is_some();
+        if has_name && journal.is_unread() {
+            journal.positions = self.inherited(call).await?;
+        }
+        self.sessions.current.journal = Some(journal);
         let reader = self.read(None, End::Now).await?;
-        if let Some(journal) = &self.journal {
+        let session = self
+            .claim(call, reader, &self.positions_topic(call))
+            .await?;
+        if let Some(journal) = self.sessions.current.journal.as_ref().filter(|_| has_name) {
+            journal.set_bookmark(topic_id);
+        }
+        Ok(session)
+    }
+
+    /// Returns what the store published while it was a relay's only one, and fences that relay.
+    async fn inherited(&mut self, call: &mut Call<'_>) -> Result<Positions, Stopped> {
+        let (fence, cluster) = (&call.work.batch().fence, &mut self.producer.cluster);
+        let topic = self.options.positions_of(&fence.destination, None);
+        cluster
+            .describe(&BTreeSet::from([&*topic]))
+            .await
+            .map_err(outage)?;
+        match cluster.topic(&topic) {
+            Ok(_) => {}
+            Err(Code::UnknownTopicOrPartition | Code::TopicAuthorizationFailed) => {
+                return Ok(Positions::default());
+            }
+            Err(code) => return Err(unusable(&topic, &code.to_string())),
+        }
+        // A long topic takes several calls to read.
+        let (journal, generation) = (&mut self.sessions.current.journal, cluster.generation);
+        journal.take_if(|journal| !journal.is_of(&topic, fence, generation));
+        journal.get_or_insert_with(|| Journal::new(topic.clone(), fence, generation));
+        let reader = self.read(None, End::Now).await?;
+        // Every relay commits a claim before it publishes, so other stores have none here.
+        if self
+            .sessions
+            .current
+            .journal
+            .as_ref()
+            .is_some_and(|journal| !journal.positions.is_empty())
+        {
+            self.claim(call, reader, &topic).await?;
+        }
+        let journal = self.sessions.current.journal.take();
+        Ok(journal.map(|journal| journal.positions).unwrap_or_default())
+    }
+
+    /// Fences the previous producer, commits a claim to the journal's `topic`, and reads up to it.
+    async fn claim(
+        &mut self,
+        call: &mut Call<'_>,
+        reader: Reader,
+        topic: &str,
+    ) -> Result<Transactions, Stopped> {
+        let fence = &call.work.batch().fence;
+        // A relay that has been replaced must not fence its successor.
+        if let Some(journal) = &self.sessions.current.journal {
             journal.positions.expect(fence.epoch, None)?;
         }
         let begun = Transactions::begin(&mut self.producer.cluster, fence).await;
@@ -190,7 +272,7 @@ impl Publisher {
             session: Uuid::now_v7(),
             messages: Vec::new(),
         };
-        let positions = (self.positions_queue(call).await?, &claim);
+        let positions = (self.positions_queue(topic).await?, &claim);
         let claimed = self.transaction(&mut session, call, Vec::new(), positions);
         if let Some(problem) = claimed.await? {
             return Err(Stopped::Outage(problem));
@@ -202,7 +284,7 @@ impl Publisher {
 
     /// Reads the positions as far as `end`, in a thread that may block.
     async fn read(&mut self, reader: Option<Reader>, end: End) -> Result<Reader, Stopped> {
-        let (mut journal, options) = (self.journal.take(), self.options.clone());
+        let (mut journal, options) = (self.sessions.current.journal.take(), self.options.clone());
         let read = tokio::task::spawn_blocking(move || {
             let read = journal
                 .as_mut()
@@ -210,7 +292,13 @@ impl Publisher {
             (journal, read)
         });
         let (journal, read) = read.await.map_err(|e| Stopped::Outage(e.to_string()))?;
-        self.journal = journal;
+        self.sessions.current.journal = journal;
         read.unwrap_or(Err(Stopped::Fenced { newer: None }))
     }
+}
+
+/// Whether `journal` has read every position that may name a message of `call`.
+fn covers(journal: &Journal, call: &Call<'_>) -> bool {
+    let mut messages = call.work.batch().messages.iter();
+    messages.all(|message| journal.positions.covers(message))
 }

@@ -41,7 +41,7 @@ impl Producer {
             Ok(response) => response,
             Err(Error::Unsupported(text)) => return Err(Stopped::Outage(text)),
             Err(Error::Dropped(text)) if dropped_before => {
-                return self.split_request(node, batches).map(|()| Some(text));
+                return self.split_request(call, node, batches).map(|()| Some(text));
             }
             Err(Error::Dropped(text)) => {
                 self.dropped.push(node);
@@ -80,7 +80,12 @@ impl Producer {
     }
 
     /// A second connection in a row has ended. The request is too large, or a message is at fault.
-    fn split_request(&mut self, node: NodeId, batches: &[Outgoing]) -> Result<(), Stopped> {
+    fn split_request(
+        &mut self,
+        call: &Call<'_>,
+        node: NodeId,
+        batches: &[Outgoing],
+    ) -> Result<(), Stopped> {
         let size: usize = batches.iter().map(|batch| batch.size).sum();
         let records: usize = batches.iter().map(|batch| batch.records).sum();
         let is_divisible = records > 1 && size > REQUEST_BYTES_MIN;
@@ -98,7 +103,7 @@ impl Producer {
         if self.cluster.nodes().len() > 1 {
             // What passes at other brokers must not count against these messages.
             for batch in batches {
-                self.division.divide(&batch.queue.topic);
+                self.divide(&call.work, &batch.queue.topic, &batch.queue.numbers);
             }
         }
         Err(Stopped::Outage(DISCONNECTED.to_owned()))

@@ -62,6 +62,13 @@ pub(crate) struct Producer {
     rotation: usize,
 }
 
+/// A producer ID with its sequence numbers, while another store uses the connections.
+#[derive(Default)]
+pub(crate) struct Suspended {
+    generation: u64,
+    sequences: Sequences,
+}
+
 /// One batch of the relay, while it is being published.
 pub(crate) struct Call<'a> {
     pub work: Work<'a>,
@@ -191,6 +198,12 @@ impl Producer {
     pub fn assign(&mut self, producer: ProducerId) {
         (self.generation, self.sequences) = (self.cluster.generation, Sequences::default());
         self.sequences.assign(producer, true);
+    }
+
+    /// Continues with another store's transactional ID. `other` gets the one used so far.
+    pub fn switch(&mut self, other: &mut Suspended) {
+        std::mem::swap(&mut self.generation, &mut other.generation);
+        std::mem::swap(&mut self.sequences, &mut other.sequences);
     }
 
     /// Returns the result of `call` for the relay.

@@ -212,6 +212,17 @@ impl Producer {
         call.pauses = true;
     }
 
+    /// Makes each partition of `topic` a target. `numbers` are messages for it.
+    pub(super) fn divide(&mut self, work: &Work<'_>, topic: &Topic, numbers: &[usize]) {
+        if let Some(message) = numbers.first().map(|&number| work.message(number)) {
+            let name = self
+                .options
+                .naming
+                .name(&message.topic, message.key.as_deref());
+            self.division.divide(&name, topic.leaders.len());
+        }
+    }
+
     /// Fails `numbers` with an outage of their partition. `problem` follows the partition's name.
     pub(super) fn hold(
         &mut self,
@@ -221,7 +232,7 @@ impl Producer {
         numbers: &[usize],
         problem: &str,
     ) {
-        self.division.divide(topic);
+        self.divide(work, topic, numbers);
         let name = topic.name.clone();
         self.held.insert(Partition { topic: name, index });
         self.cluster.invalidate(&topic.name);

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use outbox_core::Targets;
 
-use crate::client::Topic;
 use crate::options::Options;
 
-/// The target names of the partitions of each divided topic.
+/// The target names of the partitions of each divided topic. A store's name is not filled in,
+/// because the relay names a target by topic and key alone.
 #[derive(Default)]
 pub(super) struct Division {
     topics: HashMap<Arc<str>, Arc<[Arc<str>]>>,
@@ -20,12 +20,11 @@ pub(super) struct Division {
 }
 
 impl Division {
-    /// Makes each partition of `topic` a target.
-    pub fn divide(&mut self, topic: &Topic) {
-        let count = topic.leaders.len();
-        if self.topics.get(&topic.name).map_or(1, |names| names.len()) != count {
-            let names = (0..count).map(|index| format!("{}/{index}", topic.name).into());
-            self.topics.insert(topic.name.clone(), names.collect());
+    /// Makes each of the `count` partitions of `topic` a target.
+    pub fn divide(&mut self, topic: &str, count: usize) {
+        if self.topics.get(topic).map_or(1, |names| names.len()) != count {
+            let names = (0..count).map(|index| format!("{topic}/{index}").into());
+            self.topics.insert(topic.into(), names.collect());
             self.has_changed = true;
         }
     }
