@@ -176,7 +176,7 @@ begin
            '25:1671b8110351dcc850c055d91f8b99b498022f4efa7a772236572897dc9a2162bf663549fc291dd9dee8082a306f8f01',
            '26:966fe80a0b0e70f05324d79b639440b54e7509c884ff82c101ae563d6f3ef8aeafcb573193e053008ff99fe929ea051a',
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
-           '28:064f02a7d724b34fcbb9696d3029e2775f161b4fdc24b73ac0f0a3835e61610cd26a4a8cf853bbb1dd6351ccae003888',
+           '28:e6acfd4ab28397338f80f67a4ddaa161868b4f1f9871531e7fb42ebb76040334c9c97255abe50b4b1df71ec0c03996e7',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -6718,6 +6718,22 @@ $$;
 alter table "outbox".audit
     add column detail text default left(nullif(current_setting('outbox.detail', true), ''), 16384);
 
+-- The last visit of each relay that serves many stores. Such a relay sends no heartbeats to an idle
+-- store. Unlogged, and left alone by autovacuum, for the same reasons as the table relay.
+create unlogged table "outbox".visitor (
+    instance      text        collate "C" not null constraint visitor_pkey primary key,
+    visited_at    timestamptz not null,
+    valid_seconds float8      not null
+) with (fillfactor = 50, autovacuum_analyze_threshold = 2000000000, autovacuum_vacuum_threshold = 3600);
+
+do $$
+begin
+    perform "outbox".grant_if(r, 'select on "outbox".visitor')
+       from unnest(array['outbox_operator', 'outbox_reader']) r;
+    perform "outbox".grant_if('outbox_relay', 'select, insert, update, delete on "outbox".visitor');
+end
+$$;
+
 create or replace function "outbox".schema_version() returns bigint
 language sql immutable
 set search_path = pg_catalog, pg_temp
@@ -6749,7 +6765,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (28, 'consumers', true, decode('064f02a7d724b34fcbb9696d3029e2775f161b4fdc24b73ac0f0a3835e61610cd26a4a8cf853bbb1dd6351ccae003888', 'hex'), 0);
+values (28, 'consumers', true, decode('e6acfd4ab28397338f80f67a4ddaa161868b4f1f9871531e7fb42ebb76040334c9c97255abe50b4b1df71ec0c03996e7', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements) where s.version > installed order by s.version
     loop

@@ -131,6 +131,7 @@ const POSTGRES: &[(i64, &str, &str)] = &[
             include_str!("../postgres/0028_store.sql"),
             include_str!("../postgres/0028_capture.sql"),
             include_str!("../postgres/0028_audit.sql"),
+            include_str!("../postgres/0028_visits.sql"),
             include_str!("../postgres/0028_consumers.sql")
         ),
     ),

@@ -22,7 +22,7 @@ mod declare;
 mod desk;
 mod dump;
 mod edit;
-mod history;
+pub(crate) mod history;
 mod import;
 mod inspect;
 mod ledger;
@@ -38,7 +38,7 @@ use async_trait::async_trait;
 use outbox_core::{
     Admin, Adoption, AuditFilter, Decision, Destination, DiskUse, Edit, ExceptionFilter,
     ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reconciled,
-    RequestAction, Selection, Status, StoreError,
+    RequestAction, Selection, Status, StoreError, Visitor,
 };
 use uuid::Uuid;
 
@@ -158,6 +158,11 @@ impl Admin for PostgresStore {
         status::alerts(&self.desk())
             .await
             .takes(READER, self.pool())
+    }
+
+    async fn visitors(&self) -> Result<Vec<Visitor>, StoreError> {
+        let visitors = crate::visit::records::visitors(&self.desk()).await;
+        visitors.takes(READER, self.pool())
     }
 
     async fn disk_use(&self) -> Result<Option<DiskUse>, StoreError> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use outbox_core::{Class, StoreError};
 use outbox_migrations::quote_literal;
-use sqlx::postgres::{PgListener, PgPoolOptions};
+use sqlx::postgres::{PgListener, PgPool, PgPoolOptions};
 use sqlx::{Acquire, Connection};
 use tokio::sync::watch;
 
@@ -34,9 +34,21 @@ pub(crate) struct Bell {
     warned_of_pooler: bool,
 }
 
+impl Bell {
+    /// Closes the listener's connection.
+    pub(crate) async fn close(&mut self) {
+        if let Some(listening) = self.listening.take() {
+            drop(listening.listener);
+            listening.owner.close().await;
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Listening {
     listener: PgListener,
+    /// Owns the listener's connection.
+    owner: PgPool,
     greeting: Greeting,
     events: watch::Receiver<()>,
 }
@@ -137,6 +149,7 @@ async fn listen(pool: &Pool) -> Result<Option<Listening>, StoreError> {
         listener.listen(CHANNEL).await.or_store(DOING)?;
         Ok(Some(Listening {
             listener,
+            owner: one,
             greeting,
             events,
         }))

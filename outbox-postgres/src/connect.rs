@@ -30,6 +30,11 @@ impl Connector {
         Self(connector.with_password_provider(settings.password_provider.clone()))
     }
 
+    /// See [`outbox_postgres_connect::Connector::for_short_connections`].
+    pub(crate) fn for_short_connections(self) -> Self {
+        Self(self.0.for_short_connections())
+    }
+
     /// Opens a connection, and returns it with the options that opened it. Leaves no session state.
     /// The options suit a sqlx pool for as long as the host and the password stay the same.
     ///

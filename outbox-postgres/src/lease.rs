@@ -124,7 +124,7 @@ pub(crate) async fn leave(
     Ok(())
 }
 
-fn check_instance(instance: &str) -> Result<(), StoreError> {
+pub(crate) fn check_instance(instance: &str) -> Result<(), StoreError> {
     let (bytes, limit) = (instance.len(), limits::NAME_BYTES_MAX);
     if bytes == 0 || bytes > limit {
         return Err(StoreError::Refused {

@@ -6,6 +6,7 @@
 //! - [`PostgresStore`]: connections, the check, leases (`lease`); implements
 //!   [`Store`](outbox_core::Store) and [`Admin`](outbox_core::Admin) (`admin`, `doctor`, `maintain`).
 //! - `pool`: the bounded connections, which follow the primary; `pooler`: detects PgBouncer.
+//! - [`PostgresVisitor`]: checks an idle store for work, without a pool.
 //! - `identity`: which store this is, so that a copy does not publish.
 //! - `session`: one leader's conversation. `reading` decides what is new and in which order it goes out, by
 //!   `snapshot`s and `gaps`, and `unsettled` what the store may hold of that; `page` reads it through
@@ -72,6 +73,7 @@ mod store;
 mod to_come;
 mod unrouted;
 mod unsettled;
+mod visit;
 mod wal;
 
 pub use connect::{ConnectionSettings, Connector};
@@ -81,3 +83,4 @@ pub use outbox_postgres_connect::{Login, PasswordCommand, PasswordProvider};
 pub use sql::STATEMENTS;
 pub use standbys::{InvalidStandbys, Standbys};
 pub use store::{PostgresOptions, PostgresStore};
+pub use visit::PostgresVisitor;

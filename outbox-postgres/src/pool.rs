@@ -8,6 +8,7 @@
 //! opens connections without the [`Connector`], and frees a slot while the backend still runs.
 
 mod check;
+mod close;
 mod loan;
 mod watch;
 
@@ -26,8 +27,8 @@ use crate::sql::Statements;
 use crate::store::BEGIN;
 pub(crate) use check::Greeting;
 use check::{Check, Server, Signal};
-pub(crate) use loan::Loan;
 use loan::Start;
+pub(crate) use loan::{Loan, read_only};
 pub(crate) use watch::Watch;
 
 /// Slots outside of the shared pool: the heartbeat, the check and the listener.
@@ -70,6 +71,8 @@ struct Shared {
     /// The user has turned pooler detection off.
     assume_direct: bool,
     size: u32,
+    /// The number of `shared_slots`.
+    shared: u32,
     /// The options of the first connection.
     options: OnceLock<PgConnectOptions>,
     heartbeat_slot: Arc<Semaphore>,
@@ -80,6 +83,7 @@ struct Shared {
     checking: Arc<tokio::sync::Mutex<()>>,
     /// Signals the end of a check, successful or not, and a new generation.
     events: tokio::sync::watch::Sender<()>,
+    closed: tokio::sync::watch::Sender<bool>,
 }
 
 #[derive(Debug)]
@@ -145,6 +149,7 @@ impl Pool {
             statements,
             assume_direct: settings.direct,
             size,
+            shared: shared as u32,
             options: OnceLock::new(),
             heartbeat_slot: Arc::new(Semaphore::new(1)),
             shared_slots: Arc::new(Semaphore::new(shared)),
@@ -162,6 +167,7 @@ impl Pool {
             }),
             checking: Arc::default(),
             events: tokio::sync::watch::Sender::new(()),
+            closed: tokio::sync::watch::Sender::new(false),
         }));
         let first = pool.open().await?;
         pool.put_back(Lane::Operator, first);
@@ -234,12 +240,12 @@ impl Pool {
         }
         // In a task, so that a connection that takes longer than its caller waits serves the next.
         let pool = self.clone();
-        let opening = tokio::spawn(async move {
+        let opening = self.spawn(async move {
             let open = pool.open_on_current_server().await?;
             Ok::<_, StoreError>(Loan::new(pool, lane, open, slot))
         });
         let opened = opening.await;
-        let mut loan = opened.map_err(|error| StoreError::Outage(error.into()))??;
+        let mut loan = opened.map_err(|error| StoreError::Outage(error.into()))???;
         loan.start(start).await?;
         Ok(loan)
     }
@@ -247,15 +253,15 @@ impl Pool {
     async fn slot(&self, lane: Lane) -> Result<Slot, StoreError> {
         let take = async |slots: &Arc<Semaphore>| {
             let permit = slots.clone().acquire_owned().await;
-            permit.expect("the semaphores are never closed")
+            permit.map_err(|_| close::closed())
         };
         let (connection, operator) = match lane {
-            Lane::Heartbeat => (take(&self.0.heartbeat_slot).await, None),
-            Lane::Session => (take(&self.0.shared_slots).await, None),
+            Lane::Heartbeat => (take(&self.0.heartbeat_slot).await?, None),
+            Lane::Session => (take(&self.0.shared_slots).await?, None),
             Lane::Operator => {
                 let both = async {
-                    let operator = take(&self.0.operator_slots).await;
-                    (take(&self.0.shared_slots).await, Some(operator))
+                    let operator = take(&self.0.operator_slots).await?;
+                    Ok::<_, StoreError>((take(&self.0.shared_slots).await?, Some(operator)))
                 };
                 timeout(ACQUIRE_TIMEOUT, both).await.map_err(|_| {
                     let text = format!(
@@ -265,7 +271,7 @@ impl Pool {
                         self.0.size
                     );
                     StoreError::Outage(text.into())
-                })?
+                })??
             }
         };
         Ok(Slot {

@@ -36,31 +36,32 @@ pub(crate) const DECLARER: Role = Role {
 };
 
 /// For calls of which it is known which role they take.
-pub(crate) trait Takes {
+pub(crate) trait Takes: Sized {
     /// Names `role` to a login that was denied something.
-    fn takes(self, role: Role, pool: &Pool) -> Self;
+    fn takes(self, role: Role, pool: &Pool) -> Self {
+        self.takes_as(role, pool.connect_options().get_username())
+    }
+
+    /// Names `role` to `login`, if it was denied something.
+    fn takes_as(self, role: Role, login: &str) -> Self;
 }
 
 impl<T> Takes for Result<T, StoreError> {
-    fn takes(self, role: Role, pool: &Pool) -> Self {
+    fn takes_as(self, role: Role, login: &str) -> Self {
         self.map_err(|error| match error {
-            StoreError::Refused { problem, cure } if cure == ANY_ROLE => {
-                let options = pool.connect_options();
-                let login = options.get_username();
-                StoreError::Refused {
-                    problem: format!(
-                        "login {login:?} lacks the privilege to {} ({problem})",
-                        role.may
-                    ),
-                    cure: format!(
-                        "as a superuser, run `grant {} to {}`. If the login already has that \
+            StoreError::Refused { problem, cure } if cure == ANY_ROLE => StoreError::Refused {
+                problem: format!(
+                    "login {login:?} lacks the privilege to {} ({problem})",
+                    role.may
+                ),
+                cure: format!(
+                    "as a superuser, run `grant {} to {}`. If the login already has that \
                          role, run `outbox migrate`, which grants each role its missing \
                          privileges",
-                        role.name,
-                        quote_identifier(login)
-                    ),
-                }
-            }
+                    role.name,
+                    quote_identifier(login)
+                ),
+            },
             error => error,
         })
     }

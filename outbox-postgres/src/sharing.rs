@@ -4,10 +4,11 @@
 //! another session's statement where its own statement could have returned the same. [`Tick`]s
 //! decide that. `docs/internals/sharing.md` has the argument.
 //!
-//! - `cache`: rows and snapshots.
+//! - `cache`: rows and snapshots; `budget`: their memory.
 //! - `member`: a session's access to its group.
 //! - `flights`: statements in progress, which a session waits for instead of repeating them.
 
+mod budget;
 mod cache;
 #[cfg(test)]
 mod cache_tests;

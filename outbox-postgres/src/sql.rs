@@ -181,6 +181,8 @@ statements! {
     PREPARED_DECIDE = "prepared_decide";
     PREPARED_PUT_OFF = "prepared_put_off";
     PREPARED_UNDECIDED = "prepared_undecided";
+    VISIT_PROGRESS = "visit_progress";
+    VISITORS = "visitors";
 }
 
 /// Every statement for one schema. Cheap to clone out of.
@@ -237,7 +239,12 @@ impl Statements {
 
 /// One statement for one schema, for those who need no other.
 pub(crate) fn once(statement: Statement, schema: &str) -> Query<'static, Postgres, PgArguments> {
-    sqlx::query(in_schema(STATEMENTS[statement.0].1, schema)).persistent(false)
+    sqlx::query(text(statement, schema)).persistent(false)
+}
+
+/// The text of one statement for one schema.
+pub(crate) fn text(statement: Statement, schema: &str) -> SqlStr {
+    in_schema(STATEMENTS[statement.0].1, schema)
 }
 
 /// One text with the schema put in and without the header, which would only be sent for nothing.

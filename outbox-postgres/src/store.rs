@@ -232,7 +232,7 @@ impl PostgresStore {
     }
 }
 
-fn check_schema_name(schema: &str) -> Result<(), StoreError> {
+pub(crate) fn check_schema_name(schema: &str) -> Result<(), StoreError> {
     let bytes = schema.len();
     if (1..=limits::NAME_BYTES_MAX).contains(&bytes) && !schema.contains('\0') {
         return Ok(());
@@ -300,7 +300,7 @@ impl Store for PostgresStore {
     }
 
     async fn rung(&self) -> Result<(), StoreError> {
-        bell::rung(self).await
+        self.pool().until_closed(bell::rung(self)).await?
     }
 
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
@@ -355,5 +355,11 @@ impl Store for PostgresStore {
     ) -> Result<Maintained, StoreError> {
         self.until_failover(maintain::within(self, policy, max_bytes))
             .await
+    }
+
+    async fn close(&self) {
+        self.pool().close().await;
+        self.bell().await.close().await;
+        self.inner.consumer_pool.close().await;
     }
 }

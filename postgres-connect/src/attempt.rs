@@ -31,6 +31,8 @@ pub(crate) enum Kind {
     /// The server's authentication does not satisfy `channel_binding` or `require_auth`.
     WeakAuthentication,
     NoDatabase,
+    /// The database accepts no connections, or a pooler does not find it.
+    Closed,
     NoPrivilege,
     BadOptions,
 }
@@ -54,6 +56,8 @@ impl From<sqlx::Error> for Failure {
                     "08P01" if error.message().contains("authentication failed") => {
                         Kind::WrongPassword
                     }
+                    "08P01" if is_about_missing_database(error.message()) => Kind::Closed,
+                    "55000" => Kind::Closed,
                     code if code.starts_with("28") => Kind::Denied,
                     "3D000" => Kind::NoDatabase,
                     "42501" => Kind::NoPrivilege,
@@ -68,6 +72,11 @@ impl From<sqlx::Error> for Failure {
         };
         Self::new(kind, error.to_string())
     }
+}
+
+fn is_about_missing_database(message: &str) -> bool {
+    message.starts_with("no such database")
+        || message.contains("database \"") && message.contains("does not exist")
 }
 
 pub(crate) struct Attempt<'a> {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::attempt::{Attempt, Connected, Failure, Kind};
 use crate::config::{Config, Host, Target};
-use crate::password::{self, Login, PROVIDER_TIMEOUT, PasswordProvider, REUSE};
+use crate::password::{self, LONG_REUSE, Login, PROVIDER_TIMEOUT, PasswordProvider, REUSE};
 use crate::security::SslMode;
 use crate::syntax::{self, Written};
 use crate::{ConnectError, place};
@@ -34,6 +34,7 @@ pub struct Connector {
     passwords: Arc<tokio::sync::Mutex<HashMap<Login, (String, Instant)>>>,
     application_name: &'static str,
     caches_statements: bool,
+    is_short_lived: bool,
 }
 
 struct State {
@@ -86,6 +87,7 @@ impl Connector {
             passwords: Arc::default(),
             application_name: "outbox",
             caches_statements: true,
+            is_short_lived: false,
         })
     }
 
@@ -115,6 +117,15 @@ impl Connector {
     #[must_use]
     pub fn without_statement_cache(mut self) -> Self {
         self.caches_statements = false;
+        self
+    }
+
+    /// Suits a caller that connects for each use. Every rejected login is then reported as
+    /// [`ConnectError::Rejected`], and so is a database that accepts no connections. A provider's
+    /// password is reused for 10 minutes, unless the server rejects it.
+    #[must_use]
+    pub fn for_short_connections(mut self) -> Self {
+        self.is_short_lived = true;
         self
     }
 
@@ -158,7 +169,8 @@ impl Connector {
                 }
             }
         }
-        Err(summarize(&failures, lock(&self.state).has_connected))
+        let has_connected = lock(&self.state).has_connected && !self.is_short_lived;
+        Err(summarize(&failures, has_connected, self.is_short_lived))
     }
 
     async fn current_config(&self) -> Arc<Config> {
@@ -273,7 +285,12 @@ impl Connector {
             return Ok((password.unwrap_or_default(), false));
         };
         let mut passwords = self.passwords.clone().lock_owned().await;
-        passwords.retain(|_, (_, fetched)| fetched.elapsed() < REUSE);
+        let reuse = if self.is_short_lived {
+            LONG_REUSE
+        } else {
+            REUSE
+        };
+        passwords.retain(|_, (_, fetched)| fetched.elapsed() < reuse);
         if let Some((password, _)) = passwords.get(login) {
             return Ok((password.clone(), true));
         }
@@ -340,7 +357,11 @@ async fn resolve(host: &Host, limit: Duration) -> Vec<Host> {
     if hosts.len() > 1 { hosts } else { Vec::new() }
 }
 
-fn summarize(failures: &[(Host, Failure)], has_connected: bool) -> ConnectError {
+fn summarize(
+    failures: &[(Host, Failure)],
+    has_connected: bool,
+    is_short_lived: bool,
+) -> ConnectError {
     let rejection = failures.iter().find_map(|(_, failure)| {
         let hint = match failure.kind {
             Kind::Denied | Kind::WrongPassword | Kind::WeakAuthentication if has_connected => None,
@@ -355,7 +376,10 @@ fn summarize(failures: &[(Host, Failure)], has_connected: bool) -> ConnectError 
             Kind::NoDatabase => Some("create the database, or correct its name in the URL"),
             Kind::NoPrivilege => Some("grant connect on the database to this role"),
             Kind::BadOptions => Some("check the options parameter and PGOPTIONS"),
-            Kind::Unavailable | Kind::TimedOut | Kind::WrongRole | Kind::Tls => None,
+            Kind::Closed if is_short_lived => {
+                Some("create the database, allow connections to it, or remove it from the stores")
+            }
+            Kind::Closed | Kind::Unavailable | Kind::TimedOut | Kind::WrongRole | Kind::Tls => None,
         };
         Some(ConnectError::rejected(&failure.text, hint?))
     });

@@ -56,6 +56,9 @@ pub trait PasswordProvider: fmt::Debug + Send + Sync {
 /// How long a connector reuses a provider's password.
 pub(crate) const REUSE: Duration = Duration::from_secs(60);
 
+/// The same for a connector of short connections. An RDS IAM token is valid for 15 minutes.
+pub(crate) const LONG_REUSE: Duration = Duration::from_secs(600);
+
 /// How long a provider may take.
 pub(crate) const PROVIDER_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -152,6 +152,9 @@ begin
        from unnest(array['outbox_operator', 'outbox_writer']) r, unnest(array[
         'capture_row(text, text, text, text, bytea, text, text, jsonb, timestamptz, uuid)',
         'record_capture(text, text)']) f;
+    perform {schema}.grant_if(r, 'select on {schema_in_text}.visitor')
+       from unnest(array['outbox_operator', 'outbox_reader']) r;
+    perform {schema}.grant_if('outbox_relay', 'select, insert, update, delete on {schema_in_text}.visitor');
     perform {schema}.give_rights();
 end
 $$;

@@ -49,20 +49,8 @@ fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Resul
     history.breaking = breaking.iter().map(|row| row.version).collect();
     history.additive = additive.iter().map(|row| row.version).collect();
     let (schema, found) = (desk.schema, history.version());
-    let corrupt = |what: String, cure: &str| StoreError::Schema {
-        problem: format!(
-            "{what} (schema {schema:?} is at version {found}, this binary at {POSTGRES_VERSION})"
-        ),
-        cure: cure.to_owned(),
-    };
-    match history.compatibility(POSTGRES_VERSION) {
-        Compatibility::Newer => return Err(newer(schema, found)),
-        Compatibility::Missing(version) => {
-            let what = format!("migration {version} is missing from the migration history");
-            return Err(corrupt(what, RESTORE));
-        }
-        _ => {}
-    }
+    let corrupt = |what: String, cure: &str| corrupt(schema, found, &what, cure);
+    check_compatible(schema, &history)?;
     for row in breaking.iter().chain(additive) {
         let version = row.version;
         if !row.success {
@@ -82,6 +70,27 @@ fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Resul
         }
     }
     Ok(found)
+}
+
+/// Rejects a schema that is newer than this binary, or that lacks one of its earlier migrations.
+pub(crate) fn check_compatible(schema: &str, history: &History) -> Result<(), StoreError> {
+    match history.compatibility(POSTGRES_VERSION) {
+        Compatibility::Newer => Err(newer(schema, history.version())),
+        Compatibility::Missing(version) => {
+            let what = format!("migration {version} is missing from the migration history");
+            Err(corrupt(schema, history.version(), &what, RESTORE))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn corrupt(schema: &str, found: i64, what: &str, cure: &str) -> StoreError {
+    StoreError::Schema {
+        problem: format!(
+            "{what} (schema {schema:?} is at version {found}, this binary at {POSTGRES_VERSION})"
+        ),
+        cure: cure.to_owned(),
+    }
 }
 
 fn newer(schema: &str, version: i64) -> StoreError {

@@ -78,7 +78,7 @@ async fn step(
     wait: &LockWait,
 ) -> Result<Option<i64>, Failure> {
     let mut tx = desk.begin_anywhere().await.map_err(Failure::Schema)?;
-    let trust = version::trust(desk, &mut tx, trusted).await;
+    let trust = version::trust(desk.schema, &mut tx, trusted).await;
     trust.map_err(Failure::Schema)?;
     // A message is parsed before it runs, so the setting for literals precedes the migration's.
     let turn = format!(

@@ -11,7 +11,7 @@ use crate::sql::{self, ADMIN_HAS_VERSION, STRANGERS, TRUST};
 /// Checks, inside the caller's transaction, that this binary can use the schema. Returns the
 /// schema's version, which is higher than the binary's after additive migrations.
 pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64, StoreError> {
-    trust(desk, tx, None).await?;
+    trust(desk.schema, tx, None).await?;
     let context = "read the schema's version";
     let found = desk
         .query(ADMIN_HAS_VERSION)
@@ -36,17 +36,18 @@ pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64,
     // From here on the schema itself is read, and until here only the server's catalogues were.
     refuse_strangers(desk.schema, &mut *tx).await?;
     let version = history::version(desk, tx).await?;
+    check_current(desk.schema, version).map(|()| version)
+}
+
+/// Rejects a schema that needs a migration.
+pub(crate) fn check_current(schema: &str, version: i64) -> Result<(), StoreError> {
     let ours = outbox_migrations::POSTGRES_VERSION;
     let problem = match version {
-        0 => format!(
-            "schema {:?} was never migrated, or was loaded from a schema-only dump",
-            desk.schema
-        ),
-        _ if version < ours => format!(
-            "schema {:?} is at version {version}, older than this binary's {ours}",
-            desk.schema
-        ),
-        _ => return Ok(version),
+        0 => format!("schema {schema:?} was never migrated, or was loaded from a schema-only dump"),
+        _ if version < ours => {
+            format!("schema {schema:?} is at version {version}, older than this binary's {ours}")
+        }
+        _ => return Ok(()),
     };
     Err(StoreError::Schema {
         problem,
@@ -55,13 +56,13 @@ pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64,
 }
 
 /// Refuses to run functions with a superuser's rights that others can change, but for `trusted`.
-pub(super) async fn trust(
-    desk: &Desk<'_>,
+pub(crate) async fn trust(
+    schema: &str,
     tx: &mut PgConnection,
     trusted: Option<&str>,
 ) -> Result<(), StoreError> {
     let context = "check which roles can change the outbox's functions";
-    let row = desk.query(TRUST).bind(trusted.unwrap_or_default());
+    let row = sql::once(TRUST, schema).bind(trusted.unwrap_or_default());
     let row = row.fetch_one(tx).await.or_store(context)?;
     let Some(others) = row.try_get::<Option<String>, _>(0).or_store(context)? else {
         return Ok(());
@@ -122,7 +123,7 @@ pub(crate) async fn refuse_strangers(
     })
 }
 
-fn missing(schema: &str) -> StoreError {
+pub(crate) fn missing(schema: &str) -> StoreError {
     StoreError::Schema {
         problem: format!("there is no outbox in schema {schema:?} of this database"),
         cure: "run `outbox migrate`, or correct the database and schema in the store's settings"

@@ -221,7 +221,7 @@ impl Pool {
         state.check_started = Instant::now();
         drop(state);
         let pool = self.clone();
-        tokio::spawn(async move {
+        self.spawn(async move {
             let _running = running;
             loop {
                 if let Err(error) = pool.check().await {

@@ -231,8 +231,8 @@ impl Drop for Loan {
         let Some(lent) = self.0.take() else { return };
         if !lent.used {
             lent.pool.put_back(lent.lane, lent.open);
-        } else if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(lent.drain());
+        } else if tokio::runtime::Handle::try_current().is_ok() {
+            lent.pool.clone().spawn(lent.drain());
         }
     }
 }
@@ -251,7 +251,7 @@ impl DerefMut for Loan {
     }
 }
 
-fn read_only() -> StoreError {
+pub(crate) fn read_only() -> StoreError {
     let text = "the server is read-only: it is a standby or a logical subscriber, or \
                 default_transaction_read_only is on. Hint: make the store's URL lead to the primary";
     StoreError::Outage(text.into())

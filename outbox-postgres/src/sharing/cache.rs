@@ -10,12 +10,10 @@ use std::sync::Arc;
 use outbox_core::{PageLimit, Pending, Seq, limits};
 
 use super::Tick;
+use super::budget::Budget;
 use crate::reading::{Ask, Found, LateRow};
 use crate::snapshot::Snapshot;
 use crate::unrouted;
-
-/// The most memory that cached rows take. A destination that lags by more reads them again.
-const BYTES_MAX: usize = 64 << 20;
 
 /// The memory of a row beside its topic, key, headers and payload, with the map's unused slots.
 const ROW_BYTES: usize = 512;
@@ -145,7 +143,7 @@ pub(crate) struct Cache {
     /// Oldest first, as are the views.
     chunks: VecDeque<Chunk>,
     views: VecDeque<View>,
-    bytes: usize,
+    budget: Budget,
 }
 
 impl Cache {
@@ -241,7 +239,7 @@ impl Cache {
             self.rows.insert(row.seq, Cached { row, began, ended });
         }
         if !seqs.is_empty() {
-            self.bytes += bytes;
+            self.budget.add(bytes);
             self.chunks.push_back(Chunk { began, seqs, bytes });
         }
     }
@@ -251,7 +249,7 @@ impl Cache {
     fn evict(&mut self, bytes: usize, passed: Seq) {
         while let Some(oldest) = self.chunks.front() {
             let is_passed = self.chunks.len() >= VIEWS_MAX && oldest.seqs.last() <= Some(&passed);
-            if !is_passed && self.bytes + bytes <= BYTES_MAX {
+            if !is_passed && self.budget.has_room_for(bytes) {
                 return;
             }
             for seq in &oldest.seqs {
@@ -259,7 +257,7 @@ impl Cache {
                     self.rows.remove(seq);
                 }
             }
-            self.bytes -= oldest.bytes;
+            self.budget.remove(oldest.bytes);
             self.chunks.pop_front();
         }
     }
