@@ -7,11 +7,13 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    Ledger, LedgerError, Record, Sighting, Source, SourceError, TopicPartition, TopicPattern,
+    Ledger, LedgerError, Record, STORE_HEADER, Sighting, Source, SourceError, TopicPartition,
+    TopicPattern,
 };
 use tokio::time::{Instant, timeout};
 
 use crate::limits::{FETCH_BYTES, MARGIN, SILENCE_MAX};
+use crate::row::SightingRow;
 
 /// How long news is waited for before a partition is asked again.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
@@ -33,6 +35,8 @@ pub struct BrokerLog {
     whole_since: HashMap<Arc<str>, DateTime<Utc>>,
     /// When something came last.
     heard: Instant,
+    /// The name of the store, if it is one of several.
+    store: Option<String>,
 }
 
 struct Reading {
@@ -57,7 +61,13 @@ impl BrokerLog {
             left: None,
             whole_since: HashMap::new(),
             heard: Instant::now(),
+            store: None,
         }
+    }
+
+    /// Leaves out the records of other stores than `name`.
+    pub(crate) fn select_store(&mut self, name: &str) {
+        self.store = Some(name.to_owned());
     }
 
     async fn partitions(&mut self) -> Result<VecDeque<Reading>, SourceError> {
@@ -74,7 +84,10 @@ impl BrokerLog {
     }
 
     /// The next stretch of a partition, and whether that was its end.
-    async fn read(&mut self, reading: &mut Reading) -> Result<(Vec<Sighting>, bool), SourceError> {
+    async fn read(
+        &mut self,
+        reading: &mut Reading,
+    ) -> Result<(Vec<SightingRow>, bool), SourceError> {
         let (partition, from) = (&reading.partition, reading.next);
         let stretch = match self.source.fetch(partition, from, FETCH_BYTES).await {
             // Retention was faster.
@@ -122,21 +135,22 @@ impl BrokerLog {
     }
 
     /// A record says when its message was enqueued, and not when it arrived.
-    fn sighting(&self, record: &Record) -> Option<Sighting> {
+    fn sighting(&self, record: &Record) -> Option<SightingRow> {
         let since = self.since.checked_sub_signed(MARGIN).unwrap_or(self.since);
-        (since..self.until)
-            .contains(&record.timestamp)
-            .then_some(Sighting {
-                id: record.id?,
-                arrived_at: None,
-                dead: false,
-            })
+        let stores = (self.store.as_ref(), record.headers.get(STORE_HEADER));
+        let is_foreign = matches!(stores, (Some(own), Some(named)) if own != named);
+        let counts = (since..self.until).contains(&record.timestamp) && !is_foreign;
+        counts.then_some(SightingRow {
+            id: record.id?,
+            arrived_at: None,
+            dead: false,
+            // A relay with one store sets no header. That store may have been this one.
+            may_be_foreign: matches!(stores, (Some(_), None)),
+        })
     }
-}
 
-#[async_trait]
-impl Ledger for BrokerLog {
-    async fn page(&mut self) -> Result<Vec<Sighting>, LedgerError> {
+    /// Returns the next records, or none at the end.
+    pub(crate) async fn rows(&mut self) -> Result<Vec<SightingRow>, LedgerError> {
         let mut left = match self.left.take() {
             Some(left) => left,
             None => self.partitions().await.map_err(failed)?,
@@ -155,6 +169,18 @@ impl Ledger for BrokerLog {
         self.left = Some(left);
         self.source.close().await;
         Ok(Vec::new())
+    }
+}
+
+#[async_trait]
+impl Ledger for BrokerLog {
+    async fn page(&mut self) -> Result<Vec<Sighting>, LedgerError> {
+        let sighting = |row: SightingRow| Sighting {
+            id: row.id,
+            arrived_at: None,
+            dead: false,
+        };
+        Ok(self.rows().await?.into_iter().map(sighting).collect())
     }
 
     fn held_since(&self, topic: &str) -> Option<DateTime<Utc>> {

@@ -28,6 +28,8 @@ pub(crate) struct Seen {
     pub arrived_at: Option<i64>,
     /// It is nowhere but among the dead letters.
     pub dead: bool,
+    /// Every copy may come from another store.
+    pub may_be_foreign: bool,
 }
 
 /// Tells `findings` of every message of every ledger.
@@ -39,7 +41,9 @@ pub(crate) fn compare(
     while let Some((message, copies)) = next_committed(&mut committed)? {
         for (at, ledger) in ledgers.iter_mut().enumerate() {
             while let Some(seen) = next(ledger, |id| id < message.id)? {
-                findings.stranger(at, &seen)?;
+                if !seen.may_be_foreign {
+                    findings.stranger(at, &seen)?;
+                }
             }
             match next(ledger, |id| id == message.id)? {
                 Some(mut seen) => {
@@ -53,7 +57,9 @@ pub(crate) fn compare(
     }
     for (at, ledger) in ledgers.iter_mut().enumerate() {
         while let Some(seen) = next(ledger, |_| true)? {
-            findings.stranger(at, &seen)?;
+            if !seen.may_be_foreign {
+                findings.stranger(at, &seen)?;
+            }
         }
     }
     Ok(())
@@ -98,12 +104,14 @@ fn next(
         times: 0,
         arrived_at: None,
         dead: true,
+        may_be_foreign: true,
     };
     while ledger.peek().is_some_and(|row| row.id == first.id) {
         let Some(row) = ledger.next()? else { break };
         // A dead letter that was applied since is no second arrival.
         seen.times += u64::from(!row.dead);
         seen.dead &= row.dead;
+        seen.may_be_foreign &= row.may_be_foreign;
         seen.arrived_at = match (seen.arrived_at, row.arrived_at) {
             (Some(one), Some(other)) => Some(one.min(other)),
             (one, other) => one.or(other),
@@ -173,7 +181,7 @@ mod tests {
             let message = |n: &u8| CommittedRow {
                 id: id(*n), seq: 1, created_at: 0, topic: 0, fate: Fate::Sent,
             };
-            let sighting = |n: &u8| SightingRow { id: id(*n), arrived_at: None, dead: false };
+            let sighting = |n: &u8| SightingRow { id: id(*n), arrived_at: None, dead: false, may_be_foreign: false };
             let mut met = Met::default();
             let sightings = ledgers.iter().map(|l| sorted(l.iter().map(sighting))).collect();
             compare(sorted(committed.iter().map(message)), sightings, &mut met).expect("compared");

@@ -12,6 +12,7 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
+use crate::broker_log::BrokerLog;
 use crate::compare::compare;
 use crate::limits::{MARGIN, NOTES_MAX, PAGE_ROWS};
 use crate::report::{LedgerReport, OutboxReport, Report};
@@ -132,6 +133,38 @@ pub enum ReconcileError {
         folder = std::env::temp_dir().display()
     )]
     Disk(#[from] io::Error),
+}
+
+/// Reads `ledger` to its end.
+async fn sort(
+    name: &str,
+    ledger: &mut dyn Ledger,
+    may_be_foreign: bool,
+    progress: impl Fn(u64),
+) -> Result<Sorter<SightingRow>, ReconcileError> {
+    let (mut sorter, mut read) = (Sorter::new(), 0);
+    loop {
+        let page = ledger
+            .page()
+            .await
+            .map_err(|error| unreadable(name, error))?;
+        if page.is_empty() {
+            return Ok(sorter);
+        }
+        for sighting in &page {
+            sorter.push(SightingRow {
+                may_be_foreign,
+                ..sighting.into()
+            })?;
+        }
+        read += page.len() as u64;
+        progress(read);
+    }
+}
+
+fn unreadable(name: &str, error: LedgerError) -> ReconcileError {
+    let name = name.to_owned();
+    ReconcileError::Ledger { name, error }
 }
 
 impl Reconciliation {
@@ -292,22 +325,60 @@ impl Reconciliation {
         ledger: &mut dyn Ledger,
         progress: impl Fn(u64),
     ) -> Result<(), ReconcileError> {
-        let failed = |error| ReconcileError::Ledger {
-            name: name.to_owned(),
-            error,
-        };
+        let sorter = sort(name, ledger, false, progress).await?;
+        self.add(name, at_once, ledger, sorter)
+    }
+
+    /// Like [`Self::read`], for an inbox that may also have the messages of other stores. It does
+    /// not name them, so none of its messages is unexpected.
+    ///
+    /// # Errors
+    /// Those of the ledger and the disk.
+    pub async fn read_shared_inbox(
+        &mut self,
+        name: &str,
+        inbox: &mut dyn Ledger,
+        progress: impl Fn(u64),
+    ) -> Result<(), ReconcileError> {
+        let sorter = sort(name, inbox, true, progress).await?;
+        self.notes.push(format!(
+            "{name} may hold messages of other stores, so it was not checked for unexpected ones"
+        ));
+        self.add(name, false, inbox, sorter)
+    }
+
+    /// Like [`Self::read`], for a broker that `store` shares with others. Their records are left
+    /// out. A record that names no store counts if its ID matches, and is never unexpected.
+    ///
+    /// # Errors
+    /// Those of the broker and the disk.
+    pub async fn read_shared_broker(
+        &mut self,
+        name: &str,
+        store: &str,
+        log: &mut BrokerLog,
+        progress: impl Fn(u64),
+    ) -> Result<(), ReconcileError> {
+        log.select_store(store);
         let (mut sorter, mut read) = (Sorter::new(), 0);
         loop {
-            let page = ledger.page().await.map_err(failed)?;
-            if page.is_empty() {
-                break;
+            let rows = log.rows().await.map_err(|error| unreadable(name, error))?;
+            if rows.is_empty() {
+                return self.add(name, true, log, sorter);
             }
-            for sighting in &page {
-                sorter.push(SightingRow::from(sighting))?;
-            }
-            read += page.len() as u64;
+            read += rows.len() as u64;
+            rows.into_iter().try_for_each(|row| sorter.push(row))?;
             progress(read);
         }
+    }
+
+    fn add(
+        &mut self,
+        name: &str,
+        at_once: bool,
+        ledger: &dyn Ledger,
+        sorter: Sorter<SightingRow>,
+    ) -> Result<(), ReconcileError> {
         let held_since = self.held_since(name, ledger);
         self.ledgers.push(sorter.sorted()?);
         self.tally.sides.push(Side {

@@ -34,6 +34,8 @@ pub(crate) struct SightingRow {
     /// Microseconds since 1970.
     pub arrived_at: Option<i64>,
     pub dead: bool,
+    /// It may come from another store, so it is never unexpected.
+    pub may_be_foreign: bool,
 }
 
 /// A message that a ledger has and the outbox seems not to.
@@ -62,6 +64,7 @@ impl From<&Sighting> for SightingRow {
             id: sighting.id,
             arrived_at: sighting.arrived_at.map(|at| at.timestamp_micros()),
             dead: sighting.dead,
+            may_be_foreign: false,
         }
     }
 }
@@ -101,12 +104,12 @@ impl Row for CommittedRow {
 }
 
 impl Row for SightingRow {
-    const BYTES: usize = 25;
+    const BYTES: usize = 26;
 
     fn write(&self, to: &mut Vec<u8>) {
         to.extend(self.id.as_bytes());
         to.extend(self.arrived_at.unwrap_or(NEVER).to_le_bytes());
-        to.push(self.dead.into());
+        to.extend([u8::from(self.dead), u8::from(self.may_be_foreign)]);
     }
 
     fn read(from: &mut &[u8]) -> Self {
@@ -114,6 +117,7 @@ impl Row for SightingRow {
             id: Uuid::from_bytes(take(from)),
             arrived_at: Some(i64::from_le_bytes(take(from))).filter(|&at| at != NEVER),
             dead: take::<1>(from)[0] == 1,
+            may_be_foreign: take::<1>(from)[0] == 1,
         }
     }
 }

@@ -162,7 +162,7 @@ mod tests {
         ) {
             let mut rows: Vec<_> = rows
                 .into_iter()
-                .map(|(id, arrived_at, dead)| SightingRow { id: Uuid::from_u128(id.into()), arrived_at, dead })
+                .map(|(id, arrived_at, dead)| SightingRow { id: Uuid::from_u128(id.into()), arrived_at, dead, may_be_foreign: !dead })
                 .collect();
             let mut sorter = Sorter::with_runs_of(run);
             for row in &rows {

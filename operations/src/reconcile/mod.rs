@@ -25,6 +25,8 @@ pub struct Ledgers<'a> {
     pub consumers: Vec<Applied>,
     /// Any other ledgers, each with its name for the report.
     pub others: Vec<(String, Box<dyn Ledger>)>,
+    /// The store's name, if other stores may share the broker and the inboxes.
+    pub store: Option<String>,
 }
 
 /// Returns the destination to reconcile: `named` if it exists, or else the store's only one.
@@ -56,12 +58,26 @@ pub async fn compare(
         // Opened only now, so that it holds every message that the outbox reported as sent.
         let source = brokers.held(comparison.destination()).await?;
         let mut log = BrokerLog::new(source, comparison.topics(), comparison.window());
-        comparison.read("broker", true, &mut log, of_ledger).await?;
+        match &ledgers.store {
+            Some(store) => {
+                comparison
+                    .read_shared_broker("broker", store, &mut log, of_ledger)
+                    .await?
+            }
+            None => comparison.read("broker", true, &mut log, of_ledger).await?,
+        }
     }
     for mut inbox in ledgers.consumers {
         inbox.since(comparison.window().0);
         let name = inbox.name();
-        comparison.read(&name, false, &mut inbox, of_ledger).await?;
+        match ledgers.store {
+            Some(_) => {
+                comparison
+                    .read_shared_inbox(&name, &mut inbox, of_ledger)
+                    .await?
+            }
+            None => comparison.read(&name, false, &mut inbox, of_ledger).await?,
+        }
     }
     for (name, mut ledger) in ledgers.others {
         comparison
