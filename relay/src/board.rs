@@ -11,7 +11,9 @@ use crate::limits;
 /// observer's clock; timestamps of other machines are never compared.
 #[derive(Debug, Default)]
 pub(crate) struct Observer {
-    beats: BTreeMap<String, Seen<i64>>,
+    /// Each relay's heartbeat, and the newest epoch of its leases. A relay that leaves and returns
+    /// repeats its heartbeats, but no epoch.
+    beats: BTreeMap<String, Seen<(i64, i64)>>,
     /// Free leases by destination and epoch: since when they lie there.
     free: BTreeMap<String, Seen<i64>>,
     unwanted: BTreeSet<String>,
@@ -67,18 +69,22 @@ impl Observer {
     }
 
     fn see_beats(&mut self, board: &Board, now: Duration) {
-        let mut current: BTreeMap<String, i64> = board
-            .leases
-            .iter()
-            .filter_map(|lease| lease.owner.clone())
-            // An owner whose beat was tidied away counts from when that was first seen.
-            .map(|owner| (owner, i64::MIN))
-            .collect();
-        current.extend(board.instances.iter().map(|b| (b.instance.clone(), b.beat)));
+        let beats = board.instances.iter();
+        let mut current: BTreeMap<_, _> =
+            beats.map(|b| (b.instance.clone(), (b.beat, 0))).collect();
+        for lease in &board.leases {
+            if let Some(owner) = lease.owner.clone() {
+                // An owner whose beat was tidied away counts from when that was first seen.
+                let (_, epoch) = current.entry(owner).or_insert((i64::MIN, 0));
+                *epoch = lease.epoch.max(*epoch);
+            }
+        }
         self.beats
             .retain(|instance, _| current.contains_key(instance));
-        for (instance, value) in current {
-            renew(&mut self.beats, instance, value, now);
+        for (instance, (beat, epoch)) in current {
+            // Losing a lease is no sign of life.
+            let before = self.beats.get(&instance).map_or(0, |seen| seen.value.1);
+            renew(&mut self.beats, instance, (beat, epoch.max(before)), now);
         }
     }
 
@@ -116,10 +122,10 @@ impl Observer {
 }
 
 /// Since when `name` has had `value`.
-fn renew(
-    seen: &mut BTreeMap<String, Seen<i64>>,
+fn renew<T: Copy + PartialEq>(
+    seen: &mut BTreeMap<String, Seen<T>>,
     name: String,
-    value: i64,
+    value: T,
     now: Duration,
 ) -> Duration {
     let entry = seen.entry(name).or_insert(Seen { value, since: now });
@@ -177,6 +183,19 @@ mod tests {
         assert!(!observer.live().contains("b"));
         observer.see(&board(&[("a", 4), ("b", 2)], &[]), "a", at(106), TTL);
         assert!(observer.live().contains("b"), "it came back");
+    }
+
+    #[test]
+    fn a_new_epoch_shows_life_and_a_lost_lease_does_not() {
+        let mut observer = Observer::default();
+        let mut seen = board(&[("b", 1)], &[("d", Some("b")), ("e", Some("b"))]);
+        observer.see(&seen, "a", at(0), TTL);
+        seen.leases[0].epoch = 2;
+        observer.see(&seen, "a", at(5), TTL);
+        assert!(observer.live().contains("b"));
+        seen.leases[0].owner = Some("c".to_owned());
+        observer.see(&seen, "a", at(10), TTL);
+        assert!(!observer.live().contains("b"));
     }
 
     #[test]

@@ -15,6 +15,8 @@ pub(crate) struct Budget {
     full_page: PageLimit,
     /// Each destination that holds pages holds a clone.
     paging: Arc<()>,
+    /// The polls of each awake store hold a clone.
+    pub polling: Arc<()>,
 }
 
 /// Counts a destination among those that share the memory for pages, until it is dropped.
@@ -29,6 +31,7 @@ impl Budget {
             calls: Semaphore::new(limits::STORE_CALLS_AT_ONCE),
             full_page,
             paging: Arc::default(),
+            polling: Arc::default(),
         }
     }
 

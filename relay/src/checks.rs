@@ -12,23 +12,22 @@ use outbox_core::AlertKind;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::alerts::Alerts;
 use crate::delivery::cut;
-use crate::health::Health;
 use crate::quiet::Quiet;
+use crate::scope::Scope;
 use crate::{limits, telemetry};
 
 /// Begins the subject of these alerts. No destination's name can.
 pub(crate) const SUBJECT_PREFIX: &str = "check:";
 
-const INTERVAL: Duration = Duration::from_secs(30);
+pub(crate) const INTERVAL: Duration = Duration::from_secs(30);
 const INTERVAL_MAX: Duration = Duration::from_secs(600);
 
 /// The pause is this many times a round, which bounds the load on the store.
 const PAUSE_FACTOR: u32 = 50;
 
 /// A new problem is checked again after this, because a relay repairs some by itself.
-const CONFIRM_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const CONFIRM_AFTER: Duration = Duration::from_secs(5);
 
 /// The source of the checks.
 #[async_trait]
@@ -51,25 +50,34 @@ pub struct CheckResult {
 }
 
 pub(crate) struct Checker {
-    pub checks: Arc<dyn Checks>,
-    pub alerts: Alerts,
-    pub health: Health,
-    pub quiet: Quiet,
-    pub last: BTreeMap<String, CheckResult>,
+    scope: Scope,
+    last: BTreeMap<String, CheckResult>,
 }
 
 impl Checker {
+    pub(crate) fn new(scope: &Scope) -> Self {
+        Self {
+            scope: scope.clone(),
+            last: BTreeMap::new(),
+        }
+    }
+
     /// Checks until `stop`. A round that is dropped then has only read.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
+    pub(crate) async fn run(
+        mut self,
+        checks: Arc<dyn Checks>,
+        mut quiet: Quiet,
+        stop: CancellationToken,
+    ) {
         let rounds = async {
             let mut must_confirm = false;
             loop {
                 let began = Instant::now();
-                let pause = if !self.health.speaks() {
+                let pause = if !self.scope.health.speaks() {
                     self.hand_over();
                     limits::BEAT_INTERVAL_MAX
-                } else if must_confirm || self.quiet.is_over(&self.health) {
-                    let results = self.checks.run().await;
+                } else if must_confirm || quiet.is_over(&self.scope.health) {
+                    let results = checks.run().await;
                     let is_confirming = must_confirm;
                     must_confirm = self.report(results) && !is_confirming;
                     match must_confirm {
@@ -85,24 +93,29 @@ impl Checker {
         stop.run_until_cancelled(rounds).await;
     }
 
+    /// Returns whether the last round has found a problem that requires an alert.
+    pub(crate) fn has_problems(&self) -> bool {
+        self.last.values().any(|result| result.alert.is_some())
+    }
+
     /// Fires what two rounds in a row require. Returns whether something was seen only once.
-    fn report(&mut self, mut results: BTreeMap<String, CheckResult>) -> bool {
+    pub(crate) fn report(&mut self, mut results: BTreeMap<String, CheckResult>) -> bool {
         for name in self.last.keys() {
             results.entry(name.clone()).or_default();
         }
         let mut is_new = false;
         for (name, result) in &results {
-            show(name, result.level);
+            self.show(name, result.level);
             let subject = format!("{SUBJECT_PREFIX}{name}");
             let kind = |result: &CheckResult| result.alert.as_ref().map(|alert| alert.0);
             let before = self.last.get(name).and_then(kind);
             if let Some(before) = before.filter(|before| Some(*before) != kind(result)) {
                 let text = || format!("check {name} no longer reports this problem");
-                self.alerts.resolve(before, Some(&subject), text);
+                self.scope.alerts.resolve(before, Some(&subject), text);
             }
             match &result.alert {
                 Some((kind, text)) if before == Some(*kind) => {
-                    self.alerts.fire(*kind, Some(&subject), || cut(text));
+                    self.scope.alerts.fire(*kind, Some(&subject), || cut(text));
                 }
                 alert => is_new |= alert.is_some(),
             }
@@ -114,15 +127,18 @@ impl Checker {
     /// Leaves gauges and alerts to the relay that checks from now on.
     fn hand_over(&mut self) {
         for (name, result) in std::mem::take(&mut self.last) {
-            show(&name, 0);
+            self.show(&name, 0);
             if let Some((kind, _)) = result.alert {
                 let subject = format!("{SUBJECT_PREFIX}{name}");
-                self.alerts.leave(kind, Some(&subject));
+                self.scope.alerts.leave(kind, Some(&subject));
             }
         }
     }
-}
 
-fn show(name: &str, level: u8) {
-    metrics::gauge!(telemetry::CHECK_STATE, "check" => name.to_owned()).set(level);
+    fn show(&self, name: &str, level: u8) {
+        let gauges = &self.scope.gauges;
+        gauges
+            .get(telemetry::CHECK_STATE, Some(("check", name)))
+            .set(level);
+    }
 }

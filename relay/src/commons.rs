@@ -23,12 +23,13 @@ pub(crate) struct Commons {
 }
 
 impl Commons {
-    pub(crate) fn new(options: &RelayOptions, poll_dormant: Duration) -> Self {
+    pub(crate) fn new(options: &RelayOptions, poll_dormant: Duration, polling: Arc<()>) -> Self {
         Self {
             polls: Arc::new(Polls::new(
                 options.poll_busy,
                 options.poll_idle,
                 poll_dormant,
+                polling,
             )),
             leases: Semaphore::new(limits::LEASE_CALLS_AT_ONCE),
             settle_interval: options.settle_interval,
@@ -53,7 +54,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn settles_are_spread_out_only_beyond_ten_in_an_interval() {
-        let commons = Commons::new(&RelayOptions::default(), Duration::ZERO);
+        let commons = Commons::new(&RelayOptions::default(), Duration::ZERO, Arc::default());
         let wait = |_| (commons.settle_slot() - Instant::now()).as_millis();
         let waits: Vec<u128> = (0..13).map(wait).collect();
         assert_eq!(waits[8..], [0, 0, 5, 10, 15]);

@@ -5,9 +5,9 @@ mod bounded;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use axum::extract::State;
+use axum::extract::{RawQuery, State};
 use axum::http::{StatusCode, header};
-use axum::response::IntoResponse;
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
@@ -44,6 +44,17 @@ pub trait Monitored: Send + Sync + 'static {
     /// Somebody says that there is something to do. Answers whether this process listens to that.
     fn ring(&self) -> bool {
         false
+    }
+
+    /// Like [`Monitored::ring`], for one store. Returns whether this process has that store.
+    fn ring_store(&self, _store: &str) -> bool {
+        self.ring()
+    }
+
+    /// Returns further series for `/metrics`, in Prometheus's text format. It is called before the
+    /// recorder's are read.
+    fn metrics(&self) -> String {
+        String::new()
     }
 }
 
@@ -115,11 +126,12 @@ async fn upkeep(metrics: Option<PrometheusHandle>) {
 }
 
 fn router(monitored: Arc<dyn Monitored>, metrics: Option<PrometheusHandle>) -> Router {
-    let render = move || async move {
+    let render = move |State(monitored): State<Arc<dyn Monitored>>| async move {
         match metrics {
             Some(handle) => {
                 let kind = "text/plain; version=0.0.4; charset=utf-8";
-                ([(header::CONTENT_TYPE, kind)], handle.render()).into_response()
+                let further = monitored.metrics();
+                ([(header::CONTENT_TYPE, kind)], handle.render() + &further).into_response()
             }
             None => {
                 let text = "another metrics recorder is installed in this process";
@@ -154,10 +166,17 @@ async fn readyz(State(monitored): State<Arc<dyn Monitored>>) -> impl IntoRespons
     (status, Json(answer))
 }
 
-async fn ring(State(monitored): State<Arc<dyn Monitored>>) -> StatusCode {
-    match monitored.ring() {
-        true => StatusCode::NO_CONTENT,
-        false => StatusCode::NOT_FOUND,
+async fn ring(State(monitored): State<Arc<dyn Monitored>>, RawQuery(query): RawQuery) -> Response {
+    // A valid name of a store needs no decoding.
+    let mut pairs = query.as_deref().unwrap_or_default().split('&');
+    let is_heard = match pairs.find_map(|pair| pair.strip_prefix("store=")) {
+        Some(store) => monitored.ring_store(store),
+        None => monitored.ring(),
+    };
+    let text = "nothing to wake. Hint: for a relay with several stores, pass ?store=NAME\n";
+    match is_heard {
+        true => StatusCode::NO_CONTENT.into_response(),
+        false => (StatusCode::NOT_FOUND, text).into_response(),
     }
 }
 

@@ -1,65 +1,90 @@
 //! Keeps the store's house: partitions ahead, retention, rotation.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use outbox_core::{AlertKind, Class, Clock, Maintained, Maintenance, Store, StoreError};
 use tokio_util::sync::CancellationToken;
 
-use crate::alerts::Alerts;
 use crate::delivery::cut;
-use crate::health::Health;
 use crate::lead::bounded_by;
 use crate::limits;
-use crate::options::MaintenanceOptions;
+use crate::options::{MaintenanceOptions, RelayOptions};
 use crate::quiet::Quiet;
+use crate::scope::Scope;
 use crate::telemetry;
 
 /// One relay's rounds. Every relay does them: a round is safe anywhere, and finds nothing to do
 /// after another's.
 pub(crate) struct Housekeeper {
-    pub store: Arc<dyn Store>,
-    pub clock: Arc<dyn Clock>,
-    pub options: MaintenanceOptions,
-    pub max_bytes: Option<u64>,
-    pub alerts: Alerts,
-    pub health: Health,
-    pub quiet: Quiet,
+    options: MaintenanceOptions,
+    max_bytes: Option<u64>,
+    scope: Scope,
     /// Rounds that have failed in a row.
-    pub failures: u32,
+    failures: u32,
+    /// When retention may remove again. The first round does not wait for the schedule.
+    removes_at: Option<DateTime<Utc>>,
 }
 
+/// The pause between rounds that are to finish the work at once.
+const FINISH_PAUSE: Duration = Duration::from_millis(100);
+
+/// The most such rounds. A lock that stays taken must not keep a run from ending.
+const FINISH_ROUNDS_MAX: usize = 20;
+
 impl Housekeeper {
+    /// Returns `None` if maintenance is turned off.
+    pub(crate) fn new(
+        options: &RelayOptions,
+        max_bytes: Option<u64>,
+        scope: &Scope,
+    ) -> Option<Self> {
+        Some(Self {
+            options: options.maintenance.clone()?,
+            max_bytes,
+            scope: scope.clone(),
+            failures: 0,
+            removes_at: None,
+        })
+    }
+
     /// Rounds until `stop`; the one in progress is dropped then, which any store survives as it
     /// survives a crash.
-    pub(crate) async fn run(mut self, stop: CancellationToken) {
-        // The first round of a new process does not wait for the schedule to come around.
-        let mut removes_at = Some(self.clock.now());
-        loop {
-            if !self.quiet.is_over(&self.health) {
-                // Dropping the timer loses nothing.
-                tokio::select! {
-                    biased;
-                    () = stop.cancelled() => return,
-                    () = tokio::time::sleep(self.options.interval) => continue,
-                }
-            }
-            let now = self.clock.now();
-            let removes = removes_at.is_none_or(|at| at <= now);
-            let round = async {
-                // What one round leaves undone is the next one's, not that of the next scheduled time.
-                if self.round(removes).await && removes {
-                    removes_at = self.next_removal(now);
+    pub(crate) async fn run(
+        mut self,
+        store: Arc<dyn Store>,
+        clock: Arc<dyn Clock>,
+        mut quiet: Quiet,
+        stop: CancellationToken,
+    ) {
+        let rounds = async {
+            loop {
+                if quiet.is_over(&self.scope.health) {
+                    self.round(&*store, &*clock).await;
                 }
                 tokio::time::sleep(self.options.interval).await;
-            };
-            // Dropping a round rolls its transaction back; dropping the timer loses nothing.
-            tokio::select! {
-                biased;
-                () = stop.cancelled() => return,
-                () = round => {}
             }
+        };
+        stop.run_until_cancelled(rounds).await;
+    }
+
+    /// Repeats rounds while they leave work, for a store that gets no further round soon.
+    pub(crate) async fn finish(&mut self, store: &dyn Store, clock: &dyn Clock) {
+        for _ in 0..FINISH_ROUNDS_MAX {
+            if self.round(store, clock).await || self.failures > 0 {
+                return;
+            }
+            tokio::time::sleep(FINISH_PAUSE).await;
         }
+    }
+
+    pub(crate) fn is_failing(&self) -> bool {
+        self.failures > 0
+    }
+
+    pub(crate) fn interval(&self) -> Duration {
+        self.options.interval
     }
 
     /// `None`: in every round.
@@ -70,20 +95,22 @@ impl Housekeeper {
     }
 
     /// Answers whether nothing is left that may be removed now.
-    async fn round(&mut self, removes: bool) -> bool {
+    async fn round(&mut self, store: &dyn Store, clock: &dyn Clock) -> bool {
+        let now = clock.now();
+        let removes = self.removes_at.is_none_or(|at| at <= now);
         let policy = Maintenance {
             retention: self.options.retention,
             removes,
         };
         let round = match self.max_bytes {
-            Some(max_bytes) => self.store.maintain_within(&policy, max_bytes),
-            None => self.store.maintain(&policy),
+            Some(max_bytes) => store.maintain_within(&policy, max_bytes),
+            None => store.maintain(&policy),
         };
         let round = bounded_by(limits::STORE_CALL_MAX, "maintain", round).await;
         let (result, whole) = match round {
             Ok(done) => {
                 self.failures = 0;
-                self.alerts.resolve(AlertKind::Stopped, None, || {
+                self.scope.alerts.resolve(AlertKind::Stopped, None, || {
                     "maintenance succeeds again".to_owned()
                 });
                 self.report(&done);
@@ -91,21 +118,25 @@ impl Housekeeper {
             }
             Err(error) => {
                 tracing::warn!(%error, "maintenance failed; retrying in the next round");
-                self.failed(&error);
+                self.failed(&error, clock);
                 ("failed", false)
             }
         };
         metrics::counter!(telemetry::MAINTENANCE, "result" => result).increment(1);
+        // What one round leaves undone is the next one's, not that of the next scheduled time.
+        if whole && removes {
+            self.removes_at = self.next_removal(now);
+        }
         whole
     }
 
     /// Fires the alert. A dropped connection gets another round first, and a store that is down
     /// has an alert of its own.
-    fn failed(&mut self, error: &StoreError) {
+    fn failed(&mut self, error: &StoreError, clock: &dyn Clock) {
         self.failures = self.failures.saturating_add(1);
-        let store_is_up = self.health.hears(self.clock.boot(), self.options.interval);
+        let store_is_up = self.scope.health.hears(clock.boot(), self.options.interval);
         if error.class() != Class::Outage || (self.failures > 1 && store_is_up) {
-            self.alerts.fire(AlertKind::Stopped, None, || {
+            self.scope.alerts.fire(AlertKind::Stopped, None, || {
                 format!(
                     "maintenance is failing: failed to {}. Delivery continues, but the store \
                      grows until maintenance succeeds. Hint: run `outbox doctor`",
@@ -126,13 +157,16 @@ impl Housekeeper {
                 "maintenance completed"
             );
         }
-        metrics::gauge!(telemetry::DEFAULT_ROWS).set(done.default_rows as f64);
+        self.scope
+            .gauges
+            .get(telemetry::DEFAULT_ROWS, None)
+            .set(done.default_rows as f64);
         let kind = AlertKind::DefaultPartition;
         match done.default_rows {
-            0 => self.alerts.resolve(kind, None, || {
+            0 => self.scope.alerts.resolve(kind, None, || {
                 "the default partition is empty again".to_owned()
             }),
-            rows => self.alerts.fire(kind, None, || {
+            rows => self.scope.alerts.fire(kind, None, || {
                 format!(
                     "{rows} row(s) are in the default partition because partitions were not \
                      attached in time. No messages are lost. Hint: run `outbox doctor`"

@@ -17,6 +17,10 @@ use crate::signal::Signal;
 /// The resolution of tokio's timers.
 const TIMER_TICK: Duration = Duration::from_millis(1);
 
+/// A store polls at most once in this time for each store that is awake. That bounds the polls of
+/// a process to 5,000 a second, and adds 2 ms of latency with ten stores.
+const POLL_SPACING: Duration = Duration::from_micros(200);
+
 /// Backoff of the poll: quick while there is traffic, slow when there is none.
 #[derive(Debug)]
 struct Schedule {
@@ -31,6 +35,8 @@ struct Schedule {
     next: Instant,
     /// The end of the last page that the other destinations were woken for.
     announced: Seq,
+    /// The budget and each awake store hold a clone.
+    polling: Arc<()>,
 }
 
 impl Schedule {
@@ -45,20 +51,27 @@ impl Schedule {
             started: now,
             next: now,
             announced: 0,
+            polling: Arc::default(),
         }
+    }
+
+    fn wait(&self) -> Duration {
+        let others = Arc::strong_count(&self.polling).saturating_sub(2);
+        let others = u32::try_from(others).unwrap_or(u32::MAX);
+        self.delay.max(POLL_SPACING.saturating_mul(others))
     }
 
     /// A read that `began` then found something. The wait counts from there, because messages have
     /// arrived during the read.
     fn hit(&mut self, began: Instant) {
         (self.delay, self.hit_at) = (self.busy, Some(began));
-        self.next = after(began, self.delay);
+        self.next = after(began, self.wait());
     }
 
     /// A poll found nothing. After a wait of a second the next is `idle`, so that the store may sleep.
     fn miss(&mut self) {
         let now = Instant::now();
-        self.next = after(now, self.delay);
+        self.next = after(now, self.wait());
         let quiet = now - self.hit_at.unwrap_or(self.started);
         let longest = match quiet < limits::POLL_DORMANT_AFTER {
             true => self.idle,
@@ -101,9 +114,12 @@ pub(crate) struct Polls {
 
 impl Polls {
     /// Polls at once, then between `busy` and `idle` apart, and `dormant` after a long silence.
-    pub(crate) fn new(busy: Duration, idle: Duration, dormant: Duration) -> Self {
+    pub(crate) fn new(busy: Duration, idle: Duration, dormant: Duration, polling: Arc<()>) -> Self {
         Self {
-            schedule: Mutex::new(Schedule::new(busy, idle, dormant)),
+            schedule: Mutex::new(Schedule {
+                polling,
+                ..Schedule::new(busy, idle, dormant)
+            }),
             queue: tokio::sync::Mutex::default(),
             rescheduled: Notify::new(),
             news: Signal::default(),

@@ -6,21 +6,21 @@ use std::time::Duration;
 use outbox_core::Store;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::alerts::{Alerts, Dispatcher};
+use crate::alerts::Dispatcher;
 use crate::bell::Bell;
 use crate::budget::Budget;
 use crate::error::RelayError;
-use crate::health::{Health, Watched};
-use crate::http::HttpServer;
+use crate::gauges::Gauges;
+use crate::health::Health;
+use crate::http::{HttpServer, Monitored};
+use crate::lead::Histories;
 use crate::options::RelayOptions;
+use crate::scope::Scope;
 use crate::services::Services;
 use crate::{limits, prepared, telemetry};
 
 pub(crate) struct Process {
-    /// What `/livez` and `/readyz` show.
-    pub health: Health,
-    pub alerts: Alerts,
-    pub budget: Arc<Budget>,
+    pub scope: Scope,
     listeners: Services,
     dispatcher: AbortOnDropHandle<()>,
     /// How long the last alerts may take. A sink that hangs must not hold the process.
@@ -28,22 +28,18 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Binds the listeners. Alerts get the size of a backlog from `backlogs`.
+    /// Binds the listeners. `monitored` shows `health`. Alerts get the size of a backlog from
+    /// `backlogs`, which is the only store.
     pub async fn start(
         options: &RelayOptions,
+        (health, monitored): (Health, Arc<dyn Monitored>),
         bell: &Bell,
-        backlogs: Arc<dyn Store>,
+        backlogs: Option<Arc<dyn Store>>,
     ) -> Result<Self, RelayError> {
-        let (health, clock) = (Health::default(), &options.clock);
+        let clock = &options.clock;
         let mut listeners = Services::default();
         if let Some(http) = &options.http {
-            let monitored = Watched {
-                health: health.clone(),
-                clock: clock.clone(),
-                patience: options.lease_ttl * 3,
-                bell: bell.clone(),
-            };
-            let server = HttpServer::bind(http, Arc::new(monitored)).await?;
+            let server = HttpServer::bind(http, monitored).await?;
             listeners.spawn(server.run(listeners.stop.clone()));
         }
         telemetry::describe();
@@ -56,9 +52,14 @@ impl Process {
             listeners.spawn(service.await?.run(listeners.stop.clone()));
         }
         Ok(Self {
-            health,
-            alerts,
-            budget: Arc::new(Budget::new(options.page)),
+            scope: Scope {
+                health,
+                alerts,
+                gauges: Gauges::default(),
+                budget: Arc::new(Budget::new(options.page)),
+                histories: Histories::default(),
+                is_one_of_many: false,
+            },
             listeners,
             dispatcher,
             flush_timeout: options.shutdown_grace / limits::SETTLE_RESERVE_DIVISOR,
@@ -68,7 +69,7 @@ impl Process {
     /// Closes the listeners, and sends the remaining alerts.
     pub async fn end(mut self) {
         self.listeners.end().await;
-        drop(self.alerts);
+        drop(self.scope);
         let _ = tokio::time::timeout(self.flush_timeout, self.dispatcher).await;
     }
 }

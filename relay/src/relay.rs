@@ -10,8 +10,9 @@ use tokio_util::sync::CancellationToken;
 use crate::bell::Bell;
 use crate::broker_set::BrokerSet;
 use crate::checks::Checks;
-use crate::clock::StoreClock;
 use crate::error::RelayError;
+use crate::health::{Health, Watched};
+use crate::once::{self, Drained};
 use crate::options::RelayOptions;
 use crate::process::Process;
 use crate::store_relay::StoreRelay;
@@ -24,22 +25,9 @@ impl Relay {
     pub fn new(
         store: Arc<dyn Store>,
         brokers: BTreeMap<String, Arc<dyn Broker>>,
-        mut options: RelayOptions,
+        options: RelayOptions,
     ) -> Self {
-        let clock = Arc::new(StoreClock::new(options.clock));
-        options.clock = clock.clone();
-        // Larger pages could leave more messages unsettled than a broker deduplicates.
-        options.page.rows = options.page.rows.min(outbox_core::limits::PAGE_ROWS_MAX);
-        Self(StoreRelay {
-            store,
-            brokers: BrokerSet::new(brokers),
-            options: Arc::new(options),
-            clock,
-            bell: Bell::default(),
-            poll_dormant: Duration::ZERO,
-            checks: None,
-            max_bytes: None,
-        })
+        Self(StoreRelay::new(store, brokers, options))
     }
 
     /// Lets the poll back off beyond `poll_idle`, up to `wait`, after 30 s without a message. The
@@ -87,11 +75,44 @@ impl Relay {
     /// Dropping the future is like a crash: nothing is lost, some messages may be sent again, and
     /// the leases time out.
     pub async fn run(self, shutdown: CancellationToken) -> Result<(), RelayError> {
-        let Self(relay) = self;
-        relay.options.check()?;
-        let process = Process::start(&relay.options, &relay.bell, relay.store.clone()).await?;
-        let ran = relay.run(&process, &shutdown).await;
+        let process = self.start().await?;
+        let ran = self.0.run(&process.scope, &shutdown).await;
         process.end().await;
         ran
+    }
+
+    /// Delivers what is committed and due, runs maintenance, releases the leases, and returns. It
+    /// also returns when a broker or the store has taken nothing for 10 s, and within `deadline`.
+    /// It has no listeners, checks or scheduled reconciliations.
+    ///
+    /// # Errors
+    /// As [`Relay::run`], and when the store is unavailable.
+    ///
+    /// # Cancellation
+    /// As [`Relay::run`].
+    pub async fn run_once(
+        mut self,
+        deadline: Option<Duration>,
+        shutdown: CancellationToken,
+    ) -> Result<Drained, RelayError> {
+        let stop_at = once::fit(Arc::make_mut(&mut self.0.options), deadline);
+        let (process, stop) = (self.start().await?, shutdown.child_token());
+        let ran = once::stop_at(stop_at, &stop, self.0.run_once(&process.scope, &stop)).await;
+        process.end().await;
+        ran
+    }
+
+    async fn start(&self) -> Result<Process, RelayError> {
+        let Self(relay) = self;
+        relay.options.check()?;
+        let health = Health::default();
+        let watched = Arc::new(Watched {
+            health: health.clone(),
+            clock: relay.options.clock.clone(),
+            patience: relay.options.lease_ttl * 3,
+            bell: relay.bell.clone(),
+        });
+        let store = Some(relay.store.clone());
+        Process::start(&relay.options, (health, watched), &relay.bell, store).await
     }
 }

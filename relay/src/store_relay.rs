@@ -1,14 +1,14 @@
 //! What a relay has for one store: its clock, polls, leases and maintenance.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outbox_core::{Class, Store};
+use outbox_core::{Class, Store, StoreError};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::bell::Bell;
-use crate::broker_set::BrokerSet;
+use crate::broker_set::{BrokerSet, Brokers};
 use crate::checks::{Checker, Checks};
 use crate::clock::StoreClock;
 use crate::consumers::Watcher;
@@ -16,11 +16,13 @@ use crate::error::RelayError;
 use crate::health::Health;
 use crate::lead::bounded_by;
 use crate::maintenance::Housekeeper;
+use crate::once::{self, Drained, Finish};
 use crate::options::RelayOptions;
-use crate::process::Process;
 use crate::quiet::Quiet;
 use crate::reconciling::Auditor;
+use crate::scope::Scope;
 use crate::services::Services;
+use crate::situation::Situation;
 use crate::supervisor::Supervisor;
 use crate::survey::survey;
 use crate::{limits, telemetry};
@@ -38,34 +40,38 @@ pub(crate) struct StoreRelay {
 }
 
 impl StoreRelay {
+    pub fn new(store: Arc<dyn Store>, brokers: Brokers, mut options: RelayOptions) -> Self {
+        let clock = Arc::new(StoreClock::new(options.clock));
+        options.clock = clock.clone();
+        // Larger pages could leave more messages unsettled than a broker deduplicates.
+        options.page.rows = options.page.rows.min(outbox_core::limits::PAGE_ROWS_MAX);
+        Self {
+            store,
+            brokers: BrokerSet::new(brokers),
+            options: Arc::new(options),
+            clock,
+            bell: Bell::default(),
+            poll_dormant: Duration::ZERO,
+            checks: None,
+            max_bytes: None,
+        }
+    }
+
     /// Waits for a store that may be relayed from, then supervises.
-    pub async fn run(
-        &self,
-        process: &Process,
-        shutdown: &CancellationToken,
-    ) -> Result<(), RelayError> {
-        let Process { health, alerts, .. } = process;
-        telemetry::register(self.brokers.current().keys());
+    pub async fn run(&self, scope: &Scope, shutdown: &CancellationToken) -> Result<(), RelayError> {
+        let Scope { health, alerts, .. } = scope;
+        telemetry::register(self.brokers.current().keys(), &scope.gauges);
         // Dropping the check leaves a connection to be closed, nothing else.
         tokio::select! {
             biased;
-            checked = self.wait_for_store(health) => checked?,
+            checked = self.wait_for_store(health, Duration::MAX) => checked?,
             () = shutdown.cancelled() => return Ok(()),
         }
         let mut services = Services::default();
         let quiet = || Quiet::new(self.options.poll_idle);
-        if let Some(options) = self.options.maintenance.clone() {
-            let keeper = Housekeeper {
-                store: self.store.clone(),
-                clock: self.options.clock.clone(),
-                options,
-                max_bytes: self.max_bytes,
-                alerts: alerts.clone(),
-                health: health.clone(),
-                quiet: quiet(),
-                failures: 0,
-            };
-            services.spawn(keeper.run(services.stop.clone()));
+        if let Some(keeper) = Housekeeper::new(&self.options, self.max_bytes, scope) {
+            let (store, clock) = (self.store.clone(), self.options.clock.clone());
+            services.spawn(keeper.run(store, clock, quiet(), services.stop.clone()));
         }
         for of in self.options.reconciling.iter().cloned() {
             let auditor = Auditor {
@@ -79,7 +85,7 @@ impl StoreRelay {
         }
         services.spawn(survey(
             self.store.clone(),
-            health.clone(),
+            scope.clone(),
             quiet(),
             services.stop.clone(),
         ));
@@ -87,27 +93,49 @@ impl StoreRelay {
         let watcher = Watcher::new(watching, alerts.clone(), health.clone(), quiet());
         services.spawn(watcher.run(services.stop.clone()));
         if let Some(checks) = self.checks.clone() {
-            let checker = Checker {
-                checks,
-                alerts: alerts.clone(),
-                health: health.clone(),
-                quiet: quiet(),
-                last: BTreeMap::new(),
-            };
-            services.spawn(checker.run(services.stop.clone()));
+            services.spawn(Checker::new(scope).run(checks, quiet(), services.stop.clone()));
         }
         let bell = self.bell.clone();
         let stop = services.stop.clone();
         services.spawn(bell.pass_on(self.store.clone(), self.options.poll_idle, stop));
-        Supervisor::new(self, process, shutdown)
-            .supervise(shutdown)
+        Supervisor::new(self, scope, shutdown)
+            .supervise(shutdown, None)
             .await;
         services.end().await;
         Ok(())
     }
 
-    async fn wait_for_store(&self, health: &Health) -> Result<(), RelayError> {
-        let mut failures = 0_u32;
+    /// Delivers and maintains until nothing is left to do, or until `stop`.
+    pub async fn run_once(
+        &self,
+        scope: &Scope,
+        stop: &CancellationToken,
+    ) -> Result<Drained, RelayError> {
+        let began = Instant::now();
+        let checked =
+            stop.run_until_cancelled(self.wait_for_store(&scope.health, once::OUTAGE_MAX));
+        let late = || StoreError::Outage("no response before the run had to end".into());
+        checked.await.ok_or_else(late)??;
+        let mut finish = Finish::default();
+        let mut is_over = |situation: &Situation| finish.is_reached(situation);
+        let mut supervisor = Supervisor::new(self, scope, stop);
+        let maintain = stop.run_until_cancelled(async {
+            if let Some(mut keeper) = Housekeeper::new(&self.options, self.max_bytes, scope) {
+                keeper.finish(&*self.store, &*self.options.clock).await;
+            }
+        });
+        let supervise = supervisor.supervise(stop, Some(&mut is_over));
+        let (ended, _) = tokio::join!(biased; supervise, maintain);
+        if let Some(error) = ended.error {
+            return Err(error.into());
+        }
+        let timeout = self.options.shutdown_grace / limits::SETTLE_RESERVE_DIVISOR;
+        Ok(once::result(&*self.store, &ended.situation, began, timeout).await)
+    }
+
+    /// Waits up to `limit` for a store that is unavailable.
+    async fn wait_for_store(&self, health: &Health, limit: Duration) -> Result<(), RelayError> {
+        let (began, mut failures) = (Instant::now(), 0_u32);
         loop {
             health.turned(self.options.clock.boot());
             // A login that may look and not relay shows only when it beats.
@@ -115,10 +143,12 @@ impl StoreRelay {
                 self.store.check().await?;
                 self.store.beat(&self.options.instance).await.map(drop)
             };
-            let limit = self.options.stall_timeout() * (1 << failures.min(5));
-            match bounded_by(limit.min(limits::STORE_CALL_MAX), "check", check).await {
+            let timeout = self.options.stall_timeout() * (1 << failures.min(5));
+            match bounded_by(timeout.min(limits::STORE_CALL_MAX), "check", check).await {
                 Ok(()) => return Ok(()),
-                Err(error) if error.class() == Class::Permanent => return Err(error.into()),
+                Err(error) if error.class() == Class::Permanent || began.elapsed() >= limit => {
+                    return Err(error.into());
+                }
                 Err(error) => {
                     failures += 1;
                     tracing::warn!(%error, "the store is unavailable; waiting for it");

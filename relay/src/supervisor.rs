@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
-use outbox_core::{AlertKind, Board, Broker, Lease, LeaseRow, StoreError};
+use outbox_core::{AlertKind, Board, Broker, Class, Lease, LeaseRow, StoreError};
 use tokio::sync::{mpsc, watch};
 use tokio::task::{Id, JoinError, JoinSet};
 use tokio::time::Instant;
@@ -13,21 +13,33 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
-use crate::alerts::Alerts;
 use crate::balance::{View, balance};
 use crate::beat::{Beaten, beat};
 use crate::board::Observer;
 use crate::broker_set::Brokers;
-use crate::budget::Budget;
 use crate::commons::Commons;
-use crate::health::Health;
 use crate::lead::{Claims, Context, LeadEnd, Leader, Progress, TOLD_BY_LEADS, bounded_by};
 use crate::lease::Deadline;
 use crate::limits;
-use crate::process::Process;
+use crate::scope::{Scope, routine};
+use crate::situation::{Activity, Phase, Situation};
 use crate::store_relay::StoreRelay;
 use crate::telemetry::{self, Meters};
 use crate::undeclared::Undeclared;
+
+/// How often a supervisor that can end by itself asks whether it should.
+const ASK_INTERVAL: Duration = Duration::from_millis(20);
+
+/// Returns whether the supervisor is to end.
+pub(crate) type IsOver<'a> = &'a mut (dyn FnMut(&Situation) -> bool + Send);
+
+/// How a supervisor has ended.
+pub(crate) struct Supervised {
+    /// With the phase that it had when it began to end.
+    pub situation: Situation,
+    /// Why the heartbeats failed, if that ended it.
+    pub error: Option<StoreError>,
+}
 
 /// A destination this relay leads, or is about to.
 struct Led {
@@ -43,9 +55,7 @@ struct Led {
 
 pub(crate) struct Supervisor<'a> {
     relay: &'a StoreRelay,
-    health: Health,
-    alerts: Alerts,
-    budget: Arc<Budget>,
+    scope: &'a Scope,
     commons: Arc<Commons>,
     observer: Observer,
     brokers: Brokers,
@@ -56,8 +66,11 @@ pub(crate) struct Supervisor<'a> {
     names: HashMap<Id, String>,
     /// Destinations left alone until a time of the boot clock.
     resting: BTreeMap<String, Duration>,
-    /// Destinations whose lease was given up, until another relay has kept it.
-    stalled: BTreeMap<String, Arc<Progress>>,
+    /// The destinations that are not paused and have a broker; `None` before the first heartbeat.
+    wanted: Option<Vec<String>>,
+    activities: BTreeMap<String, Arc<Activity>>,
+    /// Until then, a lease that this relay lacks may belong to a dead relay.
+    takeover_until: Instant,
     undeclared: Undeclared,
     /// Gives back orphaned leases.
     releasing: Option<AbortOnDropHandle<()>>,
@@ -67,13 +80,12 @@ pub(crate) struct Supervisor<'a> {
 }
 
 impl<'a> Supervisor<'a> {
-    pub fn new(relay: &'a StoreRelay, process: &Process, shutdown: &CancellationToken) -> Self {
+    pub fn new(relay: &'a StoreRelay, scope: &'a Scope, shutdown: &CancellationToken) -> Self {
+        let polling = scope.budget.polling.clone();
         Self {
             relay,
-            health: process.health.clone(),
-            alerts: process.alerts.clone(),
-            budget: process.budget.clone(),
-            commons: Arc::new(Commons::new(&relay.options, relay.poll_dormant)),
+            scope,
+            commons: Arc::new(Commons::new(&relay.options, relay.poll_dormant, polling)),
             observer: Observer::default(),
             brokers: Brokers::new(),
             served: BTreeSet::new(),
@@ -81,7 +93,9 @@ impl<'a> Supervisor<'a> {
             leads: JoinSet::new(),
             names: HashMap::new(),
             resting: BTreeMap::new(),
-            stalled: BTreeMap::new(),
+            wanted: None,
+            activities: BTreeMap::new(),
+            takeover_until: Instant::now(),
             undeclared: Undeclared::default(),
             releasing: None,
             beaten_at: Instant::now(),
@@ -90,21 +104,38 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    pub async fn supervise(&mut self, shutdown: &CancellationToken) {
+    /// Runs until `shutdown`. With `is_over` it also ends when that says so, or when the store is
+    /// unavailable. Calls in progress then finish, however long they take.
+    pub async fn supervise(
+        &mut self,
+        shutdown: &CancellationToken,
+        mut is_over: Option<IsOver<'_>>,
+    ) -> Supervised {
         let (beats_out, mut beats) = mpsc::channel(1);
         let beater = beat(
             self.relay.store.clone(),
             self.relay.options.clone(),
             self.relay.clock.clone(),
-            self.health.clone(),
-            self.alerts.clone(),
+            self.scope.health.clone(),
+            self.scope.alerts.clone(),
             beats_out,
         );
         let beater = AbortOnDropHandle::new(tokio::spawn(beater));
         let mut brokers = self.relay.brokers.changes();
         self.use_brokers(brokers.borrow_and_update().clone());
+        let (mut phase, mut error) = (Phase::Starting, None);
         loop {
-            self.health.turned(self.relay.options.clock.boot());
+            self.scope.health.turned(self.relay.options.clock.boot());
+            if let Some(is_over) = is_over.as_mut().filter(|_| !self.stop.is_cancelled()) {
+                let situation = self.situation();
+                phase = situation.phase;
+                if error.is_some() || is_over(&situation) {
+                    self.stop.cancel();
+                }
+            }
+            if self.stop.is_cancelled() && self.leads.is_empty() {
+                break;
+            }
             // Cancel-safe: both receivers lose nothing, and the token stays cancelled.
             tokio::select! {
                 biased;
@@ -113,13 +144,49 @@ impl<'a> Supervisor<'a> {
                     let brokers = brokers.borrow_and_update().clone();
                     self.use_brokers(brokers);
                 }
-                Some(beaten) = beats.recv() => self.beaten(beaten),
+                Some(beaten) = beats.recv() => match beaten.board {
+                    Err(failed) if is_over.is_some() && self.is_lost(&failed) => error = Some(failed),
+                    _ => self.beaten(beaten),
+                },
                 Some(ended) = self.leads.join_next_with_id() => self.ended(ended),
+                () = tokio::time::sleep(ASK_INTERVAL), if is_over.is_some() => {}
             }
         }
         self.shut_down(&mut beats).await;
         drop(beater);
         self.leave().await;
+        let situation = Situation {
+            phase,
+            ..self.situation()
+        };
+        Supervised { situation, error }
+    }
+
+    /// Returns whether no lease can be held after a heartbeat has failed with `error`.
+    fn is_lost(&self, error: &StoreError) -> bool {
+        self.wanted.is_none()
+            || error.class() == Class::Permanent
+            || self.beaten_at.elapsed() >= self.relay.options.lease_ttl
+    }
+
+    fn situation(&self) -> Situation {
+        let Some(wanted) = &self.wanted else {
+            return Situation::default();
+        };
+        Situation::of(wanted.iter().map(|name| {
+            let mut reached = self
+                .activities
+                .get(name)
+                .map(|a| a.get())
+                .unwrap_or_default();
+            if !self.led.contains_key(name) && reached.stopped.is_none() {
+                reached.phase = match Instant::now() < self.takeover_until {
+                    true => Phase::Starting,
+                    false => Phase::Idle,
+                };
+            }
+            (name.clone(), reached)
+        }))
     }
 
     /// Passes replaced brokers to their leads, and stops the leads of removed destinations.
@@ -137,7 +204,7 @@ impl<'a> Supervisor<'a> {
                 (None, _) => {}
             }
         }
-        telemetry::register(brokers.keys());
+        telemetry::register(brokers.keys(), &self.scope.gauges);
         self.served.extend(brokers.keys().cloned());
         self.brokers = brokers;
     }
@@ -159,7 +226,8 @@ impl<'a> Supervisor<'a> {
         let grace = self.relay.options.shutdown_grace;
         let end = Instant::now() + grace;
         let reserve = end - grace / limits::SETTLE_RESERVE_DIVISOR;
-        tracing::info!(
+        routine!(
+            self.scope.is_one_of_many,
             leads = self.led.len(),
             "stopping: finishing in-flight messages"
         );
@@ -187,8 +255,8 @@ impl<'a> Supervisor<'a> {
             Ok(board) => {
                 metrics::counter!(telemetry::BEATS).increment(1);
                 self.beaten_at = Instant::now();
-                self.health.beat(self.relay.options.clock.boot());
-                self.alerts.resolve(AlertKind::Outage, None, || {
+                self.scope.health.beat(self.relay.options.clock.boot());
+                self.scope.alerts.resolve(AlertKind::Outage, None, || {
                     "the store is available again".into()
                 });
                 self.saw(beaten.sent, &board);
@@ -200,8 +268,10 @@ impl<'a> Supervisor<'a> {
     fn missed(&self, error: &StoreError) {
         metrics::counter!(telemetry::BEAT_FAILURES).increment(1);
         tracing::warn!(%error, "failed to write a heartbeat");
-        if self.beaten_at.elapsed() >= self.relay.options.alerts.outage_after {
-            self.alerts.fire(AlertKind::Outage, None, || {
+        // For one of many stores, the visits decide whether the store or its server has failed.
+        let lasts = self.beaten_at.elapsed() >= self.relay.options.alerts.outage_after;
+        if lasts && !self.scope.is_one_of_many {
+            self.scope.alerts.fire(AlertKind::Outage, None, || {
                 format!(
                     "the store is unavailable: failed to {error}. No messages are sent until it \
                      recovers"
@@ -216,11 +286,21 @@ impl<'a> Supervisor<'a> {
         self.observer
             .see(board, &options.instance, now, options.lease_ttl);
         let live = self.observer.live();
-        metrics::gauge!(telemetry::RELAYS).set(live.len() as f64);
-        self.health.speak(live.first() == Some(&options.instance));
-        self.health.set_peers(live.len() > 1);
+        if !self.scope.is_one_of_many {
+            metrics::gauge!(telemetry::RELAYS).set(live.len() as f64);
+            self.scope
+                .health
+                .speak(live.first() == Some(&options.instance));
+            self.scope.health.set_peers(live.len() > 1);
+        }
+        let leases = board.leases.iter().filter(|lease| !lease.paused);
+        let names = leases.map(|lease| lease.destination.clone());
+        let wanted = names.filter(|name| self.brokers.contains_key(name));
+        if self.wanted.replace(wanted.collect()).is_none() {
+            self.takeover_until = Instant::now() + options.lease_ttl + options.beat_interval() * 2;
+        }
         let times = (now, options.lease_ttl);
-        (self.undeclared).see((&self.brokers, board), times, &self.alerts);
+        (self.undeclared).see((&self.brokers, board), times, &self.scope.alerts);
         self.renew(sent, board);
         self.fall_silent(board, now);
         if !self.stop.is_cancelled() {
@@ -267,11 +347,11 @@ impl<'a> Supervisor<'a> {
             if !is_ours && !self.led.contains_key(name) {
                 for kind in TOLD_BY_LEADS {
                     if kind != AlertKind::Stopped || !self.undeclared.contains(name) {
-                        self.alerts.leave(kind, Some(name));
+                        self.scope.alerts.leave(kind, Some(name));
                     }
                 }
-                self.health.clear(name);
-                self.stalled.remove(name);
+                self.scope.health.clear(name);
+                self.scope.histories.lock().remove(name);
             }
         }
     }
@@ -286,6 +366,8 @@ impl<'a> Supervisor<'a> {
         let (led, leaving) = (names(false), names(true));
         let serves =
             |name: &str| self.brokers.contains_key(name) && !self.resting.contains_key(name);
+        // Relays for many stores divide the stores, and not the destinations of each.
+        let all = (self.scope.is_one_of_many).then(|| self.brokers.keys().cloned().collect());
         let plan = balance(&View {
             me: &self.relay.options.instance,
             live: self.observer.live(),
@@ -293,7 +375,7 @@ impl<'a> Supervisor<'a> {
             serves: &serves,
             led: &led,
             leaving: &leaving,
-            unwanted: self.observer.unwanted(),
+            unwanted: all.as_ref().unwrap_or(self.observer.unwanted()),
         });
         for name in plan.release {
             if let Some(led) = self.led.get(&name) {
@@ -347,12 +429,19 @@ impl<'a> Supervisor<'a> {
             abandon: self.abandon.child_token(),
             control: control_seen,
             bell: self.relay.bell.heard(),
-            budget: self.budget.clone(),
+            budget: self.scope.budget.clone(),
             commons: self.commons.clone(),
-            meters: Meters::new(&name),
-            health: self.health.clone(),
-            alerts: self.alerts.clone(),
-            progress: self.stalled.remove(&name).unwrap_or_default(),
+            meters: Meters::new(&name, &self.scope.gauges),
+            health: self.scope.health.clone(),
+            alerts: self.scope.alerts.clone(),
+            progress: self
+                .scope
+                .histories
+                .lock()
+                .remove(&name)
+                .unwrap_or_default(),
+            activity: self.activities.entry(name.clone()).or_default().clone(),
+            is_one_of_many: self.scope.is_one_of_many,
             began: Instant::now(),
         });
         let led = Led {
@@ -364,7 +453,7 @@ impl<'a> Supervisor<'a> {
             progress: context.progress.clone(),
             context: watch::Sender::new(context.clone()),
         };
-        self.health.counts(&name, context.meters.sent.total());
+        self.scope.health.counts(&name, context.meters.sent.total());
         let leader = Leader {
             store: self.relay.store.clone(),
             instance: options.instance.clone(),
@@ -392,12 +481,14 @@ impl<'a> Supervisor<'a> {
             return;
         };
         let (led, options) = (self.led.remove(&name), &self.relay.options);
+        // Its outage continues if the lease comes back.
+        if let Some(led) = led.filter(|_| end == LeadEnd::Stalled || self.scope.is_one_of_many) {
+            (self.scope.histories.lock()).insert(name.clone(), led.progress);
+        }
         let rest = match end {
             LeadEnd::HandedOver => return,
             LeadEnd::Lost => limits::LOST_RETRY.min(options.lease_ttl),
             LeadEnd::Stalled => {
-                self.stalled
-                    .extend(led.map(|led| (name.clone(), led.progress)));
                 // Long enough for the others to see the free lease, and to take it as unwanted.
                 options.lease_ttl / limits::UNWANTED_DIVISOR + options.beat_interval() * 3
             }

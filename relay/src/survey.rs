@@ -7,15 +7,15 @@ use outbox_core::{Backlog, Store};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::health::Health;
 use crate::lead::bounded_by;
 use crate::quiet::Quiet;
+use crate::scope::Scope;
 use crate::{limits, telemetry};
 
 /// Asks the store now and then, until `stop`: what is in progress is dropped then, which only reads.
 pub(crate) async fn survey(
     store: Arc<dyn Store>,
-    health: Health,
+    scope: Scope,
     mut quiet: Quiet,
     stop: CancellationToken,
 ) {
@@ -23,8 +23,8 @@ pub(crate) async fn survey(
         let mut shown = BTreeSet::new();
         loop {
             let began = Instant::now();
-            if quiet.is_over(&health) {
-                look(&*store, &health, &mut shown).await;
+            if quiet.is_over(&scope.health) {
+                look(&*store, &scope, &mut shown).await;
             }
             // A survey reads rows for each destination, so with many it must be rarer.
             let pause = began.elapsed() * limits::SURVEY_PAUSE_FACTOR;
@@ -42,7 +42,7 @@ pub(crate) async fn survey(
 
 /// Sets the gauges of what is led here, and of what nobody leads: a paused destination has a backlog too, and
 /// nobody else would tell. What another relay leads is its to show, and 0 here.
-async fn look(store: &dyn Store, health: &Health, shown: &mut BTreeSet<String>) {
+pub(crate) async fn look(store: &dyn Store, scope: &Scope, shown: &mut BTreeSet<String>) {
     let asked = bounded_by(limits::STORE_CALL_MAX, "measure", store.backlogs());
     let backlogs = match asked.await {
         Ok(backlogs) => backlogs,
@@ -51,24 +51,30 @@ async fn look(store: &dyn Store, health: &Health, shown: &mut BTreeSet<String>) 
             return;
         }
     };
-    let led = health.led();
+    let led = scope.health.led();
     for backlog in backlogs {
         let name = &backlog.destination;
         if led.contains_key(name) || backlog.owner.is_none() {
             shown.insert(name.clone());
-            show(&backlog);
+            show(scope, &backlog);
         } else if shown.remove(name) {
-            show(&Backlog {
-                destination: backlog.destination,
-                ..Backlog::default()
-            });
+            show(
+                scope,
+                &Backlog {
+                    destination: backlog.destination,
+                    ..Backlog::default()
+                },
+            );
         }
     }
 }
 
-fn show(backlog: &Backlog) {
+fn show(scope: &Scope, backlog: &Backlog) {
     let set = |name: &'static str, value: f64| {
-        metrics::gauge!(name, "destination" => backlog.destination.clone()).set(value);
+        scope
+            .gauges
+            .of_destination(name, &backlog.destination)
+            .set(value);
     };
     set(telemetry::PENDING, backlog.pending as f64);
     set(telemetry::OLDEST, backlog.oldest_seconds.unwrap_or(0.0));

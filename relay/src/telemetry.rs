@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use metrics::{Counter, Gauge, Histogram, Unit};
 
+use crate::gauges::Gauges;
+
 /// One metric as it is exported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Metric {
@@ -31,6 +33,7 @@ macro_rules! metrics_table {
 
 const D: &[&str] = &["destination"];
 const C: &[&str] = &["client"];
+const S: &[&str] = &["store"];
 
 metrics_table! {
     SENT = "outbox_relay_sent_total", "counter", D, "Messages durably acknowledged by the broker.";
@@ -79,6 +82,15 @@ metrics_table! {
     PREPARED_CHECKS = "outbox_relay_prepared_checks_total", "counter", &["client", "answer"], "Requests to check URLs, by answer: committed, rolled_back or unknown.";
     UNDECIDED = "outbox_relay_undecided", "gauge", C, "Prepared messages that are neither committed nor rolled back.";
     UNDECIDED_AGE = "outbox_relay_undecided_age_seconds", "gauge", C, "Age of the oldest undecided prepared message; 0 if there is none.";
+    STORES = "outbox_relay_stores", "gauge", &["state"], "Stores of a relay that has several, by state: awake, dormant, waiting (for a slot), failing, or elsewhere (served by another relay).";
+    VISITS = "outbox_relay_visits_total", "counter", &["result"], "Visits to stores, by result: ok or failed.";
+    WAKES = "outbox_relay_wakes_total", "counter", &[], "Times that a dormant store was opened.";
+    SERVER_OUTAGE = "outbox_relay_server_outage", "gauge", &["server"], "1 while no store on the database server responds, otherwise 0.";
+    DISCOVERY_FAILING = "outbox_relay_discovery_failing", "gauge", &[], "1 while the discovery of stores has a problem, otherwise 0.";
+    STORE_FAILING = "outbox_relay_store_failing", "gauge", S, "1 while the store cannot be used or a destination of it has stopped, otherwise 0.";
+    STORE_SENT = "outbox_relay_store_sent_total", "counter", S, "Messages of the store that brokers have acknowledged.";
+    STORE_OLDEST = "outbox_relay_store_oldest_pending_seconds", "gauge", S, "Age of the store's oldest pending message; 0 if there is none.";
+    STORE_DEAD = "outbox_relay_store_dead_messages", "gauge", S, "Current number of dead messages in the store.";
     STALLS = "outbox_runtime_stalls_total", "counter", &[], "Times that a runtime thread did not yield for one second.";
     STALLED = "outbox_runtime_stalled_workers", "gauge", &[], "Runtime threads that are currently not yielding; a lasting value above 0 means that a task blocks them.";
 }
@@ -100,9 +112,9 @@ pub(crate) fn describe() {
 }
 
 /// Exports the counters at 0. Prometheus sees no increase in a series that starts at its first event.
-pub(crate) fn register<'a>(destinations: impl Iterator<Item = &'a String>) {
+pub(crate) fn register<'a>(destinations: impl Iterator<Item = &'a String>, gauges: &Gauges) {
     for name in destinations {
-        Meters::new(name);
+        Meters::new(name, gauges);
     }
     for name in [BEATS, BEAT_FAILURES, ALERTS_DROPPED, ALERT_FAILURES] {
         metrics::counter!(name).increment(0);
@@ -166,11 +178,10 @@ pub(crate) struct Meters {
 }
 
 impl Meters {
-    pub(crate) fn new(destination: &str) -> Self {
+    pub(crate) fn new(destination: &str, gauges: &Gauges) -> Self {
         let counter =
             |name: &'static str| metrics::counter!(name, "destination" => destination.to_owned());
-        let gauge =
-            |name: &'static str| metrics::gauge!(name, "destination" => destination.to_owned());
+        let gauge = |name: &'static str| gauges.of_destination(name, destination);
         let histogram =
             |name: &'static str| metrics::histogram!(name, "destination" => destination.to_owned());
         Self {

@@ -106,7 +106,25 @@ impl AlertSink for CommandSink {
 
     /// Dropping the future kills the command.
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let mut json = serde_json::to_vec(alert)?;
+        self.run(alert, None).await
+    }
+
+    async fn send_for_store(
+        &self,
+        store: &str,
+        alert: &Alert,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.run(alert, Some(store)).await
+    }
+}
+
+impl CommandSink {
+    async fn run(
+        &self,
+        alert: &Alert,
+        store: Option<&str>,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let mut json = super::to_json(alert, store)?;
         json.push(b'\n');
         let program = self.program.clone();
         let child = Command::new(&self.program)

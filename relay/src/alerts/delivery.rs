@@ -27,10 +27,13 @@ enum Retry {
     Unknown,
 }
 
+/// An alert, and its store if that is one of many.
+pub(super) type Notice = (Alert, Option<Arc<str>>);
+
 /// Runs until the queue is closed and empty.
-pub(super) async fn deliver(sink: Arc<dyn AlertSink>, mut alerts: mpsc::Receiver<Alert>) {
-    while let Some(alert) = alerts.recv().await {
-        if let Err(error) = send(&*sink, &alert).await {
+pub(super) async fn deliver(sink: Arc<dyn AlertSink>, mut alerts: mpsc::Receiver<Notice>) {
+    while let Some((alert, store)) = alerts.recv().await {
+        if let Err(error) = send(&*sink, &alert, store.as_deref()).await {
             metrics::counter!(telemetry::ALERT_FAILURES).increment(1);
             tracing::warn!(
                 sink = sink.name(),
@@ -42,10 +45,14 @@ pub(super) async fn deliver(sink: Arc<dyn AlertSink>, mut alerts: mpsc::Receiver
     }
 }
 
-async fn send(sink: &dyn AlertSink, alert: &Alert) -> Result<(), String> {
+async fn send(sink: &dyn AlertSink, alert: &Alert, store: Option<&str>) -> Result<(), String> {
     let (began, mut tries) = (Instant::now(), 0);
     loop {
-        let (retry, error) = match timeout(limits::SINK_TIMEOUT, sink.send(alert)).await {
+        let sent = match store {
+            Some(store) => sink.send_for_store(store, alert),
+            None => sink.send(alert),
+        };
+        let (retry, error) = match timeout(limits::SINK_TIMEOUT, sent).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => (classify(&*error), error.to_string()),
             Err(_) => (

@@ -4,6 +4,7 @@
 //! is gathered and said at its end as one notice with the sum. A state that ends before its
 //! beginning was said is not said at all. One that lasts is said again each day: nobody reads a notice of last week.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
@@ -12,12 +13,17 @@ use outbox_core::{Alert, AlertKind, AlertState};
 use super::RepeatableMap;
 use crate::limits;
 
+/// Replaces [`limits::ALERT_GROUPS_MAX`] for many stores. A forgotten alert gets no `resolved` notice.
+const GROUPS_OF_STORES_MAX: usize = 32_768;
+
 /// Something to tell, perhaps.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Event {
     pub kind: AlertKind,
     pub state: AlertState,
     pub destination: Option<String>,
+    /// Set for one of many stores.
+    pub store: Option<Arc<str>>,
     pub count: u64,
     pub text: String,
     /// It is said some time after the last of it happened, and may be over.
@@ -27,17 +33,25 @@ pub(crate) struct Event {
 }
 
 impl Event {
-    pub(crate) fn into_alert(self, at: DateTime<Utc>) -> Alert {
+    /// Returns the text that operators read.
+    pub(crate) fn line(&self) -> String {
         let text = match self.count {
-            0 | 1 => self.text,
-            _ if self.kind == AlertKind::Dead => {
-                format!(
-                    "{} messages are dead; most recent: {}",
-                    self.count, self.text
-                )
+            count @ 2.. if self.kind == AlertKind::Dead => {
+                format!("{count} messages are dead; most recent: {}", self.text)
             }
-            _ => self.text,
+            _ => self.text.clone(),
         };
+        match &self.store {
+            Some(store) if text.contains("`outbox ") => {
+                format!("store {store:?}: {text} (pass --store {store})")
+            }
+            Some(store) => format!("store {store:?}: {text}"),
+            None => text,
+        }
+    }
+
+    pub(crate) fn into_alert(self, at: DateTime<Utc>) -> Alert {
+        let text = self.line();
         Alert {
             kind: self.kind,
             state: self.state,
@@ -49,7 +63,7 @@ impl Event {
     }
 }
 
-type Key = (AlertKind, Option<String>);
+type Key = (AlertKind, Option<String>, Option<Arc<str>>);
 
 /// Whether it is so until it ends; the others happen, and are counted.
 fn lasts(kind: AlertKind) -> bool {
@@ -98,7 +112,7 @@ impl Groups {
 
     /// Takes an event in.
     pub(crate) fn add(&mut self, event: Event, now: Duration) {
-        let key = (event.kind, event.destination.clone());
+        let key = (event.kind, event.destination.clone(), event.store.clone());
         if event.left {
             self.groups.remove(&key);
             return;
@@ -134,7 +148,11 @@ impl Groups {
     }
 
     fn begin(&mut self, key: Key, event: Event, now: Duration) {
-        if self.groups.len() >= limits::ALERT_GROUPS_MAX {
+        let groups_max = match event.store {
+            Some(_) => GROUPS_OF_STORES_MAX,
+            None => limits::ALERT_GROUPS_MAX,
+        };
+        if self.groups.len() >= groups_max {
             let silent = self.groups.iter().filter(|(_, g)| g.waiting.is_none());
             let oldest = silent
                 .min_by_key(|(_, g)| g.said_at)
@@ -206,6 +224,7 @@ mod tests {
             kind,
             state,
             destination: Some("d".to_owned()),
+            store: None,
             count,
             text: format!("{count}"),
             waited: false,

@@ -5,9 +5,11 @@
 //! (`group`) and hands notices to each sink's own task, so that a slow webhook delays nobody.
 
 mod command;
+mod crowd;
 mod delivery;
 mod group;
 mod log;
+mod outages;
 mod webhook;
 
 use std::collections::HashMap;
@@ -21,9 +23,11 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 pub use command::CommandSink;
-use delivery::deliver;
+use crowd::Crowd;
+use delivery::{Notice, deliver};
 use group::{Event, Groups};
 pub use log::LogSink;
+use outages::BrokerOutages;
 pub use webhook::{InvalidWebhook, WebhookFormat, WebhookSink, ensure_crypto_provider};
 
 use crate::checks::SUBJECT_PREFIX;
@@ -34,6 +38,9 @@ use crate::telemetry;
 /// Firing alerts that a relay reports to the store.
 const REPORTED_MAX: usize = 50;
 
+/// Replaces [`limits::ALERT_QUEUE`] for many stores, whose alerts can all end at once.
+const QUEUE_OF_STORES: usize = 32_768;
+
 /// A map that iterates in the same order in every run. Only operators choose its keys.
 type RepeatableMap<K, V> = HashMap<K, V, BuildHasherDefault<DefaultHasher>>;
 
@@ -43,12 +50,18 @@ pub(crate) struct Alerts {
     events: mpsc::Sender<Event>,
     counts: Arc<Counts>,
     firing: Arc<Firing>,
+    outages: Arc<BrokerOutages>,
+    /// For one of many stores: its name, and the alerts of the process.
+    store: Option<(Arc<str>, Arc<Alerts>)>,
 }
+
+/// A kind, a destination and a store.
+type CountKey = (AlertKind, String, Option<Arc<str>>);
 
 /// What has happened since the dispatcher looked last: one sum for each kind and destination.
 #[derive(Default)]
 struct Counts {
-    sums: Mutex<RepeatableMap<(AlertKind, String), Event>>,
+    sums: Mutex<RepeatableMap<CountKey, Event>>,
     added: Notify,
 }
 
@@ -74,6 +87,50 @@ impl Firing {
 }
 
 impl Alerts {
+    /// Returns the alerts of one of many stores.
+    pub(crate) fn for_store(&self, name: &Arc<str>) -> Self {
+        Self {
+            firing: Arc::default(),
+            store: Some((name.clone(), Arc::new(self.clone()))),
+            ..self.clone()
+        }
+    }
+
+    /// Fires the outage of a destination's broker. Many stores share one such alert, which ends
+    /// with the outage of the last of them.
+    pub(crate) fn fire_for_broker(&self, destination: &str, text: impl FnOnce() -> String) {
+        let alerts = self.store.as_ref().map_or(self, |(store, process)| {
+            self.outages.add(destination, store);
+            process
+        });
+        alerts.fire(AlertKind::Outage, Some(destination), text);
+    }
+
+    /// Returns the alerts of the process, if this store was the last to wait for a broker.
+    fn ends_for_broker(&self, kind: AlertKind, destination: Option<&str>) -> Option<&Self> {
+        let (store, process) = self.store.as_ref().filter(|_| kind == AlertKind::Outage)?;
+        self.outages.remove(destination?, store).then_some(process)
+    }
+
+    /// Returns whether an alert of this store is firing, alone or for its broker.
+    pub(crate) fn is_any_firing(&self) -> bool {
+        let waits = |(store, _): &(Arc<str>, _)| self.outages.contains(store);
+        self.firing.count.load(Ordering::Relaxed) > 0 || self.store.as_ref().is_some_and(waits)
+    }
+
+    /// Ends every alert of this store: resolves it with `text`, or leaves it to another relay.
+    pub(crate) fn end_all(&self, text: Option<&str>) {
+        let mut all: Vec<_> = self.firing.lock().keys().cloned().collect();
+        let brokers = self.outages.destinations().into_iter();
+        all.extend(brokers.map(|destination| (AlertKind::Outage, Some(destination))));
+        for (kind, subject) in all {
+            match text {
+                Some(text) => self.resolve(kind, subject.as_deref(), || text.to_owned()),
+                None => self.leave(kind, subject.as_deref()),
+            }
+        }
+    }
+
     /// A state began. Said once until it is resolved.
     pub(crate) fn fire(
         &self,
@@ -100,8 +157,15 @@ impl Alerts {
         &self,
         kind: AlertKind,
         destination: Option<&str>,
-        text: impl FnOnce() -> String,
+        text: impl Fn() -> String,
     ) {
+        if let Some(process) = self.ends_for_broker(kind, destination) {
+            process.resolve_own(kind, destination, &text);
+        }
+        self.resolve_own(kind, destination, &text);
+    }
+
+    fn resolve_own(&self, kind: AlertKind, destination: Option<&str>, text: &dyn Fn() -> String) {
         self.end(kind, destination, || {
             self.send(kind, AlertState::Resolved, destination, text())
         });
@@ -109,9 +173,16 @@ impl Alerts {
 
     /// Another relay goes on to tell of it, if it had begun.
     pub(crate) fn leave(&self, kind: AlertKind, destination: Option<&str>) {
+        if let Some(process) = self.ends_for_broker(kind, destination) {
+            process.resolve_own(kind, destination, &|| {
+                let name = destination.unwrap_or_default();
+                format!("destination {name:?}: no store of this relay waits for the broker")
+            });
+        }
         self.end(kind, destination, || {
             let event = Event {
                 left: true,
+                store: self.store(),
                 ..event(kind, AlertState::Resolved, destination, String::new())
             };
             self.events.try_send(event).is_ok()
@@ -139,15 +210,20 @@ impl Alerts {
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
         let sum = sums
-            .entry((kind, destination.to_owned()))
+            .entry((kind, destination.to_owned(), self.store()))
             .or_insert_with(|| Event {
                 count: 0,
+                store: self.store(),
                 ..event(kind, AlertState::Firing, Some(destination), String::new())
             });
         sum.count = sum.count.saturating_add(count);
         sum.text = text;
         drop(sums);
         self.counts.added.notify_one();
+    }
+
+    fn store(&self) -> Option<Arc<str>> {
+        self.store.as_ref().map(|(name, _)| name.clone())
     }
 
     /// Ends a firing alert, unless `announce` finds no room in the queue.
@@ -170,7 +246,10 @@ impl Alerts {
         destination: Option<&str>,
         text: String,
     ) -> bool {
-        let event = event(kind, state, destination, text);
+        let event = Event {
+            store: self.store(),
+            ..event(kind, state, destination, text)
+        };
         let taken = self.events.try_send(event).is_ok();
         if !taken {
             metrics::counter!(telemetry::ALERTS_DROPPED).increment(1);
@@ -185,6 +264,7 @@ fn event(kind: AlertKind, state: AlertState, destination: Option<&str>, text: St
         kind,
         state,
         destination: destination.map(str::to_owned),
+        store: None,
         count: 1,
         text,
         waited: false,
@@ -198,10 +278,12 @@ pub(crate) struct Dispatcher {
     events: mpsc::Receiver<Event>,
     counts: Arc<Counts>,
     groups: Groups,
-    sinks: Vec<mpsc::Sender<Alert>>,
+    crowd: Crowd,
+    sinks: Vec<mpsc::Sender<Notice>>,
     tasks: JoinSet<()>,
     clock: Arc<dyn Clock>,
-    store: Arc<dyn Store>,
+    /// The only store, if there is just one.
+    store: Option<Arc<dyn Store>>,
     began: Instant,
 }
 
@@ -211,9 +293,12 @@ impl Dispatcher {
         sinks: &[Arc<dyn AlertSink>],
         interval: std::time::Duration,
         clock: Arc<dyn Clock>,
-        store: Arc<dyn Store>,
+        store: Option<Arc<dyn Store>>,
     ) -> (Alerts, Self) {
-        let (events_in, events) = mpsc::channel(limits::ALERT_QUEUE);
+        let queue = store
+            .as_ref()
+            .map_or(QUEUE_OF_STORES, |_| limits::ALERT_QUEUE);
+        let (events_in, events) = mpsc::channel(queue);
         let mut tasks = JoinSet::new();
         let mut senders = Vec::new();
         for sink in sinks {
@@ -225,11 +310,14 @@ impl Dispatcher {
             events: events_in,
             counts: Arc::default(),
             firing: Arc::default(),
+            outages: Arc::default(),
+            store: None,
         };
         let dispatcher = Self {
             events,
             counts: alerts.counts.clone(),
             groups: Groups::new(interval),
+            crowd: Crowd::new(interval),
             sinks: senders,
             tasks,
             clock,
@@ -242,7 +330,8 @@ impl Dispatcher {
     /// Runs until nobody can say anything any more.
     pub(crate) async fn run(mut self) {
         loop {
-            let next = self.groups.next().map(|at| self.began + at);
+            let next = self.groups.next().into_iter().chain(self.crowd.next());
+            let next = next.min().map(|at| self.began + at);
             // Cancel-safe: `recv` loses nothing, `notified` is told again, and the timer is set anew each round.
             tokio::select! {
                 biased;
@@ -256,11 +345,13 @@ impl Dispatcher {
             self.add_counts();
             let notices = self.groups.due(self.began.elapsed());
             let notices = self.still_so(notices).await;
+            let notices = self.crowd.pass(notices, self.began.elapsed());
             self.hand_out(notices);
         }
         // What waited for the end of its interval is said before the process goes.
         self.add_counts();
-        let rest = self.groups.flush();
+        let mut rest = self.crowd.pass(self.groups.flush(), self.began.elapsed());
+        rest.extend(self.crowd.flush());
         self.hand_out(rest);
         self.sinks.clear();
         while self.tasks.join_next().await.is_some() {}
@@ -275,10 +366,10 @@ impl Dispatcher {
     /// Leaves out messages that were dead and have been resent or discarded while their notice waited.
     async fn still_so(&self, mut notices: Vec<Event>) -> Vec<Event> {
         let doubtful = |event: &Event| event.waited && event.kind == AlertKind::Dead;
-        if !notices.iter().any(doubtful) {
+        let Some(store) = self.store.as_ref().filter(|_| notices.iter().any(doubtful)) else {
             return notices;
-        }
-        let look = bounded_by(limits::ALERT_LOOK_MAX, "measure", self.store.backlogs());
+        };
+        let look = bounded_by(limits::ALERT_LOOK_MAX, "measure", store.backlogs());
         let backlogs = look.await.unwrap_or_default();
         notices.retain_mut(|event| {
             let mut known = backlogs.iter();
@@ -293,11 +384,12 @@ impl Dispatcher {
 
     fn hand_out(&self, notices: Vec<Event>) {
         for event in notices {
+            let store = event.store.clone();
             let alert = event.into_alert(self.clock.now());
             let (kind, state) = (word(alert.kind), word(alert.state));
             metrics::counter!(telemetry::ALERTS, "kind" => kind, "state" => state).increment(1);
             for sink in &self.sinks {
-                if sink.try_send(alert.clone()).is_err() {
+                if sink.try_send((alert.clone(), store.clone())).is_err() {
                     metrics::counter!(telemetry::ALERTS_DROPPED).increment(1);
                 }
             }
@@ -333,6 +425,18 @@ pub(crate) fn register_counters() {
     }
 }
 
+/// Returns an alert as JSON, with a field for its store if it has one.
+fn to_json(alert: &Alert, store: Option<&str>) -> serde_json::Result<Vec<u8>> {
+    #[derive(serde::Serialize)]
+    struct Json<'a> {
+        #[serde(flatten)]
+        alert: &'a Alert,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        store: Option<&'a str>,
+    }
+    serde_json::to_vec(&Json { alert, store })
+}
+
 /// The word serde writes for a plain enum.
 fn word(value: impl serde::Serialize) -> String {
     match serde_json::to_value(value) {
@@ -352,6 +456,8 @@ mod tests {
             events,
             counts: Arc::default(),
             firing: Arc::default(),
+            outages: Arc::default(),
+            store: None,
         };
         (alerts, inbox)
     }

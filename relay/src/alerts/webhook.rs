@@ -116,11 +116,32 @@ impl AlertSink for WebhookSink {
     }
 
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.post(alert, None).await
+    }
+
+    async fn send_for_store(
+        &self,
+        store: &str,
+        alert: &Alert,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.post(alert, Some(store)).await
+    }
+}
+
+impl WebhookSink {
+    async fn post(
+        &self,
+        alert: &Alert,
+        store: Option<&str>,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let body = match self.format {
-            WebhookFormat::Json => serde_json::to_value(alert)?,
-            WebhookFormat::Slack => serde_json::json!({ "text": slack_text(alert) }),
+            WebhookFormat::Json => super::to_json(alert, store)?,
+            WebhookFormat::Slack => {
+                serde_json::to_vec(&serde_json::json!({ "text": slack_text(alert) }))?
+            }
         };
-        let request = self.client.post(self.url.clone()).json(&body);
+        let request = self.client.post(self.url.clone()).body(body);
+        let request = request.header(reqwest::header::CONTENT_TYPE, "application/json");
         let response = request.send().await.map_err(reqwest::Error::without_url)?;
         let status = response.status();
         match status.is_success() {

@@ -36,6 +36,24 @@ pub(crate) struct Driver {
     reported: Option<(BrokerCondition, Instant)>,
 }
 
+/// The state machine of a lead that has ended while messages waited for the broker. It keeps the
+/// backoffs and the evidence, so that short leads treat an outage as one long lead would.
+pub(crate) struct Suspended(Box<Delivery>);
+
+impl std::fmt::Debug for Suspended {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Suspended").field(&self.0.fence).finish()
+    }
+}
+
+impl Suspended {
+    /// Returns `None` if another lead came between, and may have changed the delivery records.
+    pub(crate) fn resume(mut self, context: Arc<Context>, epoch: i64) -> Option<Driver> {
+        let is_next = std::mem::replace(&mut self.0.fence.epoch, epoch) + 1 == epoch;
+        is_next.then(|| Driver::of(context, *self.0))
+    }
+}
+
 impl Driver {
     pub(crate) fn new(context: Arc<Context>, session: &dyn Session, epoch: i64) -> Self {
         let link = Link {
@@ -47,8 +65,13 @@ impl Driver {
         };
         let (options, meters) = (context.options.clone(), context.meters.clone());
         let rng = context.random(epoch.unsigned_abs());
+        let machine = Delivery::new(options, meters, rng, (session.opened(), epoch), link);
+        Self::of(context, machine)
+    }
+
+    fn of(context: Arc<Context>, machine: Delivery) -> Self {
         Self {
-            machine: Delivery::new(options, meters, rng, (session.opened(), epoch), link),
+            machine,
             calls: JoinSet::new(),
             pace: Pace::new(context.commons.polls.clone()),
             paging: None,
@@ -57,6 +80,14 @@ impl Driver {
             reported: None,
             context,
         }
+    }
+
+    pub(crate) fn suspend(mut self) -> Option<Suspended> {
+        if !self.machine.waits_for_broker() || !self.machine.calls.is_empty() {
+            return None;
+        }
+        self.machine.unload();
+        Some(Suspended(Box::new(self.machine)))
     }
 
     fn now(&self) -> Now {
@@ -102,6 +133,8 @@ impl Driver {
             ending = self.asked_to_end(version).map(|ended| (ended, since));
             self.machine.is_halted = ending.is_some();
             self.advance(now, None)?;
+            let is_failing = self.machine.waits_for_broker() || context.is_failing();
+            (context.activity).set(self.machine.is_caught_up(now), is_failing);
             // Independent calls can continue into the next session, so a slow one delays no request.
             let carries_on = |(ended, since): &(Ended, Instant)| {
                 matches!(ended, Ended::Changed)

@@ -205,6 +205,16 @@ impl Delivery {
         self.set_gauges();
     }
 
+    /// Frees the messages and keys, which the next session loads again.
+    pub fn unload(&mut self) {
+        self.keys = Keys::default();
+        (self.ledger, self.tracked) = Default::default();
+        for id in self.targets.all() {
+            let target = &mut self.targets[id];
+            (target.queue, target.retries) = Default::default();
+        }
+    }
+
     pub fn is_ordered(&self) -> bool {
         self.destination.order == Order::Key
     }
@@ -331,6 +341,14 @@ impl Delivery {
 
     pub fn is_idle(&self) -> bool {
         self.jobs.rows == 0 && !self.more
+    }
+
+    /// Returns whether nothing is to be done before a new message arrives or one becomes due.
+    pub fn is_caught_up(&self, now: Now) -> bool {
+        self.is_idle()
+            && self.next_due.is_none_or(|due| due > now.wall)
+            && self.requests_at.is_none()
+            && !self.keys.has_ready()
     }
 
     pub fn waits_for_broker(&self) -> bool {

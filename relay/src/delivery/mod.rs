@@ -30,7 +30,7 @@ mod window;
 
 use outbox_core::{Stopped, StoreError};
 
-pub(crate) use driver::Driver;
+pub(crate) use driver::{Driver, Suspended};
 pub(crate) use evidence::Evidence;
 pub(crate) use ledger::cut;
 pub(crate) use status::{Condition, Trouble};

@@ -60,6 +60,8 @@ struct Status {
     is_broker_outage: bool,
     /// The text of the `outage` alert, after the destination's name.
     alert: Option<String>,
+    /// The alert would be the same for any store.
+    alert_is_for_broker: bool,
     /// Nothing is wrong, so an alert ends.
     is_clear: bool,
 }
@@ -114,6 +116,7 @@ fn status(condition: &Condition, now: Instant, after: Duration, store_responds: 
         },
         is_broker_outage: down.is_some() || rejecting.is_some(),
         alert,
+        alert_is_for_broker: store.is_none() && lasting(down).is_some(),
     }
 }
 
@@ -133,6 +136,8 @@ impl Context {
         let BrokerCondition { down, held, .. } = history.condition.broker.clone();
         drop(history);
         match (down, held) {
+            // Many stores would log one outage a thousand times. Its alert is logged once.
+            _ if self.is_one_of_many => {}
             (Some(down), _) if !was_down => {
                 tracing::warn!(
                     destination = name,
@@ -153,9 +158,11 @@ impl Context {
             .increment(u64::from(status.is_broker_outage && !was_outage));
         self.meters.outage.set(f64::from(status.is_broker_outage));
         if let Some(text) = status.alert {
-            self.alerts.fire(AlertKind::Outage, Some(name), || {
-                format!("destination {name:?}{text}")
-            });
+            let text = || format!("destination {name:?}{text}");
+            match status.alert_is_for_broker {
+                true => self.alerts.fire_for_broker(name, text),
+                false => self.alerts.fire(AlertKind::Outage, Some(name), text),
+            }
         } else if status.is_clear {
             self.alerts.resolve(AlertKind::Outage, Some(name), || {
                 format!("destination {name:?}: all messages are being delivered again")

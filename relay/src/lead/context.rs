@@ -21,6 +21,7 @@ use crate::health::Health;
 use crate::lease::Deadline;
 use crate::options::RelayOptions;
 use crate::signal::Signal;
+use crate::situation::Activity;
 use crate::telemetry::Meters;
 
 /// One lead of one destination, across its sessions.
@@ -45,6 +46,9 @@ pub(crate) struct Context {
     pub health: Health,
     pub alerts: Alerts,
     pub progress: Arc<Progress>,
+    pub activity: Arc<Activity>,
+    /// See [`crate::scope::Scope::is_one_of_many`].
+    pub is_one_of_many: bool,
     /// When the lead began.
     pub began: Instant,
 }
@@ -65,6 +69,7 @@ impl Context {
     /// The broker has acknowledged `size` messages of `batch`.
     pub(crate) fn published(&self, batch: &Batch, size: usize, elapsed: Duration) {
         self.progress.broker_works();
+        self.activity.add_sent(size as u64);
         self.meters.publish.record(elapsed.as_secs_f64());
         self.meters.batch.record(size as f64);
         if let Some(first) = batch.messages.iter().find(|m| !m.late) {

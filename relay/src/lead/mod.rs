@@ -13,9 +13,10 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::delivery::{Driver, Ended};
 use crate::limits;
+use crate::scope::routine;
 
 pub(crate) use context::Context;
-pub(crate) use progress::{Progress, bounded_by};
+pub(crate) use progress::{Histories, Progress, bounded_by};
 
 /// What is told of a destination by the relay that leads it.
 pub(crate) const TOLD_BY_LEADS: [AlertKind; 5] = [
@@ -81,7 +82,8 @@ impl Leader {
         };
         self.epoch.store(lease.epoch, Ordering::Release);
         let (name, epoch) = (&lease.destination, lease.epoch);
-        tracing::info!(destination = %name, epoch, "leading");
+        let is_one_of_many = self.context.is_one_of_many;
+        routine!(is_one_of_many, destination = %name, epoch, "leading");
         self.context.meters.leading.set(1.0);
         // Sessions that open together share their checks and rows. One that opens later reads the
         // whole backlog again. All arms are cancel-safe, and `sessions` checks the last two again.
@@ -91,24 +93,34 @@ impl Leader {
             () = self.context.stop.cancelled() => {}
             () = self.context.deadline.over() => {}
         }
-        self.context.report(|condition| condition.lead_begins());
+        let suspended = self.context.progress.history().suspended.take();
+        let mut driver = suspended.and_then(|s| s.resume(self.context.clone(), epoch));
+        if driver.is_none() {
+            self.context.report(|condition| condition.lead_begins());
+        }
         let end = loop {
-            let end = self.sessions(&lease).await;
+            let end = self.sessions(&lease, &mut driver).await;
             let newest = self.newest.borrow().clone();
             if end != LeadEnd::HandedOver || Arc::ptr_eq(&newest, &self.context) {
                 break end;
             }
-            self.context = newest;
+            (self.context, driver) = (newest, None);
         };
         if end == LeadEnd::Stalled {
             self.context.gives_up();
         }
         self.give_back(&lease, end).await;
-        self.context.meters.stand_by();
+        if is_one_of_many {
+            // Its backlog and its outage remain, and no other relay reports them.
+            self.context.meters.leading.set(0.0);
+            self.context.progress.history().suspended = driver.and_then(Driver::suspend);
+        } else {
+            self.context.meters.stand_by();
+        }
         if !matches!(end, LeadEnd::NeedsPerson | LeadEnd::Stalled) {
             self.context.health.clear(&self.context.name);
         }
-        tracing::info!(destination = %name, epoch, ?end, "no longer leading");
+        routine!(is_one_of_many, destination = %name, epoch, ?end, "no longer leading");
         end
     }
 
@@ -132,10 +144,9 @@ impl Leader {
     }
 
     /// Opens one session after the other for as long as the lease holds.
-    async fn sessions(&self, lease: &Lease) -> LeadEnd {
+    async fn sessions(&self, lease: &Lease, driver: &mut Option<Driver>) -> LeadEnd {
         let mut failures = 0;
         let mut refused = None;
-        let mut driver = None;
         loop {
             if self.context.stop.is_cancelled() {
                 return LeadEnd::HandedOver;
@@ -144,7 +155,7 @@ impl Leader {
                 return LeadEnd::Lost;
             }
             let began = Instant::now();
-            let error = match self.session(lease, &mut refused, &mut driver).await {
+            let error = match self.session(lease, &mut refused, driver).await {
                 Ok(Ended::Stopped) => return LeadEnd::HandedOver,
                 Ok(Ended::Stalled) => return LeadEnd::Stalled,
                 Ok(Ended::Changed) => continue,
@@ -231,6 +242,7 @@ impl Leader {
     /// Says that the destination needs a person. `error` completes "failed to".
     fn stopped(&self, error: &dyn std::error::Error) {
         let text = error.to_string();
+        self.context.activity.stop(text.clone());
         self.context
             .report(|condition| condition.stopped = Some(text));
     }

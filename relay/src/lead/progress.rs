@@ -1,14 +1,15 @@
 //! A leader that makes no progress: the timeout of its store calls, and when it gives up its lease.
 
+use std::collections::BTreeMap;
 use std::future::Future;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use outbox_core::StoreError;
 use tokio::time::Instant;
 
 use super::Context;
-use crate::delivery::{Condition, Trouble, cut};
+use crate::delivery::{Condition, Suspended, Trouble, cut};
 use crate::limits;
 
 /// What keeps a destination from making progress at this relay.
@@ -32,6 +33,18 @@ pub(crate) struct History {
     slow: Option<(Instant, Duration)>,
     /// How often the lease was given up.
     handovers: u32,
+    /// What the last lead knew about messages that wait for the broker.
+    pub suspended: Option<Suspended>,
+}
+
+/// The progress of destinations whose lease this relay may take again. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Histories(Arc<Mutex<BTreeMap<String, Arc<Progress>>>>);
+
+impl Histories {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Progress>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl Progress {
@@ -122,6 +135,7 @@ impl Context {
 
     /// Reports that a session has failed.
     pub(crate) fn session_failed(&self, error: &StoreError) {
+        self.activity.set(false, true);
         let began = self.progress.history().timed_out.take();
         let (began, text) = (
             began.unwrap_or_else(Instant::now),
