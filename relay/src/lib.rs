@@ -3,6 +3,8 @@
 //! A tour, in reading order:
 //!
 //! - [`Relay`] is one `process`, with its listeners, alerts and `budget`, and one `store_relay`.
+//! - [`MultiStoreRelay`] is one `process` and many `stores`, each with a `store_relay` while it is
+//!   awake. `situation` says when it has nothing to do, which also ends a run `once`.
 //! - A store's `supervisor` beats, watches the other relays, and leads its share of the
 //!   destinations (`beat`, `board`, `balance`, `lead`, `lease`). They share `pace` and `commons`.
 //! - `delivery` is the state machine of one destination, and its driver.
@@ -34,12 +36,14 @@ mod commons;
 mod consumers;
 mod delivery;
 mod error;
+mod gauges;
 mod health;
 mod http;
 mod lead;
 mod lease;
 pub mod limits;
 mod maintenance;
+mod once;
 mod options;
 mod pace;
 mod paced;
@@ -50,9 +54,13 @@ mod reconciling;
 mod relay;
 mod report;
 mod schedule;
+mod scope;
 mod services;
+mod shared_broker;
 mod signal;
+mod situation;
 mod store_relay;
+mod stores;
 mod supervisor;
 mod survey;
 mod telemetry;
@@ -70,12 +78,15 @@ pub use clock::BootClock;
 pub use consumers::{Consumers, Watching};
 pub use error::{HttpError, RelayError};
 pub use http::{HttpServer, Monitored, install_recorder};
+pub use once::Drained;
 pub use options::{AlertOptions, Backoff, HttpOptions, MaintenanceOptions, RelayOptions};
 pub use paced::Paced;
 pub use prepared::{InvalidPreparedClient, PreparedClient, PreparedOptions};
 pub use reconciling::{Reconciler, Reconciling};
 pub use relay::Relay;
 pub use schedule::{InvalidSchedule, Schedule, Zone};
+pub use shared_broker::*;
+pub use stores::{MultiStoreOptions, MultiStoreRelay, OpenedStore, StoreSet, StoreSource};
 pub use telemetry::{METRICS, Metric};
 pub use triage::Triage;
 pub use watchdog::Watchdog;

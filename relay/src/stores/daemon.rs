@@ -1,0 +1,200 @@
+//! Runs a tender for each store, and follows the changes of the set.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use outbox_core::AlertKind;
+use tokio::task::{Id, JoinError, JoinSet};
+use tokio::time::{Instant, sleep, sleep_until};
+use tokio_util::sync::CancellationToken;
+use tracing::Instrument;
+
+use super::members::Anchors;
+use super::monitor::Monitor;
+use super::set::Tended;
+use super::shared::Shared;
+use super::source::StoreSource;
+use super::tender::Tender;
+use super::upkeep::Upkeep;
+use crate::consumers::Watcher;
+use crate::quiet::Quiet;
+use crate::scope::Scope;
+use crate::services::Services;
+use crate::telemetry;
+
+/// How often the gauges are summed up for a recorder that is not scraped through this relay.
+const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The wait before a tender that has panicked starts again.
+const PANIC_PAUSE: Duration = Duration::from_secs(5);
+
+struct Running {
+    store: Arc<Tended>,
+    scope: Scope,
+    stop: CancellationToken,
+}
+
+struct Daemon<'a> {
+    shared: &'a Arc<Shared>,
+    shutdown: &'a CancellationToken,
+    running: BTreeMap<Arc<str>, Running>,
+    tasks: JoinSet<Upkeep>,
+    names: HashMap<Id, Arc<str>>,
+}
+
+/// Runs until `shutdown`, and until every store is closed.
+pub(super) async fn run(shared: Arc<Shared>, monitor: &Monitor, shutdown: &CancellationToken) {
+    let Scope { alerts, health, .. } = &shared.scope;
+    let mut services = Services::default();
+    let watcher = Watcher::new(
+        &shared.options.watching,
+        alerts.clone(),
+        health.clone(),
+        Quiet::new(Duration::ZERO),
+    );
+    services.spawn(watcher.run(services.stop.clone()));
+    let mut daemon = Daemon {
+        shared: &shared,
+        shutdown,
+        running: BTreeMap::new(),
+        tasks: JoinSet::new(),
+        names: HashMap::new(),
+    };
+    daemon.follow();
+    let membership = async {
+        let mut anchors = Anchors::default();
+        shutdown.run_until_cancelled(anchors.run(&shared)).await;
+        anchors.leave(&shared).await;
+    };
+    tokio::join!(biased; membership, daemon.run(monitor));
+    services.end().await;
+}
+
+impl Daemon<'_> {
+    async fn run(&mut self, monitor: &Monitor) {
+        let (shared, mut export_at) = (self.shared, Instant::now());
+        loop {
+            shared.scope.health.turned(shared.options.clock.boot());
+            // Every arm is cancel-safe.
+            tokio::select! {
+                biased;
+                () = self.shutdown.cancelled() => break,
+                () = shared.stores.changed() => self.follow(),
+                Some(ended) = self.tasks.join_next_with_id() => self.ended(ended),
+                () = sleep_until(export_at) => {
+                    monitor.export();
+                    export_at = Instant::now() + EXPORT_INTERVAL.min(shared.options.lease_ttl);
+                }
+            }
+        }
+        tracing::info!("stopping: finishing in-flight messages");
+        while self.tasks.join_next().await.is_some() {}
+        for name in self.running.keys() {
+            shared.stores.show(name, None);
+        }
+    }
+
+    /// Stops the tenders of changed and removed stores, and starts those of new ones.
+    fn follow(&mut self) {
+        let sources = self.shared.stores.sources();
+        let mut removed = 0;
+        for (name, running) in self.running.iter().filter(|(_, r)| !r.stop.is_cancelled()) {
+            let source = sources.get(&**name);
+            if !source.is_some_and(|source| Arc::ptr_eq(source, &running.store.source)) {
+                running.stop.cancel();
+                removed += usize::from(source.is_none());
+            }
+        }
+        let before = self.running.len();
+        for (name, source) in &*sources {
+            if !self.running.contains_key(name.as_str()) {
+                let name = name.as_str().into();
+                let scope = self.shared.scope.for_store(&name);
+                let upkeep = Upkeep::new(self.shared, &scope);
+                self.start(name, source.clone(), (scope, upkeep), Duration::ZERO);
+            }
+        }
+        let added = self.running.len() - before;
+        if added + removed > 0 {
+            tracing::info!(stores = sources.len(), added, removed, "serving stores");
+        }
+        self.alert_problem();
+    }
+
+    fn alert_problem(&self) {
+        let (alerts, subject) = (&self.shared.scope.alerts, Some("discovery:stores"));
+        let problem = self.shared.stores.problem();
+        metrics::gauge!(telemetry::DISCOVERY_FAILING).set(f64::from(problem.is_some()));
+        match problem {
+            Some(problem) => alerts.fire(AlertKind::Stopped, subject, || problem),
+            None => alerts.resolve(AlertKind::Stopped, subject, || {
+                "the discovery of stores works again".to_owned()
+            }),
+        }
+    }
+
+    /// `scope` and `upkeep` outlive a replaced source, so that the store's alerts continue.
+    fn start(
+        &mut self,
+        name: Arc<str>,
+        source: Arc<dyn StoreSource>,
+        (scope, upkeep): (Scope, Upkeep),
+        pause: Duration,
+    ) {
+        let destinations = source.destinations().iter().map(|d| &d.name);
+        telemetry::register(destinations, &scope.gauges);
+        let server = self.shared.server(source.server());
+        server.stores.fetch_add(1, Ordering::Relaxed);
+        let store = Arc::new(Tended::new(
+            name.clone(),
+            source,
+            server,
+            scope.gauges.clone(),
+        ));
+        self.shared.stores.show(&name, Some(store.clone()));
+        let stop = self.shutdown.child_token();
+        let mut tender = Tender::new(self.shared.clone(), store.clone(), scope.clone(), upkeep);
+        let tend = {
+            let stop = stop.clone();
+            async move {
+                stop.run_until_cancelled(sleep(pause)).await;
+                tender.run(&stop).await;
+                tender.upkeep
+            }
+        };
+        let span = tracing::info_span!("store", store = &*name);
+        let task = self.tasks.spawn(tend.instrument(span));
+        self.names.insert(task.id(), name.clone());
+        self.running.insert(name, Running { store, scope, stop });
+    }
+
+    fn ended(&mut self, ended: Result<(Id, Upkeep), JoinError>) {
+        let id = ended.as_ref().map_or_else(JoinError::id, |(id, _)| *id);
+        let running = self
+            .names
+            .remove(&id)
+            .and_then(|name| self.running.remove(&name));
+        let Some(Running { store, scope, .. }) = running else {
+            return;
+        };
+        let (upkeep, pause) = match ended {
+            Ok((_, upkeep)) => (upkeep, Duration::ZERO),
+            Err(error) => {
+                tracing::error!(store = &*store.name, %error, "a store's loop panicked; restarting it");
+                (Upkeep::new(self.shared, &scope), PANIC_PAUSE)
+            }
+        };
+        store.server.stores.fetch_sub(1, Ordering::Relaxed);
+        scope.histories.lock().clear();
+        match self.shared.stores.sources().get(&*store.name) {
+            Some(source) => self.start(store.name.clone(), source.clone(), (scope, upkeep), pause),
+            None => {
+                scope.alerts.end_all(Some("it is no longer configured"));
+                self.shared.stores.show(&store.name, None);
+            }
+        }
+        store.server.retire_if_unused();
+    }
+}

@@ -1,0 +1,98 @@
+//! What the tenders of all stores share.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, Weak};
+use std::time::Duration;
+
+use outbox_core::{StoreError, Visit};
+use tokio::time::Instant;
+
+use super::members::Members;
+use super::server::Server;
+use super::set::{StoreSet, Tended, lock};
+use super::slots::Slots;
+use super::source::MultiStoreOptions;
+use crate::lead::bounded_by;
+use crate::options::RelayOptions;
+use crate::scope::Scope;
+use crate::telemetry;
+
+/// A visit's record is valid for this many intervals. After that, another relay serves the store.
+const VALID_INTERVALS: u32 = 3;
+
+/// The timeout of a visit. A store that hangs keeps one of its server's few visits for this long.
+const VISIT_TIMEOUT: Duration = Duration::from_secs(8);
+
+pub(super) struct Shared {
+    pub options: RelayOptions,
+    pub many: MultiStoreOptions,
+    pub stores: StoreSet,
+    /// That of the process.
+    pub scope: Scope,
+    pub members: Members,
+    /// They bound the memory of the process.
+    pub slots: Slots,
+    pub began: Instant,
+    servers: Mutex<BTreeMap<String, Weak<Server>>>,
+}
+
+impl Shared {
+    pub fn new(
+        options: RelayOptions,
+        many: MultiStoreOptions,
+        stores: StoreSet,
+        scope: Scope,
+    ) -> Self {
+        Self {
+            members: Members::new(&options.instance),
+            slots: Slots::new(many.awake_max),
+            began: Instant::now(),
+            servers: Mutex::default(),
+            options,
+            many,
+            stores,
+            scope,
+        }
+    }
+
+    /// Returns the server of that name. It ends with its last store.
+    pub fn server(&self, name: &str) -> Arc<Server> {
+        let mut servers = lock(&self.servers);
+        if let Some(server) = servers.get(name).and_then(Weak::upgrade) {
+            return server;
+        }
+        let server = Arc::new(Server::new(name, self));
+        servers.retain(|_, server| server.strong_count() > 0);
+        servers.insert(name.to_owned(), Arc::downgrade(&server));
+        server
+    }
+
+    /// Returns how long the record of an ordinary visit is valid.
+    pub fn validity(&self) -> Duration {
+        (self.many.visit_interval * VALID_INTERVALS).max(self.options.lease_ttl)
+    }
+
+    /// Visits a store when its server has room.
+    pub async fn visit(&self, store: &Tended, valid_for: Duration) -> Result<Visit, StoreError> {
+        let is_failing = store.shown().is_failing;
+        let _permits = store.server.admit(is_failing).await;
+        self.visit_now(store, valid_for, VISIT_TIMEOUT).await
+    }
+
+    pub async fn visit_now(
+        &self,
+        store: &Tended,
+        valid_for: Duration,
+        timeout: Duration,
+    ) -> Result<Visit, StoreError> {
+        let visit = store.source.visit(&self.options.instance, valid_for);
+        let visit = bounded_by(timeout, "visit", visit).await;
+        let result = if visit.is_ok() { "ok" } else { "failed" };
+        metrics::counter!(telemetry::VISITS, "result" => result).increment(1);
+        // Any response shows that the server is up, even a rejection.
+        if !matches!(visit, Err(StoreError::Outage(_))) {
+            store.server.responded();
+        }
+        visit
+    }
+}

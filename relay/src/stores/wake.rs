@@ -1,0 +1,272 @@
+//! One period in which a store is open, and this relay leads its destinations.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use outbox_core::StoreError;
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::set::{Stage, Tended};
+use super::shared::Shared;
+use super::slots::{Offer, Slot};
+use super::source::OpenedStore;
+use super::upkeep::Upkeep;
+use crate::lead::bounded_by;
+use crate::once::{self, Drained, Finish};
+use crate::scope::Scope;
+use crate::situation::{Phase, Situation};
+use crate::store_relay::StoreRelay;
+use crate::supervisor::Supervisor;
+use crate::{limits, telemetry};
+
+/// A store counts as idle after this long without a message. Between the messages of a steady
+/// stream it is busy, and keeps its slot.
+const QUIET_MIN: Duration = Duration::from_millis(200);
+
+/// A time slice lasts at least this many times what the store took to open, which bounds the share
+/// of time that goes into opening stores.
+const SLICE_FACTOR: u32 = 4;
+
+const OPEN_TIMEOUT: Duration = Duration::from_secs(15);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Why a store wakes, which decides when it becomes dormant again.
+#[derive(Debug)]
+pub(super) enum Purpose<'a> {
+    /// It has work. It stays awake for a while after the last message.
+    Work,
+    /// It stays awake only if it finds a message.
+    Inspection,
+    /// It ends as soon as it has caught up.
+    Once(&'a mut Finish),
+}
+
+/// How a wake has ended.
+#[derive(Debug, Default)]
+pub(super) struct Woken {
+    pub situation: Situation,
+    /// When it last sent a message.
+    pub sent_at: Option<Instant>,
+    /// For [`Purpose::Once`], if it is finished.
+    pub drained: Option<Drained>,
+}
+
+pub(super) struct Wake<'a> {
+    pub shared: &'a Shared,
+    pub store: &'a Tended,
+    pub scope: &'a Scope,
+    pub stop: &'a CancellationToken,
+}
+
+impl Wake<'_> {
+    /// Waits for a slot, opens the store, delivers and closes it. Returns `None` after a stop that
+    /// came before it was open.
+    pub async fn run(
+        &self,
+        purpose: Purpose<'_>,
+        upkeep: &mut Upkeep,
+    ) -> Option<Result<Woken, StoreError>> {
+        let Self {
+            shared,
+            store,
+            stop,
+            ..
+        } = *self;
+        let waits_since = matches!(purpose, Purpose::Work).then(Instant::now);
+        self.show(Stage::Waiting, waits_since);
+        let slots = async {
+            [
+                store.server.slots.acquire().await,
+                shared.slots.acquire().await,
+            ]
+        };
+        let slots = stop.run_until_cancelled(slots).await?;
+        self.show(Stage::Awake, None);
+        metrics::counter!(telemetry::WAKES).increment(1);
+        let woke_at = Instant::now();
+        let open = bounded_by(OPEN_TIMEOUT, "open", store.source.open());
+        let woken = match stop.run_until_cancelled(open).await? {
+            Ok(opened) => {
+                let woken = self
+                    .deliver(&opened, (&slots, woke_at), purpose, upkeep)
+                    .await;
+                timeout(CLOSE_TIMEOUT, opened.store.close()).await.ok();
+                woken
+            }
+            Err(error) => Err(error),
+        };
+        self.show(Stage::Dormant, None);
+        Some(woken)
+    }
+
+    fn show(&self, stage: Stage, waits_since: Option<Instant>) {
+        let mut shown = self.store.shown();
+        (shown.stage, shown.waits_since) = (stage, waits_since);
+    }
+
+    async fn deliver(
+        &self,
+        opened: &OpenedStore,
+        (slots, woke_at): (&[Slot<'_>; 2], Instant),
+        purpose: Purpose<'_>,
+        upkeep: &mut Upkeep,
+    ) -> Result<Woken, StoreError> {
+        let options = self.shared.options.clone();
+        let mut relay = StoreRelay::new(opened.store.clone(), opened.brokers.clone(), options);
+        relay.bell = self.store.bell.clone();
+        let (is_working, must_end) = (AtomicBool::new(true), AtomicBool::new(false));
+        let is_once = matches!(purpose, Purpose::Once(_));
+        let mut ending = Ending::new(self, slots, woke_at, purpose);
+        let mut is_over = |situation: &Situation| {
+            let is_over = ending.is_over(situation, is_working.load(Ordering::Relaxed))
+                || must_end.load(Ordering::Relaxed);
+            slots.iter().filter(|_| is_over).for_each(Slot::leave);
+            is_over
+        };
+        let beside = async {
+            let clock = &*relay.options.clock;
+            if is_once {
+                upkeep.maintain(opened, clock).await;
+                is_working.store(false, Ordering::Relaxed);
+            } else {
+                let watch = async {
+                    self.until_unwanted(woke_at).await;
+                    must_end.store(true, Ordering::Relaxed);
+                };
+                tokio::join!(biased; upkeep.run(opened, clock, &is_working), watch);
+            }
+            std::future::pending().await
+        };
+        let mut supervisor = Supervisor::new(&relay, self.scope, self.stop);
+        // Dropping `beside` rolls a round of maintenance back. The rest only reads.
+        let ended = tokio::select! {
+            biased;
+            ended = supervisor.supervise(self.stop, Some(&mut is_over)) => ended,
+            never = beside => never,
+        };
+        let situation = ended.situation;
+        ending.count(&situation);
+        if let Some(error) = ended.error {
+            return Err(error);
+        }
+        let mut drained = None;
+        if is_once && (ending.is_finished || self.stop.is_cancelled()) {
+            let limit = relay.options.shutdown_grace / limits::SETTLE_RESERVE_DIVISOR;
+            drained =
+                Some(once::result(&*opened.store, &situation, self.shared.began, limit).await);
+        }
+        Ok(Woken {
+            situation,
+            sent_at: ending.sent_at,
+            drained,
+        })
+    }
+
+    /// Keeps this relay's record valid. Resolves when a relay that comes before it has visited the
+    /// store, and so waits for its leases, or when the store can no longer be used.
+    async fn until_unwanted(&self, woke_at: Instant) {
+        let Self { shared, store, .. } = *self;
+        let mut visited_at = woke_at;
+        loop {
+            // Both arms are cancel-safe.
+            let is_witness = tokio::select! {
+                biased;
+                () = store.server.witness.notified() => true,
+                () = sleep(shared.options.beat_interval()) => false,
+            };
+            let before_me = shared.members.before_me(&store.name);
+            if !is_witness
+                && before_me.is_empty()
+                && visited_at.elapsed() < shared.many.visit_interval
+            {
+                continue;
+            }
+            visited_at = Instant::now();
+            match shared.visit(store, shared.validity()).await {
+                Ok(visit) => {
+                    let mut recent = visit
+                        .visitors
+                        .iter()
+                        .filter(|v| v.age < visited_at - woke_at);
+                    if recent.any(|visitor| before_me.contains(&visitor.instance)) {
+                        return;
+                    }
+                }
+                Err(StoreError::Schema { .. }) => return,
+                // Its open connections may still work. The heartbeats show whether they do.
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Decides when a wake ends.
+struct Ending<'a> {
+    wake: &'a Wake<'a>,
+    slots: &'a [Slot<'a>; 2],
+    purpose: Purpose<'a>,
+    woke_at: Instant,
+    /// When its time slice ends; `None` while it starts.
+    slice_until: Option<Instant>,
+    sent: u64,
+    sent_at: Option<Instant>,
+    is_finished: bool,
+}
+
+impl<'a> Ending<'a> {
+    fn new(
+        wake: &'a Wake<'a>,
+        slots: &'a [Slot<'a>; 2],
+        woke_at: Instant,
+        purpose: Purpose<'a>,
+    ) -> Self {
+        Self {
+            wake,
+            slots,
+            purpose,
+            woke_at,
+            slice_until: None,
+            sent: 0,
+            sent_at: None,
+            is_finished: false,
+        }
+    }
+
+    fn count(&mut self, situation: &Situation) {
+        if situation.sent > self.sent {
+            (self.wake.store.sent).fetch_add(situation.sent - self.sent, Ordering::Relaxed);
+            (self.sent, self.sent_at) = (situation.sent, Some(Instant::now()));
+        }
+    }
+
+    /// `is_working`: maintenance or checks are in progress.
+    fn is_over(&mut self, situation: &Situation, is_working: bool) -> bool {
+        let (many, now) = (&self.wake.shared.many, Instant::now());
+        self.count(situation);
+        self.wake.store.shown().is_stopped = !situation.stopped.is_empty();
+        if self.slice_until.is_none() && situation.phase != Phase::Starting {
+            // Waiting for a dead relay's lease is not repeated, so it earns no longer slice.
+            let opening = (now - self.woke_at).min(many.time_slice);
+            self.slice_until = Some(now + many.time_slice.max(opening * SLICE_FACTOR));
+        }
+        let is_idle = situation.phase == Phase::Idle && !is_working;
+        let active_at = self.sent_at.unwrap_or(self.woke_at);
+        let is_done = match &mut self.purpose {
+            Purpose::Once(finish) => {
+                self.is_finished = finish.is_reached(situation);
+                self.is_finished && !is_working
+            }
+            Purpose::Inspection if self.sent_at.is_none() => is_idle,
+            // Only an operator can help, so no message is to be expected.
+            _ if situation.stopped.len() == situation.destinations.len() => is_idle,
+            _ => is_idle && now - active_at >= many.idle_after,
+        };
+        let offer = match self.slice_until {
+            _ if is_idle && now - active_at >= QUIET_MIN => Some(Offer::Idle(active_at)),
+            Some(until) if now >= until => Some(Offer::Busy(self.woke_at)),
+            _ => None,
+        };
+        is_done || self.slots.iter().any(|slot| slot.must_yield(offer))
+    }
+}
