@@ -37,5 +37,6 @@ mod rolling_upgrade;
 mod send;
 mod setup;
 mod showing;
+mod stores;
 mod verdict;
 mod week;

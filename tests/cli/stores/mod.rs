@@ -1,0 +1,6 @@
+//! One relay, and one command line, for several stores.
+
+mod brokers;
+mod commands;
+mod config;
+mod relay;
