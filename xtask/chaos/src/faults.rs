@@ -67,7 +67,7 @@ pub async fn inflict(
     Ok(findings)
 }
 
-fn one_of<'a>(programs: &'a [Mutex<Program>], seed: &mut Seed) -> &'a Mutex<Program> {
+pub(crate) fn one_of<'a>(programs: &'a [Mutex<Program>], seed: &mut Seed) -> &'a Mutex<Program> {
     &programs[seed.random_range(0..programs.len())]
 }
 
@@ -84,8 +84,19 @@ pub(crate) async fn kill(programs: &[&Mutex<Program>], away: Duration) -> Result
     Ok(())
 }
 
+/// Stops a program with SIGTERM, as a deployment does. One that has to be killed is a finding.
+pub(crate) async fn restart(program: &Mutex<Program>, away: Duration) -> Result<Option<Finding>> {
+    let mut program = program.lock().await;
+    info!(?away, "restart {}", program.name);
+    let has_stopped = program.stop().await?;
+    sleep(away).await;
+    program.start()?;
+    let what = format!("{} did not stop when it was asked to", program.name);
+    Ok((!has_stopped).then(|| Finding::of(what)))
+}
+
 /// As a virtual machine that is moved, or a laptop that is closed.
-async fn pause(program: &Mutex<Program>, away: Duration) -> Result<()> {
+pub(crate) async fn pause(program: &Mutex<Program>, away: Duration) -> Result<()> {
     let program = program.lock().await;
     info!(?away, "pause {}", program.name);
     program.signal(Signal::STOP)?;

@@ -9,13 +9,15 @@
 //! - [`scenarios`]: named ways to break a promise; [`rounds`]: random ones, with [`faults`].
 //! - [`trial`]: what is done to a rig; [`witness`]: waiting for what was promised; [`log`]: reading the log
 //!   back; [`judge`]: the verdict.
-//! - [`mysql`]: the random run on MySQL and MariaDB.
+//! - [`mysql`]: the random run on MySQL and MariaDB. [`stores`]: the one with many databases. Both
+//!   are judged by [`ledger`].
 //! - [`siege`]: the broker alone, among attackers and honest users.
 //! - [`consume`]: a consumer with moods. [`limits`]: every bound.
 
 pub mod consume;
 pub mod faults;
 pub mod judge;
+pub mod ledger;
 pub mod limits;
 pub mod log;
 pub mod mysql;
@@ -26,6 +28,7 @@ pub mod rounds;
 pub mod run;
 pub mod scenarios;
 pub mod siege;
+pub mod stores;
 pub mod trial;
 pub mod witness;
 pub mod writing;

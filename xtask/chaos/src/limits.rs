@@ -35,6 +35,9 @@ pub const STARTS_WITHIN: Duration = Duration::from_secs(60);
 /// A relay that is asked for its metrics answers within this time, however busy it is.
 pub const ANSWERS_WITHIN: Duration = Duration::from_secs(15);
 
+/// A service waits this long for the response to a wake-up notification.
+pub const RING_WITHIN: Duration = Duration::from_millis(500);
+
 /// Ports for programs that are started again on the same one: below those that the system hands out
 /// to clients, one of which might have it while the program is dead.
 pub const PORTS: std::ops::Range<u16> = 20_000..32_000;

@@ -14,6 +14,9 @@ use crate::limits::{COPY_BYTES, FETCH_BYTES};
 /// The header with a message's id.
 const ID: &[u8] = b"ce_id";
 
+/// The header with the name of a message's store.
+const STORE: &[u8] = b"outbox-store";
+
 const COPY: &str = "copy shop.record (part, \"offset\", id, key, size, sound) from stdin";
 
 /// What is judged of a record.
@@ -31,12 +34,14 @@ pub struct Stored<'a> {
     pub size: usize,
     /// Whether the body is the one that belongs to the id.
     pub sound: bool,
+    /// The name of its store. Only a relay with several stores sets it.
+    pub store: Option<&'a [u8]>,
 }
 
 impl<'a> Stored<'a> {
     fn of(partition: usize, record: &RecordView<'a>) -> Self {
-        let id = record.headers.clone().find(|header| header.name == ID);
-        let id = id.and_then(|header| Uuid::try_parse_ascii(header.value?).ok());
+        let header = |name| record.headers.clone().find(|h| h.name == name)?.value;
+        let id = header(ID).and_then(|id| Uuid::try_parse_ascii(id).ok());
         let body = unquoted(record.value.unwrap_or_default());
         Self {
             partition,
@@ -45,6 +50,7 @@ impl<'a> Stored<'a> {
             key: record.key,
             size: body.len(),
             sound: id.is_some_and(|id| is_body_of(id, body)),
+            store: header(STORE),
         }
     }
 }

@@ -21,6 +21,14 @@ pub struct Options {
     /// are much faster than the procedures
     #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u8).range(..100))]
     pub direct_percent: u8,
+    /// The random run with this many stores and 3 relays, for --seconds. Databases are added,
+    /// dropped and broken
+    #[arg(
+        long,
+        value_parser = clap::value_parser!(u16).range(2..),
+        conflicts_with_all = ["store", "scenario", "all", "restores", "messages", "consumers"]
+    )]
+    pub stores: Option<u16>,
     /// Named scenarios instead of a random run
     #[arg(long, value_delimiter = ',')]
     pub scenario: Vec<Scenario>,

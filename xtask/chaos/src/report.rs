@@ -30,6 +30,9 @@ pub fn table(verdicts: &[Verdict]) -> String {
         );
     }
     for verdict in verdicts {
+        if let Some(measured) = &verdict.stores {
+            let _ = writeln!(text, "\n{measured}");
+        }
         for finding in &verdict.findings {
             let at = finding
                 .destination

@@ -17,7 +17,7 @@ use crate::options::{Options, Store};
 use crate::rig::{Programs, Reaper, Rig, absolute, outbox};
 use crate::scenarios::Scenario;
 use crate::trial::{Trial, Verdict};
-use crate::{mysql, rounds};
+use crate::{mysql, rounds, stores};
 
 /// Settings that only speed up what the judge does.
 const SETTINGS: [&str; 3] = ["shared_buffers=256MB", "work_mem=32MB", "max_wal_size=4GB"];
@@ -37,6 +37,11 @@ struct Bench {
 /// could not be brought to its end: both stand in the verdicts.
 pub async fn run(options: &Options, seed: u64, folder: &Path) -> Result<Vec<Verdict>> {
     let _reaper = Reaper::of(folder)?;
+    if let Some(count) = options.stores {
+        let ended = stores::run(options, count.into(), seed, folder, programs(options)?).await;
+        let verdict = ended.unwrap_or_else(|error| Verdict::broken_off(stores::NAME, &error));
+        return Ok(vec![verdict]);
+    }
     let flavor = match options.store {
         Store::Postgres => None,
         Store::Mysql => Some(Flavor::MYSQL),
@@ -151,7 +156,7 @@ impl Bench {
 }
 
 /// Moves the server's files to the others, for whoever wants to know more.
-async fn keep(server: &Server, folder: &Path) {
+pub(crate) async fn keep(server: &Server, folder: &Path) {
     if let Err(error) = try_to_keep(server, folder).await {
         warn!("the database is not kept: {error:#}");
     }

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::judge::{self, Finding};
 use crate::rig::Rig;
+use crate::stores::Measured;
 use crate::witness::{Witness, count};
 
 /// A rig, and what was found wrong with it so far.
@@ -42,6 +43,9 @@ pub struct Verdict {
     pub seconds: u64,
     /// Every promise that was broken.
     pub findings: Vec<Finding>,
+    /// What a run with many stores has measured.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stores: Option<Measured>,
 }
 
 impl Verdict {
@@ -55,6 +59,7 @@ impl Verdict {
             applied: None,
             seconds: 0,
             findings: vec![Finding::of(format!("trial broken off: {error:#}"))],
+            stores: None,
         }
     }
 }
@@ -137,6 +142,7 @@ impl Trial {
             applied,
             seconds: self.began.elapsed().as_secs(),
             findings: judge::summed_up(findings),
+            stores: None,
         })
     }
 }

@@ -14,9 +14,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::ledger::Shared;
 use super::servers::Servers;
 use super::writer::Writer;
+use crate::ledger::Shared;
 use crate::limits::{LOOK_EVERY, PAYLOAD_MAX};
 use crate::writing::{Batch, Deed, Way, hot_key, small};
 

@@ -7,9 +7,9 @@ use anyhow::Result;
 use futures_util::TryStreamExt;
 use uuid::Uuid;
 
-use super::ledger::Shared;
 use super::servers::Servers;
 use crate::judge::Finding;
+use crate::ledger::Shared;
 use crate::log::LogReader;
 use crate::rig::Rig;
 use crate::witness::{TOPIC, Waiting};

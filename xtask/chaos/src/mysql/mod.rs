@@ -1,9 +1,8 @@
 //! The random run on MySQL or MariaDB. The programs, their faults and the log reader are those of
-//! the PostgreSQL run. The servers, the writers and the ledger are its own.
+//! the PostgreSQL run. The servers and the writers are its own, and [`crate::ledger`] judges it.
 
 mod deeds;
 mod judging;
-pub mod ledger;
 mod servers;
 mod writer;
 
@@ -20,13 +19,13 @@ use tracing::info;
 
 use crate::faults::{self, Crash};
 use crate::judge::{Finding, summed_up};
+use crate::ledger::{Ledger, Shared};
 use crate::limits::ROUND;
 use crate::options::Options;
 use crate::rig::{Programs, Rig};
 use crate::trial::Verdict;
 use deeds::Services;
 use judging::Judge;
-use ledger::{Ledger, Shared};
 use servers::Servers;
 
 /// Services that write at the same time.
@@ -107,6 +106,7 @@ pub async fn run(
         applied,
         seconds: began.elapsed().as_secs(),
         findings: summed_up(findings),
+        stores: None,
     })
 }
 

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use sqlx::{Connection, Executor, MySqlConnection, Result};
 
-use super::ledger::{Planned, Shared};
 use super::servers::run;
+use crate::ledger::{Planned, Shared};
 use crate::witness::TOPIC;
 use crate::writing::{Batch, Way};
 

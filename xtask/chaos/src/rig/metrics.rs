@@ -34,14 +34,15 @@ impl Tally {
 /// # Errors
 /// When nobody answers.
 pub async fn counter(port: u16, name: &str) -> Result<u64> {
-    let page = timeout(ANSWERS_WITHIN, page(port)).await;
+    let page = timeout(ANSWERS_WITHIN, request(port, "GET /metrics")).await;
     let page = page.with_context(|| format!("no answer within {ANSWERS_WITHIN:?}"))??;
     Ok(sum(&page, name))
 }
 
-async fn page(port: u16) -> Result<String> {
+/// Sends a request without a body, such as `GET /metrics`, and returns the whole response.
+pub async fn request(port: u16, target: &str) -> Result<String> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).await?;
-    let request = "GET /metrics HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n";
+    let request = format!("{target} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await?;
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).await?;

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use anyhow::Result;
 use outbox_tests::postgres::Server;
 use tokio::sync::Mutex;
+use tokio::time::timeout;
 
 use crate::judge::Finding;
-use crate::limits::RELAYS;
+use crate::limits::{RELAYS, RING_WITHIN};
 use crate::writing::{SCHEMA, Writer, create_books};
 use metrics::Tally;
 use parts::write_config;
@@ -158,6 +159,19 @@ impl<S> Rig<S> {
         destinations: usize,
         consumers: usize,
     ) -> Result<()> {
+        self.add_brokers(destinations).await?;
+        self.add_relays_at(store, SCHEMA)?;
+        for n in 0..consumers {
+            let programs = &self.programs;
+            let mut consumer = programs.consumer(&self.folder, n, inbox, self.broker_ports[0]);
+            consumer.start()?;
+            self.consumers.push(Mutex::new(consumer));
+        }
+        Ok(())
+    }
+
+    /// Starts a broker for each destination.
+    pub(crate) async fn add_brokers(&mut self, destinations: usize) -> Result<()> {
         for n in 0..destinations {
             // The earlier brokers already listen, so this port differs from theirs.
             let port = free_port()?;
@@ -166,13 +180,6 @@ impl<S> Rig<S> {
             self.brokers.push(Mutex::new(broker));
             self.broker_ports.push(port);
             listens(port).await?;
-        }
-        self.add_relays_at(store, SCHEMA)?;
-        for n in 0..consumers {
-            let programs = &self.programs;
-            let mut consumer = programs.consumer(&self.folder, n, inbox, self.broker_ports[0]);
-            consumer.start()?;
-            self.consumers.push(Mutex::new(consumer));
         }
         Ok(())
     }
@@ -185,14 +192,27 @@ impl<S> Rig<S> {
         Ok(())
     }
 
+    /// `settings` are further lines under `[store]`.
     fn add_relay(&mut self, folder: &Path, url: &str, schema: &str, settings: &str) -> Result<()> {
-        write_config(folder, url, schema, settings, &self.broker_ports)?;
+        let store = format!("[store]\nurl = \"{url}\"\nschema = \"{schema}\"\n{settings}\n");
+        self.add_configured_relay(folder, &store)
+    }
+
+    /// Starts a relay in `folder`. `stores` is its configuration without the destinations.
+    pub(crate) fn add_configured_relay(&mut self, folder: &Path, stores: &str) -> Result<()> {
+        write_config(folder, stores, &self.broker_ports)?;
         let port = free_port()?;
         let mut relay = self.programs.relay(folder, self.relays.len(), port);
         relay.start()?;
         self.relays.push(Mutex::new(relay));
         self.told.push((port, Mutex::default()));
         Ok(())
+    }
+
+    /// Sends relay `n` a wake-up notification for a store. A relay that is down misses it.
+    pub(crate) async fn ring(&self, n: usize, store: &str) {
+        let target = format!("POST /ring?store={store}");
+        let _ = timeout(RING_WITHIN, metrics::request(self.told[n].0, &target)).await;
     }
 
     /// Every program.

@@ -71,17 +71,11 @@ fn program(name: &str, path: &Path, folder: &Path, arguments: &str) -> Program {
     }
 }
 
-/// The configuration of relays in `folder`, with a destination for each port in `brokers`.
-/// `settings` are further lines under `[store]`.
-pub(super) fn write_config(
-    folder: &Path,
-    store: &str,
-    schema: &str,
-    settings: &str,
-    brokers: &[u16],
-) -> Result<()> {
+/// Writes the configuration of relays in `folder`: `stores`, and a destination for each port in
+/// `brokers`.
+pub(super) fn write_config(folder: &Path, stores: &str, brokers: &[u16]) -> Result<()> {
     std::fs::create_dir_all(folder)?;
-    let mut config = format!("[store]\nurl = \"{store}\"\nschema = \"{schema}\"\n{settings}\n");
+    let mut config = stores.to_owned();
     for (n, port) in brokers.iter().enumerate() {
         config += &format!(
             "[[destination]]\nname = \"chaos-{n}\"\ntopics = [\"shop.*\"]\n\

@@ -1,8 +1,8 @@
 //! What the services enqueued, compared with what was delivered and applied. It does no I/O.
 //!
 //! Each call to enqueue inserts its number into a table, in the same transaction. That table
-//! decides what was committed. MySQL does not report a transaction's snapshot, so the order is
-//! judged by a logical clock in this process, and by the turns at the row lock of a hot key.
+//! decides what was committed. MySQL and SQLite do not report a transaction's snapshot, so the
+//! order is judged by a logical clock in this process, and by the turns at a hot key's row lock.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -69,6 +69,7 @@ struct Call {
     turn: i64,
     is_direct: bool,
     is_committed: bool,
+    is_excused: bool,
     /// For each destination: how many of the messages its broker log holds.
     delivered: Vec<i64>,
     /// For each destination and message: its records in the broker log.
@@ -84,6 +85,15 @@ struct Latest {
     call: usize,
     turn: i64,
     by_transaction: HashMap<usize, Uuid>,
+}
+
+impl Latest {
+    /// Returns whether the log holds a message that must follow the message `id` of `call`.
+    fn has_overtaken(&self, id: Uuid, call: &Call, acknowledged: Option<usize>) -> bool {
+        self.by_transaction.get(&call.transaction) > Some(&id)
+            || acknowledged.is_some_and(|at| at <= self.call)
+            || call.turn < self.turn
+    }
 }
 
 /// The calls of a run. The clock is the number of calls that have begun.
@@ -135,6 +145,7 @@ impl Ledger {
             turn,
             is_direct,
             is_committed: false,
+            is_excused: false,
             delivered: vec![0; self.keys.len()],
             copies: vec![vec![0; count]; self.keys.len()],
             applied: vec![0; count],
@@ -162,6 +173,16 @@ impl Ledger {
         for &call in calls {
             self.calls[call].is_committed = true;
         }
+    }
+
+    /// Allows the messages of a call to be missing, unless a later one of their key is delivered.
+    pub fn excuse(&mut self, call: usize) {
+        self.calls[call].is_excused = true;
+    }
+
+    /// Adds a finding about a record.
+    pub fn report(&mut self, what: &'static str, destination: usize, id: Uuid) {
+        self.found.add(what, Some(destination), id);
     }
 
     /// Judges the next record of a partition in a destination's broker log.
@@ -194,13 +215,10 @@ impl Ledger {
         if latest.partition != record.partition {
             report("of a key that is in several partitions");
         }
-        let previous = latest.by_transaction.insert(call.transaction, id);
-        if previous.is_some_and(|previous| previous > id)
-            || self.acknowledged[call.transaction].is_some_and(|at| at <= latest.call)
-            || call.turn < latest.turn
-        {
+        if latest.has_overtaken(id, call, self.acknowledged[call.transaction]) {
             report("delivered after a later message of its key");
         }
+        latest.by_transaction.insert(call.transaction, id);
         latest.call = latest.call.max(number);
         latest.turn = latest.turn.max(call.turn);
     }
@@ -236,6 +254,13 @@ impl Ledger {
         committed.map(|call| call.delivered[destination]).sum()
     }
 
+    /// Returns how many records of a call the broker logs lack.
+    pub fn missing(&self, call: usize) -> i64 {
+        let call = &self.calls[call];
+        let count = i64::from(call.batch.count);
+        call.delivered.iter().map(|held| count - held).sum()
+    }
+
     /// Returns everything that is wrong. `consumed` says that consumers ran.
     pub fn findings(&self, consumed: bool) -> Vec<Finding> {
         let mut found = self.found.clone();
@@ -244,6 +269,7 @@ impl Ledger {
                 let id = Uuid::from_u64_pair(number as u64, index as u64);
                 for (destination, copies) in call.copies.iter().enumerate() {
                     let what = match (call.is_committed, copies[index]) {
+                        (true, 0) if self.is_excused(destination, number, index) => continue,
                         (true, 0) => "committed, and not delivered",
                         (false, 1..) => "delivered, and never committed",
                         _ => continue,
@@ -259,6 +285,14 @@ impl Ledger {
             }
         }
         found.0.into_values().collect()
+    }
+
+    fn is_excused(&self, destination: usize, number: usize, index: usize) -> bool {
+        let call = &self.calls[number];
+        let Planned { id, key, .. } = Planned::of(number, index, &call.batch);
+        let latest = key.and_then(|key| self.keys[destination].get(&key));
+        let acknowledged = self.acknowledged[call.transaction];
+        call.is_excused && !latest.is_some_and(|l| l.has_overtaken(id, call, acknowledged))
     }
 
     fn find(&self, id: Uuid) -> Option<(usize, usize)> {

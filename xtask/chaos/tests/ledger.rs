@@ -1,7 +1,7 @@
-//! The ledger of the MySQL run sees each way in which a log can be wrong, and none in a right one.
+//! The ledger sees each way in which a log can be wrong, and none in a right one.
 
+use outbox_chaos::ledger::{Ledger, Planned};
 use outbox_chaos::log::Stored;
-use outbox_chaos::mysql::ledger::{Ledger, Planned};
 use outbox_chaos::writing::Batch;
 
 const NOTHING: [&str; 0] = [];
@@ -34,6 +34,7 @@ fn record(message: &Planned) -> Stored<'_> {
         key: message.key.as_deref().map(str::as_bytes),
         size: message.size,
         sound: true,
+        store: None,
     }
 }
 
