@@ -1,46 +1,46 @@
-//! The state that all requests share.
+//! The state that all requests for one store share.
 
+use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use outbox_core::Admin;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-use crate::access::{Access, User};
+use crate::access::User;
 use crate::cache::Cached;
 use crate::causes::Causes;
 use crate::error::Problem;
 use crate::hiding::Hiding;
 use crate::jobs::Jobs;
 use crate::monitor::Monitor;
-use crate::{Options, Services, StartError};
+use crate::{Options, Services, causes, monitor, verdict};
 
 /// Requests that query the store at the same time. A relay that serves the dashboard shares its
 /// connections with them, so more would delay delivery.
 const QUERIES_MAX: usize = 3;
 
 pub(crate) struct App {
-    pub options: Options,
+    pub options: Arc<Options>,
     pub admin: Arc<dyn Admin>,
     pub services: Arc<dyn Services>,
-    pub access: Access,
     pub hiding: Hiding,
     /// The same for consumers' dead letters.
     pub letter_hiding: Hiding,
     pub monitor: Monitor,
     pub causes: Cached<Causes>,
     pub findings: Cached<Vec<outbox_core::Finding>>,
-    pub jobs: Jobs,
+    pub jobs: Arc<Jobs>,
     queries: Semaphore,
 }
 
 impl App {
     pub fn new(
-        options: Options,
+        options: Arc<Options>,
         admin: Arc<dyn Admin>,
         services: Arc<dyn Services>,
-    ) -> Result<Self, StartError> {
-        Ok(Self {
-            access: Access::new(&options)?,
+        jobs: Arc<Jobs>,
+    ) -> Self {
+        Self {
             hiding: Hiding::new(options.hidden_payloads.clone()),
             letter_hiding: Hiding::of_records(&options.hidden_payloads, &*services),
             options,
@@ -49,9 +49,18 @@ impl App {
             monitor: Monitor::default(),
             causes: Cached::default(),
             findings: Cached::default(),
-            jobs: Jobs::default(),
+            jobs,
             queries: Semaphore::new(QUERIES_MAX),
-        })
+        }
+    }
+
+    /// Runs the background measurements until the future is dropped.
+    pub async fn run(&self) -> Infallible {
+        tokio::select! {
+            never = monitor::run(self) => never,
+            never = causes::run(self) => never,
+            never = verdict::run(self) => never,
+        }
     }
 
     /// Waits until the request may query the store.

@@ -14,9 +14,9 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use ring::digest::{SHA256, digest};
 
-use crate::app::App;
 use crate::error::ProblemKind;
 use crate::hiding::hex;
+use crate::site::{Site, StoreName};
 
 macro_rules! files {
     ($($name:literal),* $(,)?) => {
@@ -58,6 +58,7 @@ const FILES: &[(&str, &str)] = &files![
     "views/overview.js",
     "views/reconcile.js",
     "views/report.js",
+    "views/stores.js",
     "views/timeline.js",
     "views/verdict.js",
 ];
@@ -86,7 +87,7 @@ static ASSETS: LazyLock<HashMap<&str, Asset>> = LazyLock::new(|| {
 });
 
 /// Serves an asset, or the page for any other path: the page's own router reads that.
-pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Response {
+pub(crate) async fn serve(State(site): State<Arc<Site>>, request: Request) -> Response {
     let path = request.uri().path();
     let name = path.strip_prefix("/assets/");
     let asset = name.and_then(|name| ASSETS.get(name));
@@ -96,13 +97,32 @@ pub(crate) async fn serve(State(app): State<Arc<App>>, request: Request) -> Resp
     }
     match (request.method(), asset) {
         (&Method::GET | &Method::HEAD, Some(asset)) => file(path, asset, request.headers()),
-        // `Options::check` allows no character in the prefix that HTML would interpret.
         (&Method::GET | &Method::HEAD, None) => {
-            let base = format!("<base href=\"{}/\"", app.options.prefix());
-            Html(INDEX.replace("<base href=\"/\"", &base)).into_response()
+            Html(index(&site, request.extensions().get())).into_response()
         }
         _ => StatusCode::METHOD_NOT_ALLOWED.into_response(),
     }
+}
+
+/// Returns the page. Neither the prefix nor a store's name can have a character that HTML would
+/// interpret.
+fn index(site: &Site, store: Option<&StoreName>) -> String {
+    let home = format!("{}/", site.options.prefix());
+    let base = match (store, site.has_many_stores()) {
+        (_, false) => format!("<base href=\"{home}\""),
+        (None, true) => format!("<base href=\"{home}\" data-list=\"{home}\""),
+        (Some(StoreName(name)), true) => {
+            format!(
+                "<base href=\"{home}stores/{name}/\" data-list=\"{home}\" data-store=\"{name}\""
+            )
+        }
+    };
+    let page = match store {
+        // All stores share the browser's copy of the assets.
+        Some(_) => &INDEX.replace("=\"assets/", &format!("=\"{home}assets/")),
+        None => INDEX,
+    };
+    page.replace("<base href=\"/\"", &base)
 }
 
 fn file(path: &str, asset: &'static Asset, request: &HeaderMap) -> Response {

@@ -1,5 +1,5 @@
-//! What every request and response passes: the path prefix, the `Host` check, the time limit and
-//! the security headers.
+//! What every request and response passes: the path prefix, the store in the path, the `Host` check,
+//! the time limit and the security headers.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,10 +11,11 @@ use axum::http::uri::Authority;
 use axum::http::{HeaderValue, StatusCode};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Redirect, Response};
+use outbox_core::check_store_name;
 use tower_http::csrf::ProtectionError;
 
-use crate::app::App;
 use crate::error::{Problem, ProblemKind, within};
+use crate::site::{Site, StoreName};
 
 /// The longest that a request may take, with reading its body, in seconds.
 const REQUEST_SECONDS: u64 = 30;
@@ -37,11 +38,11 @@ const HEADERS: [(&str, &str); 6] = [
 #[derive(Clone, Copy)]
 pub(crate) struct Peer(pub IpAddr);
 
-pub(crate) async fn guard(State(app): State<Arc<App>>, request: Request, next: Next) -> Response {
+pub(crate) async fn guard(State(site): State<Arc<Site>>, request: Request, next: Next) -> Response {
     let origin = request.headers().get(ORIGIN);
     let is_https = origin.is_some_and(|origin| origin.as_bytes().starts_with(b"https://"));
-    let routed = within(REQUEST_SECONDS, "store", route(&app, request, next)).await;
-    let mut response = with_error_body(&app, routed.into_response());
+    let routed = within(REQUEST_SECONDS, "store", route(&site, request, next)).await;
+    let mut response = with_error_body(&site, routed.into_response());
     let headers = response.headers_mut();
     for (name, value) in HEADERS {
         headers.insert(name, HeaderValue::from_static(value));
@@ -56,20 +57,32 @@ pub(crate) async fn guard(State(app): State<Arc<App>>, request: Request, next: N
     response
 }
 
-async fn route(app: &App, mut request: Request, next: Next) -> Result<Response, Problem> {
-    let (prefix, uri) = (app.options.prefix(), request.uri().clone());
+async fn route(site: &Site, mut request: Request, next: Next) -> Result<Response, Problem> {
+    let (prefix, uri) = (site.options.prefix(), request.uri().clone());
     let path = uri.path().strip_prefix(&prefix);
     if path == Some("/livez") {
         return Ok("ok\n".into_response());
     }
-    check_host(app, &request)?;
-    let Some(path) = path.filter(|path| path.starts_with('/')) else {
+    check_host(site, &request)?;
+    let Some(mut path) = path.filter(|path| path.starts_with('/')) else {
         if path == Some("") || uri.path() == "/" {
             return Ok(Redirect::temporary(&format!("{prefix}/")).into_response());
         }
         let text = format!("This path does not exist. The dashboard is under {prefix}/.");
         return Err(ProblemKind::NotFound.because(text));
     };
+    if let Some(rest) = path.strip_prefix("/stores/")
+        && site.has_many_stores()
+    {
+        let name;
+        (name, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+        let invalid = |rule| ProblemKind::NotFound.because(format!("No such store: {rule}"));
+        check_store_name(name).map_err(invalid)?;
+        if path.is_empty() {
+            return Ok(Redirect::temporary(&format!("{prefix}/stores/{name}/")).into_response());
+        }
+        request.extensions_mut().insert(StoreName(name.to_owned()));
+    }
     let query = uri.query().map(|query| format!("?{query}"));
     let inner = format!("{path}{}", query.unwrap_or_default()).parse();
     *request.uri_mut() = inner.map_err(|_| ProblemKind::Invalid.because("The URL is invalid."))?;
@@ -78,7 +91,7 @@ async fn route(app: &App, mut request: Request, next: Next) -> Result<Response, 
 
 /// Stops DNS rebinding: another site cannot reach this server under a name of its own. It cannot
 /// rebind an IP address, so those are always allowed.
-fn check_host(app: &App, request: &Request) -> Result<(), Problem> {
+fn check_host(site: &Site, request: &Request) -> Result<(), Problem> {
     let host = request.headers().get(HOST).and_then(|h| h.to_str().ok());
     let name = host.and_then(host_name).unwrap_or_default();
     let matches = |allowed: &String| match allowed.strip_prefix("*.") {
@@ -86,7 +99,7 @@ fn check_host(app: &App, request: &Request) -> Result<(), Problem> {
         None => allowed == "*" || host_name(allowed).as_ref() == Some(&name),
     };
     let is_local = name == "localhost" || name.parse::<IpAddr>().is_ok();
-    if is_local || app.options.allowed_hosts.iter().any(matches) {
+    if is_local || site.options.allowed_hosts.iter().any(matches) {
         return Ok(());
     }
     let text = format!("The host {name:?} is not allowed. Hint: add it to ui.allowed_hosts.");
@@ -101,7 +114,7 @@ pub(crate) fn host_name(text: &str) -> Option<String> {
 }
 
 /// Gives every error the same JSON body, also those of the router and the libraries.
-fn with_error_body(app: &App, mut response: Response) -> Response {
+fn with_error_body(site: &Site, mut response: Response) -> Response {
     let problem = response.extensions_mut().remove::<Problem>();
     let is_cross_site = response.extensions().get::<ProtectionError>().is_some();
     let problem = match (problem, response.status()) {
@@ -121,7 +134,7 @@ fn with_error_body(app: &App, mut response: Response) -> Response {
         }
         _ => return response,
     };
-    let (kind, error) = (problem.kind, app.text(&problem));
+    let (kind, error) = (problem.kind, site.redact(&problem.error));
     let mut response = (kind.status(), Json(Problem { error, kind })).into_response();
     if kind == ProblemKind::Unauthenticated {
         let scheme = HeaderValue::from_static("Bearer");

@@ -20,7 +20,7 @@ const FINISHED_MAX: usize = 50;
 /// An unconfirmed plan is cancelled after this long, because its count becomes outdated.
 const CONFIRMATION_MAX: Duration = Duration::from_secs(600);
 
-/// All jobs of this process, oldest first.
+/// All jobs of one store, oldest first.
 #[derive(Default)]
 pub(crate) struct Jobs(Mutex<Vec<Arc<Handle>>>);
 
@@ -35,6 +35,11 @@ pub(crate) struct Handle {
 impl Jobs {
     pub fn all(&self) -> Vec<Arc<Handle>> {
         lock(&self.0).clone()
+    }
+
+    pub fn has_unfinished(&self) -> bool {
+        let all = lock(&self.0);
+        all.iter().any(|h| h.read(|job| job.finished_at.is_none()))
     }
 
     pub fn find(&self, id: &str) -> Result<Arc<Handle>, Problem> {

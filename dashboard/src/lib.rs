@@ -5,6 +5,8 @@
 //! - [`Options`], [`Services`]: what the caller configures, and the ports that it provides.
 //! - [`Dashboard`]: listens, and runs the background measurements.
 //! - `guard`, `access`: the checks on every request, logins and roles. [`UsersFile`] holds the users.
+//! - `site`, `app`: the state of the whole dashboard, and of one store.
+//! - `stores`: the list of many [`Stores`], and those that are open.
 //! - `api`: one file for each resource. They convert HTTP to `outbox_operations` and back.
 //! - `monitor`, `causes`, `cache`: results that all pages share, so that pages do not multiply the
 //!   load on the store.
@@ -27,6 +29,8 @@ mod monitor;
 mod options;
 mod server;
 mod services;
+mod site;
+mod stores;
 mod verdict;
 
 pub use access::{Account, AccountKind, Role, UsersError, UsersFile};
@@ -34,3 +38,4 @@ pub use hiding::HiddenPayload;
 pub use options::{Network, Options, StartError};
 pub use server::Dashboard;
 pub use services::{Schedule, Services};
+pub use stores::{ListedStore, OpenError, OpenStore, Purpose, StoreList, Stores};

@@ -14,9 +14,12 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
+use crate::access::Access;
 use crate::app::App;
 use crate::guard::{self, Peer};
-use crate::{Options, Services, StartError, api, assets, causes, monitor, verdict};
+use crate::site::{Content, Site};
+use crate::stores::Many;
+use crate::{Options, Services, StartError, Stores, api, assets};
 
 /// Open connections. More could use up the files that a relay in the same process needs.
 const CONNECTIONS_MAX: usize = 256;
@@ -29,7 +32,7 @@ const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
 pub struct Dashboard {
     listener: TcpListener,
     address: SocketAddr,
-    app: Arc<App>,
+    site: Arc<Site>,
 }
 
 impl Dashboard {
@@ -42,35 +45,54 @@ impl Dashboard {
         admin: Arc<dyn Admin>,
         services: Arc<dyn Services>,
     ) -> Result<Self, StartError> {
+        let options = Arc::new(options);
+        let app = App::new(options.clone(), admin, services, Arc::default());
+        Self::listen(options, Content::One(Arc::new(app))).await
+    }
+
+    /// Does the same for many stores. The first page lists them, and each has its own pages and API
+    /// under `/stores/NAME/`. No store is opened until a user looks at it or at the list.
+    ///
+    /// # Errors
+    /// See [`StartError`].
+    pub async fn bind_stores(
+        options: Options,
+        stores: Arc<dyn Stores>,
+    ) -> Result<Self, StartError> {
+        let options = Arc::new(options);
+        let many = Many::new(&options, stores);
+        Self::listen(options, Content::Many(Arc::new(many))).await
+    }
+
+    async fn listen(options: Arc<Options>, content: Content) -> Result<Self, StartError> {
         options.check()?;
         let listen = options.listen;
-        let app = Arc::new(App::new(options, admin, services)?);
+        let site = Arc::new(Site {
+            access: Access::new(&options)?,
+            options,
+            content,
+        });
         let failed = |error| StartError::Listen(listen, error);
         let listener = TcpListener::bind(listen).await.map_err(failed)?;
         Ok(Self {
             address: listener.local_addr().map_err(failed)?,
             listener,
-            app,
+            site,
         })
     }
 
     /// Returns the address of the first page.
     pub fn url(&self) -> String {
-        format!("http://{}{}/", self.address, self.app.options.prefix())
+        format!("http://{}{}/", self.address, self.site.options.prefix())
     }
 
     /// Serves until the future is dropped, which also closes all connections. Jobs end with the
     /// runtime. The requests that they have stored stay queued for the relay.
     pub async fn run(self) -> Infallible {
         let mut background = JoinSet::new();
-        let app = self.app.clone();
-        background.spawn(async move { monitor::run(&app).await });
-        let app = self.app.clone();
-        background.spawn(async move { causes::run(&app).await });
-        let app = self.app.clone();
-        background.spawn(async move { verdict::run(&app).await });
+        background.spawn(self.site.clone().run());
 
-        let (router, mut connections) = (router(&self.app), JoinSet::new());
+        let (router, mut connections) = (router(&self.site), JoinSet::new());
         loop {
             while connections.try_join_next().is_some() {}
             if connections.len() >= CONNECTIONS_MAX {
@@ -90,11 +112,11 @@ impl Dashboard {
     }
 }
 
-fn router(app: &Arc<App>) -> Router {
-    let routes = Router::new().nest("/api/v1", api::routes(app));
-    let routes = routes.fallback(assets::serve).with_state(app.clone());
+fn router(site: &Arc<Site>) -> Router {
+    let routes = Router::new().nest("/api/v1", api::routes(site));
+    let routes = routes.fallback(assets::serve).with_state(site.clone());
     // In a router of its own, because it changes the path before the routes are matched.
-    let guard = middleware::from_fn_with_state(app.clone(), guard::guard);
+    let guard = middleware::from_fn_with_state(site.clone(), guard::guard);
     Router::new().fallback_service(routes).layer(guard)
 }
 

@@ -32,6 +32,12 @@ pub trait Services: Send + Sync {
         self.inboxes().into_iter().next().unwrap_or_default()
     }
 
+    /// Returns the name that the store's messages carry in their header, if it is one of several.
+    /// A reconciliation then ignores the messages of the others.
+    fn store_header(&self) -> Option<String> {
+        None
+    }
+
     /// Returns the other names that brokers have for `topics`. A dead letter has such a name.
     fn broker_topics(&self, topics: &TopicPattern) -> Vec<TopicPattern> {
         let _ = topics;

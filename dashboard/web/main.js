@@ -6,7 +6,7 @@ import { compact, zone } from "./format.js";
 import { icon } from "./icons.js";
 import { followJobs } from "./jobs.js";
 import { Page, navigate } from "./page.js";
-import { brand, environment, session, showLogin } from "./session.js";
+import { brand, environment, listPath, session, showLogin, store, storeName } from "./session.js";
 import { restoreTheme, toggleTheme } from "./theme.js";
 import { audit } from "./views/audit.js";
 import { destinations } from "./views/destinations.js";
@@ -16,11 +16,13 @@ import { message } from "./views/message.js";
 import { messages } from "./views/messages.js";
 import { overview } from "./views/overview.js";
 import { reconcile } from "./views/reconcile.js";
+import { stores } from "./views/stores.js";
 import { heading, iconButton, notice } from "./widgets.js";
 
 /** @typedef {(page: Page) => void} View */
-/** @type {{path: string, name: string, icon: import("./icons.js").IconName, list: View, item?: View}[]} */
-const SECTIONS = [
+/** @typedef {{path: string, name: string, icon: import("./icons.js").IconName, list: View, item?: View}} Section */
+/** @type {Section[]} */
+const STORE_SECTIONS = [
   { path: "", name: "Overview", icon: "overview", list: overview },
   { path: "messages", name: "Messages", icon: "messages", list: messages, item: message },
   { path: "failures", name: "Failures", icon: "warning", list: failures, item: failure },
@@ -28,6 +30,11 @@ const SECTIONS = [
   { path: "destinations", name: "Destinations", icon: "destinations", list: destinations },
   { path: "audit", name: "Audit log", icon: "audit", list: audit },
 ];
+const IS_LIST = !!listPath && !storeName;
+/** @type {Section[]} */
+const SECTIONS = IS_LIST
+  ? [{ path: "", name: "Stores", icon: "stores", list: stores }]
+  : STORE_SECTIONS;
 
 /** @type {Page[]} The sidebar and the jobs, while a user is logged in. */
 let frame = [];
@@ -60,7 +67,9 @@ function sidebar(failed) {
     iconButton("Switch between light and dark", "theme", toggleTheme),
     session.method === "password" && iconButton("Log out", "leave", logOut),
   );
-  return [brand(), h("nav", { "aria-label": "Sections" }, links), account];
+  const chosen =
+    storeName && h("div.chosen", h("a", { href: listPath }, icon("back"), "All stores"), store());
+  return [brand(), chosen, h("nav", { "aria-label": "Sections" }, links), account];
 }
 
 function route() {
@@ -74,8 +83,9 @@ function route() {
   const page = (current = new Page(root, path));
   const section = SECTIONS.find((section) => section.path === path.split("/")[0]);
   const view = page.id ? section?.item : section?.list;
+  const home = IS_LIST ? "Go to the list of stores" : "Go to the overview";
   if (view) view(page);
-  else page.show(() => heading("Page not found", h("a", { href: "." }, "Go to the overview")));
+  else page.show(() => heading("Page not found", h("a", { href: "." }, home)));
   frame[0]?.redraw();
   if (!previous) return;
   const kept = previous.path === path && focused && document.getElementById(focused);
@@ -101,8 +111,10 @@ function showFrame() {
   frame = [navigation, tray];
   let failed = 0;
   navigation.show(() => sidebar(failed));
-  navigation.load(async () => (failed = (await get("failures")).total), 5);
-  followJobs(tray);
+  if (!IS_LIST) {
+    navigation.load(async () => (failed = (await get("failures")).total), 5);
+    followJobs(tray);
+  }
   route();
 }
 
@@ -128,7 +140,7 @@ addEventListener(
 addEventListener("click", (event) => {
   const link = event.target instanceof Element ? event.target.closest("a") : null;
   const isModified = event.metaKey || event.ctrlKey || event.shiftKey || event.altKey;
-  if (!link?.href.startsWith(document.baseURI) || isModified) return;
+  if (!link?.href.startsWith(document.baseURI) || link.target || isModified) return;
   event.preventDefault();
   navigate(link.href);
 });

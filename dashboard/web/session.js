@@ -2,10 +2,14 @@
 
 import { call, reason } from "./api.js";
 import { h, render, submit } from "./dom.js";
+import { icon } from "./icons.js";
 import { button, field, notice } from "./widgets.js";
 
 /** @type {Api.Identity} */
 export const session = { password_login: false };
+
+/** With several stores: the path of their list and, on a store's own pages, its name. */
+export const { list: listPath, store: storeName } = document.querySelector("base")?.dataset ?? {};
 
 export const canAct = () => session.role === "operator";
 
@@ -20,8 +24,12 @@ export function readOnlyHint() {
 export const environment = () =>
   session.environment && h("strong.environment", session.environment);
 
+/** Names the store, for the same reason. */
+export const store = () =>
+  storeName && h("strong.store", { title: "The store" }, icon("stores"), h("span", storeName));
+
 export const brand = () =>
-  h("a.brand", { href: "." }, h("img", { src: "assets/icon.svg", alt: "" }), "Outbox");
+  h("a.brand", { href: listPath ?? "." }, h("img", { src: "assets/icon.svg", alt: "" }), "Outbox");
 
 /**
  * Shows the login form. The URL stays, so the user returns to the same view.

@@ -3,7 +3,7 @@
 import { h, render } from "./dom.js";
 import { label, number, prose } from "./format.js";
 import { icon } from "./icons.js";
-import { environment, session } from "./session.js";
+import { environment, session, store, storeName } from "./session.js";
 
 /** @import { Attributes, Child } from "./dom.js" */
 /** @typedef {"ok" | "warning" | "error" | "waiting" | "none"} Tone */
@@ -26,7 +26,7 @@ export const STATE_TONES = {
  * @param {...Child} actions
  */
 export function heading(title, subtitle, ...actions) {
-  document.title = [title, session.environment, "Outbox"].filter(Boolean).join(" · ");
+  document.title = [title, storeName, session.environment, "Outbox"].filter(Boolean).join(" · ");
   return h(
     "header.heading",
     h("div", h("h1", title), h("p.muted", subtitle)),
@@ -205,6 +205,7 @@ export function dialog(onClose) {
         h(
           "header",
           h("h2.grow", { id: "dialog-title" }, title),
+          store(),
           environment(),
           iconButton("Close", "close", close),
         ),

@@ -20,9 +20,10 @@ use tower_sessions::Session;
 use utoipa::ToSchema;
 
 use crate::Options;
-use crate::app::{App, lock};
+use crate::app::lock;
 use crate::error::{Problem, ProblemKind};
 use crate::guard::Peer;
+use crate::site::Site;
 
 pub(crate) use sessions::layer as session_layer;
 use throttle::Throttle;
@@ -107,13 +108,13 @@ impl Access {
 
 /// The middleware that rejects requests without a user.
 pub(crate) async fn require_user(
-    State(app): State<Arc<App>>,
+    State(site): State<Arc<Site>>,
     Extension(peer): Extension<Peer>,
     session: Session,
     mut request: Request,
     next: Next,
 ) -> Result<Response, Problem> {
-    let user = identify(&app, peer, request.headers(), &session).await?;
+    let user = identify(&site, peer, request.headers(), &session).await?;
     let text = "You are not logged in, or your login has expired. Nothing was changed.";
     let user = user.ok_or_else(|| ProblemKind::Unauthenticated.because(text))?;
     request.extensions_mut().insert(user);
@@ -122,12 +123,12 @@ pub(crate) async fn require_user(
 
 /// Returns the user of an API token, a trusted header or a session, in this order.
 pub(crate) async fn identify(
-    app: &App,
+    site: &Site,
     peer: Peer,
     headers: &HeaderMap,
     session: &Session,
 ) -> Result<Option<User>, Problem> {
-    let options = &app.options;
+    let options = &site.options;
     let role = |is_operator| {
         if is_operator {
             Role::Operator
@@ -139,7 +140,7 @@ pub(crate) async fn identify(
         let (name, role) = ("anonymous".to_owned(), role(options.allow_actions));
         return Ok(Some(User::new(name, role, LoginMethod::None)));
     }
-    let users = app.access.users(options)?;
+    let users = site.access.users(options)?;
     // A proxy may pass on a bearer token of its own identity provider.
     if let Some(token) = bearer(headers).filter(|token| token.starts_with(users::TOKEN_PREFIX)) {
         let text = "The API token is unknown or was removed.";
@@ -200,14 +201,14 @@ fn client(options: &Options, peer: Peer, headers: &HeaderMap) -> IpAddr {
 
 /// Verifies a password and starts a session.
 pub(crate) async fn log_in(
-    app: &App,
+    site: &Site,
     (peer, headers): (Peer, &HeaderMap),
     session: &Session,
     (name, password): (String, String),
 ) -> Result<User, Problem> {
-    let (access, client) = (&app.access, client(&app.options, peer, headers));
+    let (access, client) = (&site.access, client(&site.options, peer, headers));
     access.throttle.attempt(client, &name)?;
-    let users = access.users(&app.options)?;
+    let users = access.users(&site.options)?;
     let account = users.password(&name).map(|(h, role)| (h.to_owned(), role));
     let (hash, turn) = (
         account.clone(),
@@ -225,7 +226,7 @@ pub(crate) async fn log_in(
         return Err(ProblemKind::Unauthenticated.because("The user name or the password is wrong."));
     };
     access.throttle.succeeded(client, &name);
-    sessions::start(session, &name, &hash, app.options.session_ttl).await?;
+    sessions::start(session, &name, &hash, site.options.session_ttl).await?;
     tracing::info!(user = name, %client, "logged in to the dashboard");
     Ok(User::new(name, role, LoginMethod::Password))
 }

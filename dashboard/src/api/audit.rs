@@ -1,7 +1,6 @@
 //! The audit log.
 
-use axum::Json;
-use axum::extract::State;
+use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
 use outbox_core::AuditFilter;
 use outbox_operations::audit;
@@ -70,7 +69,10 @@ struct AuditDetail {
 #[utoipa::path(get, path = "/audit", operation_id = "listAudit", tag = "Audit",
     params(Filter),
     responses((status = 200, description = "One page", body = AuditPage)))]
-pub(super) async fn audit(State(app): Shared, Query(filter): Query<Filter>) -> Reply<AuditPage> {
+pub(super) async fn audit(
+    Extension(app): Shared,
+    Query(filter): Query<Filter>,
+) -> Reply<AuditPage> {
     let filter = AuditFilter {
         since: input::time("since", filter.since.as_deref())?,
         before: filter.before,

@@ -1,7 +1,7 @@
 //! Pauses and resumes destinations. The overview lists them.
 
 use axum::Extension;
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use outbox_operations::destination;
 
@@ -17,7 +17,7 @@ use crate::error::Problem;
     params(("name" = String, Path, description = "The destination")),
     responses((status = 204, description = "It is paused")))]
 pub(super) async fn pause(
-    State(app): Shared,
+    Extension(app): Shared,
     Extension(user): Extension<User>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Problem> {
@@ -35,7 +35,7 @@ pub(super) async fn pause(
     params(("name" = String, Path, description = "The destination")),
     responses((status = 204, description = "It is not paused")))]
 pub(super) async fn resume(
-    State(app): Shared,
+    Extension(app): Shared,
     Extension(user): Extension<User>,
     Path(name): Path<String>,
 ) -> Result<StatusCode, Problem> {

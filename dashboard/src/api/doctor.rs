@@ -1,7 +1,6 @@
 //! The verdict, and its checks as `outbox doctor` lists them.
 
-use axum::Json;
-use axum::extract::State;
+use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
 use outbox_operations::verdict::{self as judgement, Check, observe};
 use serde::Serialize;
@@ -100,7 +99,7 @@ impl From<&judgement::Verdict> for Verdict {
     params(Freshness),
     responses((status = 200, description = "The latest findings", body = Diagnosis)))]
 pub(super) async fn doctor(
-    State(app): Shared,
+    Extension(app): Shared,
     Query(Freshness { fresh }): Query<Freshness>,
 ) -> Reply<Diagnosis> {
     let found = app.findings.get(fresh).await?;

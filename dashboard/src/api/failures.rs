@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
+use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
 use outbox_core::{DeadLetter, DeadLetterContent, InboxAdmin};
 use outbox_operations::{Error, dead, letters};
@@ -130,7 +130,7 @@ pub(super) struct Letter {
     params(Freshness),
     responses((status = 200, description = "The latest count", body = FailureList)))]
 pub(super) async fn list(
-    State(app): Shared,
+    Extension(app): Shared,
     Query(Freshness { fresh }): Query<Freshness>,
 ) -> Reply<FailureList> {
     let counted = app.causes.get(fresh).await?;
@@ -154,7 +154,7 @@ pub(super) async fn list(
     params(("id" = String, Path, description = "The `id` of a failure"), Paging),
     responses((status = 200, description = "One page", body = FailurePage)))]
 pub(super) async fn show(
-    State(app): Shared,
+    Extension(app): Shared,
     Path(id): Path<String>,
     Query(paging): Query<Paging>,
 ) -> Reply<FailurePage> {
@@ -207,7 +207,7 @@ pub(super) async fn show(
 #[utoipa::path(get, path = "/letters/{id}", operation_id = "getLetter", tag = "Failures",
     params(("id" = String, Path, description = "The `letter` of a failed message")),
     responses((status = 200, description = "The dead letter", body = Letter)))]
-pub(super) async fn letter(State(app): Shared, Path(id): Path<String>) -> Reply<Letter> {
+pub(super) async fn letter(Extension(app): Shared, Path(id): Path<String>) -> Reply<Letter> {
     let _turn = app.turn().await;
     let (index, _, content) = find_letter(&app, &id).await?;
     let topic = &content.letter.topic;

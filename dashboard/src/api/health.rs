@@ -76,7 +76,8 @@ fn of_check(state: Activity, check: &Check) -> Health {
     health(state, Some(check), format!("{first}{}.", text.as_str()))
 }
 
-pub(super) fn of_destination(d: &DestinationStatus, verdict: &Verdict) -> Health {
+/// `is_visited`: a relay visits the store, and leads its destinations only while they have work.
+pub(super) fn of_destination(d: &DestinationStatus, is_visited: bool, verdict: &Verdict) -> Health {
     use Activity::*;
     let is_about = |check: &&Check| match &*check.finding.check {
         "relays" => d.lead.is_none() && !d.paused,
@@ -89,9 +90,17 @@ pub(super) fn of_destination(d: &DestinationStatus, verdict: &Verdict) -> Health
         count => format!("{} messages are waiting.", thousands(count)),
     };
     let Some(lead) = d.lead.as_ref().filter(|_| !d.paused) else {
-        return match d.paused {
-            true => health(Paused, worst, format!("Delivery is paused. {waiting}")),
-            false => health(NoRelay, worst, format!("No relay delivers here. {waiting}")),
+        return match worst {
+            _ if d.paused => health(Paused, worst, format!("Delivery is paused. {waiting}")),
+            _ if !is_visited => {
+                health(NoRelay, worst, format!("No relay delivers here. {waiting}"))
+            }
+            Some(check) => of_check(activity(d, None, check), check),
+            None if d.pending == 0 => health(Idle, None, "Nothing is waiting."),
+            None => {
+                let text = format!("Delivery starts with the relay's next visit. {waiting}");
+                health(Starting, None, text)
+            }
         };
     };
     let Some(check) = worst else {
@@ -103,14 +112,18 @@ pub(super) fn of_destination(d: &DestinationStatus, verdict: &Verdict) -> Health
             _ => health(Idle, None, "Nothing is waiting."),
         };
     };
-    let state = match (&lead.state, &*check.finding.check) {
-        (LeadState::Stopped { .. }, _) => Stopped,
-        (LeadState::Outage { .. }, _) | (_, "broker") => Outage,
-        (_, "waiting") if d.retrying > 0 => Retrying,
-        (_, "waiting") => Behind,
-        _ => Failures,
-    };
-    of_check(state, check)
+    of_check(activity(d, Some(&lead.state), check), check)
+}
+
+/// Returns the word for a destination whose worst check is `check`.
+fn activity(d: &DestinationStatus, lead: Option<&LeadState>, check: &Check) -> Activity {
+    match (lead, &*check.finding.check) {
+        (Some(LeadState::Stopped { .. }), _) => Activity::Stopped,
+        (Some(LeadState::Outage { .. }), _) | (_, "broker") => Activity::Outage,
+        (_, "waiting") if d.retrying > 0 => Activity::Retrying,
+        (_, "waiting") => Activity::Behind,
+        _ => Activity::Failures,
+    }
 }
 
 /// `status` is `None` for a consumer that is only known from its inbox rows.

@@ -2,8 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use axum::Json;
-use axum::extract::State;
+use axum::{Extension, Json};
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::store_rules::check_exists;
 use outbox_operations::history::{self, Figures, Sample};
@@ -81,7 +80,10 @@ struct HistoryFigures {
 #[utoipa::path(get, path = "/history", operation_id = "getHistory", tag = "Status",
     params(Filter),
     responses((status = 200, description = "At most about 300 points", body = History)))]
-pub(super) async fn history(State(app): Shared, Query(filter): Query<Filter>) -> Reply<History> {
+pub(super) async fn history(
+    Extension(app): Shared,
+    Query(filter): Query<Filter>,
+) -> Reply<History> {
     let snapshot = app.monitor.snapshot.get(false).await?;
     match (&filter.destination, &filter.consumer) {
         (Some(_), Some(_)) => {

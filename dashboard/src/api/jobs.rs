@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
 use serde::Serialize;
@@ -178,7 +178,7 @@ impl JobState {
 /// List the unfinished jobs and the last 50 finished ones
 #[utoipa::path(get, path = "/jobs", operation_id = "listJobs", tag = "Jobs",
     responses((status = 200, description = "The jobs of this server process", body = JobList)))]
-pub(super) async fn list(State(app): Shared) -> Json<JobList> {
+pub(super) async fn list(Extension(app): Shared) -> Json<JobList> {
     let jobs = app.jobs.all().into_iter().rev().map(|handle| Job {
         change: None,
         report: None,
@@ -192,7 +192,7 @@ pub(super) async fn list(State(app): Shared) -> Json<JobList> {
 #[utoipa::path(get, path = "/jobs/{id}", operation_id = "getJob", tag = "Jobs",
     params(("id" = Uuid, Path, description = "The job's ID")),
     responses((status = 200, description = "The job", body = Job)))]
-pub(super) async fn show(State(app): Shared, Path(id): Path<String>) -> Reply<Job> {
+pub(super) async fn show(Extension(app): Shared, Path(id): Path<String>) -> Reply<Job> {
     Ok(Json(app.jobs.find(&id)?.read(Job::clone)))
 }
 
@@ -203,7 +203,7 @@ pub(super) async fn show(State(app): Shared, Path(id): Path<String>) -> Reply<Jo
     params(("id" = Uuid, Path, description = "The job's ID")),
     responses((status = 200, description = "The job, now running", body = Job)))]
 pub(super) async fn confirm(
-    State(app): Shared,
+    Extension(app): Shared,
     Extension(user): Extension<User>,
     Path(id): Path<String>,
 ) -> Reply<Job> {
@@ -225,7 +225,7 @@ pub(super) async fn confirm(
     params(("id" = Uuid, Path, description = "The job's ID")),
     responses((status = 200, description = "The job, which stops soon", body = Job)))]
 pub(super) async fn cancel(
-    State(app): Shared,
+    Extension(app): Shared,
     Extension(user): Extension<User>,
     Path(id): Path<String>,
 ) -> Reply<Job> {

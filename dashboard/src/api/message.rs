@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use axum::Json;
-use axum::extract::{Path, State};
+use axum::extract::Path;
+use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
 use outbox_core::MessageDetail;
 use outbox_operations::search;
@@ -100,7 +100,7 @@ struct Consumption {
     params(("id" = Uuid, Path, description = "The message's ID"), Hint),
     responses((status = 200, description = "The message", body = Message)))]
 pub(super) async fn message(
-    State(app): Shared,
+    Extension(app): Shared,
     Path(id): Path<String>,
     Query(Hint { seq }): Query<Hint>,
 ) -> Reply<Message> {

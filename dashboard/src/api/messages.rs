@@ -1,7 +1,6 @@
 //! The search for messages.
 
-use axum::Json;
-use axum::extract::State;
+use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
 use outbox_core::{DeliveryState, StoredMessage};
 use outbox_operations::search;
@@ -117,7 +116,10 @@ struct DeliverySummary {
 #[utoipa::path(get, path = "/messages", operation_id = "searchMessages", tag = "Messages",
     params(Filter),
     responses((status = 200, description = "One page", body = MessagePage)))]
-pub(super) async fn search(State(app): Shared, Query(filter): Query<Filter>) -> Reply<MessagePage> {
+pub(super) async fn search(
+    Extension(app): Shared,
+    Query(filter): Query<Filter>,
+) -> Reply<MessagePage> {
     let mut query = search::Query::default();
     query.id = filter.id.as_deref().map(input::message_id).transpose()?;
     query.key = filter.key;

@@ -17,6 +17,7 @@ mod repairs;
 mod report;
 mod selection;
 mod session;
+mod stores;
 
 use std::sync::Arc;
 
@@ -27,12 +28,34 @@ use tower_http::csrf::CsrfLayer;
 use crate::access;
 use crate::app::App;
 use crate::error::Problem;
+use crate::site::{self, Content, Site};
 
-type Shared = axum::extract::State<Arc<App>>;
+/// The request's store.
+type Shared = axum::Extension<Arc<App>>;
 type Reply<T> = Result<Json<T>, Problem>;
 
-pub(crate) fn routes(app: &Arc<App>) -> Router<Arc<App>> {
-    let login = middleware::from_fn_with_state(app.clone(), access::require_user);
+pub(crate) fn routes(site: &Arc<Site>) -> Router<Arc<Site>> {
+    let login = middleware::from_fn_with_state(site.clone(), access::require_user);
+    let store = middleware::from_fn_with_state(site.clone(), site::with_store);
+    let mut routes = store_routes().route_layer(store);
+    if let Content::Many(many) = &site.content {
+        routes = routes.route("/stores", get(stores::list).with_state(many.clone()));
+    }
+    routes
+        // Only the routes after this line are open without a login.
+        .route_layer(login)
+        .route(
+            "/session",
+            get(session::show)
+                .post(session::log_in)
+                .delete(session::log_out),
+        )
+        .route("/openapi.json", get(openapi::serve))
+        .layer(access::session_layer(&site.options))
+        .layer(CsrfLayer::new())
+}
+
+fn store_routes() -> Router<Arc<Site>> {
     Router::new()
         .route("/overview", get(overview::overview))
         .route("/history", get(history::history))
@@ -58,15 +81,4 @@ pub(crate) fn routes(app: &Arc<App>) -> Router<Arc<App>> {
         .route("/destinations/{name}/pause", post(destinations::pause))
         .route("/destinations/{name}/resume", post(destinations::resume))
         .route("/audit", get(audit::audit))
-        // Only the routes after this line are open without a login.
-        .route_layer(login)
-        .route(
-            "/session",
-            get(session::show)
-                .post(session::log_in)
-                .delete(session::log_out),
-        )
-        .route("/openapi.json", get(openapi::serve))
-        .layer(access::session_layer(&app.options))
-        .layer(CsrfLayer::new())
 }

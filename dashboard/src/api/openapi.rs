@@ -6,13 +6,14 @@ use utoipa::OpenApi;
 
 use super::{
     audit, destinations, doctor, failures, history, jobs, message, messages, overview,
-    reconciliations, repairs, session,
+    reconciliations, repairs, session, stores,
 };
 use crate::error::Problem;
 
 #[derive(OpenApi)]
 #[openapi(
     paths(
+        stores::list,
         overview::overview,
         history::history,
         doctor::doctor,
@@ -36,7 +37,7 @@ use crate::error::Problem;
         session::log_in,
         session::log_out,
     ),
-    components(schemas(Problem, history::Range, messages::MessageState))
+    components(schemas(Problem, history::Range, messages::MessageState, stores::StoreState))
 )]
 struct Document;
 
@@ -45,7 +46,8 @@ pub(super) async fn serve() -> Json<Value> {
     document["info"] = json!({
         "title": "Outbox dashboard API",
         "description": "Inspects and repairs an outbox. Later releases add fields and enum values, \
-                        and remove none.",
+                        and remove none. With several stores, `/stores` lists them, and the \
+                        routes of each are under `stores/{name}/api/v1` instead of `api/v1`.",
         "version": "1",
         "license": { "name": "MIT OR Apache-2.0" },
     });

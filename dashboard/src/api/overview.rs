@@ -2,8 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use axum::Json;
-use axum::extract::State;
+use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
 use outbox_core::DestinationStatus;
 use outbox_operations::verdict::Verdict as Judged;
@@ -43,7 +42,7 @@ struct Destination {
     /// The broker's address, without secrets.
     broker: String,
     paused: bool,
-    /// The live relay that leads it.
+    /// The live relay that leads it, or that visits its dormant store.
     relay: Option<String>,
     sent_per_second: f64,
     /// Messages that the relay has not tried yet.
@@ -84,7 +83,7 @@ struct Consumer {
 struct Relay {
     name: String,
     alive: bool,
-    /// The age of its last heartbeat.
+    /// The age of its last heartbeat, or of its last visit to a dormant store.
     silent_seconds: f64,
 }
 
@@ -99,7 +98,7 @@ struct UnroutedTopic {
     params(Freshness),
     responses((status = 200, description = "The latest measurement", body = Overview)))]
 pub(super) async fn overview(
-    State(app): Shared,
+    Extension(app): Shared,
     Query(Freshness { fresh }): Query<Freshness>,
 ) -> Reply<Overview> {
     let findings = findings(&app).await;
@@ -108,11 +107,6 @@ pub(super) async fn overview(
     let status = &overview.status;
     let verdict = judged(&app, &snapshot.value.observed, &findings);
     let destinations = status.destinations.iter();
-    let relays = status.relays.iter().map(|relay| Relay {
-        name: relay.instance.clone(),
-        alive: relay.alive,
-        silent_seconds: relay.silent_seconds,
-    });
     let unrouted = status.unrouted.iter().map(|found| UnroutedTopic {
         topic: found.topic.clone(),
         messages: found.count,
@@ -128,9 +122,31 @@ pub(super) async fn overview(
             .map(|d| destination(&app, d, &snapshot.value, &verdict))
             .collect(),
         consumers: consumers(&app, &snapshot.value, &verdict),
-        relays: relays.collect(),
+        relays: relays(&snapshot.value),
         unrouted,
     }))
+}
+
+fn relays(snapshot: &Snapshot) -> Vec<Relay> {
+    let beating = snapshot.overview.status.relays.iter().map(|relay| Relay {
+        name: relay.instance.clone(),
+        alive: relay.alive,
+        silent_seconds: relay.silent_seconds,
+    });
+    let visiting = snapshot.observed.visitor().map(|visitor| Relay {
+        name: visitor.instance.clone(),
+        alive: true,
+        silent_seconds: visitor.age.as_secs_f64(),
+    });
+    let mut relays: Vec<_> = beating.collect();
+    if let Some(visiting) = visiting {
+        match relays.iter_mut().find(|relay| relay.name == visiting.name) {
+            Some(relay) if relay.alive => {}
+            Some(relay) => *relay = visiting,
+            None => relays.push(visiting),
+        }
+    }
+    relays
 }
 
 fn destination(
@@ -139,13 +155,14 @@ fn destination(
     snapshot: &Snapshot,
     verdict: &Judged,
 ) -> Destination {
+    let visitor = snapshot.observed.visitor().map(|v| v.instance.clone());
     Destination {
         name: d.name.clone(),
-        health: health::of_destination(d, verdict),
+        health: health::of_destination(d, visitor.is_some(), verdict),
         topics: d.patterns.clone(),
         broker: app.services.redact(&d.broker),
         paused: d.paused,
-        relay: d.owner.clone().filter(|_| d.lead.is_some()),
+        relay: d.owner.clone().filter(|_| d.lead.is_some()).or(visitor),
         sent_per_second: d.lead.as_ref().map_or(0.0, |lead| lead.sent_per_second),
         pending: d.pending,
         pending_exact: d.pending_exact,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Path, State};
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
@@ -88,7 +88,7 @@ pub(super) struct ReconcileRequest {
 #[utoipa::path(get, path = "/reconciliations", operation_id = "listReconciliations",
     tag = "Reconciliation",
     responses((status = 200, description = "One entry for each destination", body = ReconciliationList)))]
-pub(super) async fn list(State(app): Shared) -> Reply<ReconciliationList> {
+pub(super) async fn list(Extension(app): Shared) -> Reply<ReconciliationList> {
     let snapshot = app.monitor.snapshot.get(false).await?;
     let (known, schedules) = (known_consumers(&app), app.services.schedules());
     let names = |is_wanted: &dyn Fn(&String, &usize) -> bool| {
@@ -137,7 +137,7 @@ pub(super) async fn list(State(app): Shared) -> Reply<ReconciliationList> {
     tag = "Reconciliation", request_body = ReconcileRequest,
     responses((status = 202, description = "The job, which ends with a `report`", body = Job)))]
 pub(super) async fn create(
-    State(app): Shared,
+    Extension(app): Shared,
     Extension(user): Extension<User>,
     Body(request): Body<ReconcileRequest>,
 ) -> Result<(StatusCode, Json<Job>), Problem> {
@@ -188,6 +188,7 @@ async fn compare(
     let mut ledgers = Ledgers::default();
     ledgers.broker = broker.then_some(&*brokers);
     ledgers.consumers = consumers;
+    ledgers.store = app.services.store_header();
     let compared = reconcile::compare(&*app.admin, plan, ledgers, &progress);
     if let Some(outcome) = handle
         .stop
@@ -210,7 +211,7 @@ async fn compare(
     params(("id" = uuid::Uuid, Path, description = "The ID of the reconciliation's job")),
     responses((status = 202, description = "The job of the resend", body = Job)))]
 pub(super) async fn resend(
-    State(app): Shared,
+    Extension(app): Shared,
     Extension(user): Extension<User>,
     Path(id): Path<String>,
 ) -> Result<(StatusCode, Json<Job>), Problem> {

@@ -3,7 +3,6 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
-use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
 use outbox_core::{Admin, InboxAdmin, TopicPattern};
@@ -88,7 +87,7 @@ struct Repair {
     request_body = RepairRequest,
     responses((status = 202, description = "The job, which is planning", body = Job)))]
 pub(super) async fn create(
-    State(app): Shared,
+    Extension(app): Shared,
     Extension(user): Extension<User>,
     Body(request): Body<RepairRequest>,
 ) -> Result<(StatusCode, Json<Job>), Problem> {

@@ -1,5 +1,7 @@
 //! Logging in and out.
 
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode};
 use axum::{Extension, Json};
@@ -7,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use tower_sessions::Session;
 use utoipa::ToSchema;
 
+use super::Reply;
 use super::input::Body;
-use super::{Reply, Shared};
 use crate::Role;
 use crate::access::{self, LoginMethod, User};
-use crate::app::App;
 use crate::error::{Problem, ProblemKind};
 use crate::guard::Peer;
+use crate::site::{Named, Site};
 
 /// Who makes this request. `user`, `role` and `method` are null if a login is required and missing.
 #[derive(Serialize, ToSchema)]
@@ -24,7 +26,7 @@ pub(super) struct Identity {
     method: Option<LoginMethod>,
     /// Whether this server accepts a user name and a password.
     password_login: bool,
-    /// The store's address, without secrets. Null without a user.
+    /// The store's address, without secrets. Null without a user or a store.
     store: Option<String>,
     /// The setting `ui.environment`. Null without a user.
     environment: Option<String>,
@@ -42,13 +44,14 @@ pub(super) struct Credentials {
 #[utoipa::path(get, path = "/session", operation_id = "getSession", tag = "Session",
     responses((status = 200, description = "The user, if any", body = Identity)))]
 pub(super) async fn show(
-    State(app): Shared,
+    State(site): State<Arc<Site>>,
+    name: Named,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
     session: Session,
 ) -> Reply<Identity> {
-    let user = access::identify(&app, peer, &headers, &session).await?;
-    Ok(identity(&app, user))
+    let user = access::identify(&site, peer, &headers, &session).await?;
+    Ok(identity(&site, name, user))
 }
 
 /// Log in with a password
@@ -56,18 +59,19 @@ pub(super) async fn show(
     request_body = Credentials,
     responses((status = 200, description = "The user, with a session cookie", body = Identity)))]
 pub(super) async fn log_in(
-    State(app): Shared,
+    State(site): State<Arc<Site>>,
+    name: Named,
     Extension(peer): Extension<Peer>,
     headers: HeaderMap,
     session: Session,
     Body(Credentials { user, password }): Body<Credentials>,
 ) -> Reply<Identity> {
-    if app.options.users_file.is_none() {
+    if site.options.users_file.is_none() {
         let text = "This server has no password login, because ui.users_file is not set.";
         return Err(ProblemKind::Conflict.because(text));
     }
-    let user = access::log_in(&app, (peer, &headers), &session, (user, password)).await?;
-    Ok(identity(&app, Some(user)))
+    let user = access::log_in(&site, (peer, &headers), &session, (user, password)).await?;
+    Ok(identity(&site, name, Some(user)))
 }
 
 /// Log out
@@ -79,13 +83,13 @@ pub(super) async fn log_out(session: Session) -> Result<StatusCode, Problem> {
     Ok(StatusCode::NO_CONTENT)
 }
 
-fn identity(app: &App, user: Option<User>) -> Json<Identity> {
+fn identity(site: &Site, name: Named, user: Option<User>) -> Json<Identity> {
     Json(Identity {
         role: user.as_ref().map(|user| user.role),
         method: user.as_ref().map(|user| user.method),
-        store: user.as_ref().map(|_| app.services.store_name()),
-        environment: user.as_ref().and(app.options.environment.clone()),
+        store: user.as_ref().and_then(|_| site.address(name)),
+        environment: user.as_ref().and(site.options.environment.clone()),
         user: user.map(|user| user.name),
-        password_login: app.options.users_file.is_some(),
+        password_login: site.options.users_file.is_some(),
     })
 }

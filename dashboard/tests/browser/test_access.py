@@ -58,7 +58,7 @@ def test_every_route_needs_a_login_and_every_change_an_operator(stand: Stand) ->
     viewer = Api(stand.url, authorization=f"Bearer {token}")
     for template, methods in OPENAPI["paths"].items():
         path = re.sub(r"\{\w+\}", "log", template[1:])
-        for method in methods if path != "session" else ():
+        for method in methods if path not in ("session", "stores") else ():
             anonymous.call(method.upper(), path, None, 401)
             if method == "post" and path != "reconciliations" and not path.endswith("cancel"):
                 viewer.post(path, {"action": "discard"}, 403)

@@ -61,6 +61,7 @@ def test_bad_input_and_outdated_plans_change_nothing(stand: Stand) -> None:
         ("letters/7-1", 404, "not the ID"),
         (f"jobs/{uuid.uuid4()}", 404, "does not exist"),
         ("nothing", 404, "openapi.json"),
+        ("stores", 404, "openapi.json"),
         ("repairs", 405, "method"),
     ]:
         assert text in api.get(path, status)["error"]

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod services;
+mod stores;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -18,6 +19,7 @@ use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::Output;
 use crate::redact::redact;
+use crate::stores::{Catalog, Listing};
 
 /// A relay with a longer `relay.poll_idle` is meant to let its database sleep.
 const POLL_IDLE_AWAKE: Duration = Duration::from_secs(1);
@@ -29,10 +31,20 @@ pub async fn run(args: &args::Ui, settings: &Settings, output: Output) -> Result
     }
     check(settings)?;
     let shutdown = crate::signals::shutdown(output)?;
-    let admin = super::admin(settings).await?;
-    // A missing schema or privilege ends the command, instead of showing on every page.
-    admin.destinations().await?;
-    let dashboard = bind(watch::channel(settings.clone()).1, admin).await?;
+    let current = watch::channel(settings.clone()).1;
+    let catalog;
+    let dashboard = if settings.has_many_stores() {
+        let Some(started) = shutdown.run_until_cancelled(Catalog::start(settings)).await else {
+            return Ok(Exit::Ok);
+        };
+        catalog = started;
+        bind_stores(current, catalog.watch()).await?
+    } else {
+        let admin = super::admin(settings).await?;
+        // A missing schema or privilege ends the command, instead of showing on every page.
+        admin.destinations().await?;
+        bind(current, admin).await?
+    };
     let url = dashboard.url();
     output.emit(&json!({ "url": url }), |_| {
         format!("serving the dashboard at {url}")
@@ -57,18 +69,35 @@ pub async fn bind(
     bound.map_err(problem)
 }
 
+/// Opens the port of a dashboard for all stores of `listing`.
+pub async fn bind_stores(
+    settings: watch::Receiver<Settings>,
+    listing: watch::Receiver<Arc<Listing>>,
+) -> Result<Dashboard, Problem> {
+    let options = settings.borrow().ui.options();
+    let stores = Arc::new(stores::Listed::new(settings, listing));
+    Dashboard::bind_stores(options, stores)
+        .await
+        .map_err(problem)
+}
+
+/// Serves a relay's dashboard, if it has one.
+pub async fn serve(dashboard: Option<Dashboard>) -> Infallible {
+    let Some(dashboard) = dashboard else {
+        return std::future::pending().await;
+    };
+    tracing::info!(url = dashboard.url(), "serving the dashboard");
+    dashboard.run().await
+}
+
 /// Runs beside a relay: its dashboard if it has one, or else only the dashboard's history.
 pub async fn beside_relay(
     dashboard: Option<Dashboard>,
     settings: &Settings,
     admin: &dyn Admin,
 ) -> Infallible {
-    if let Some(dashboard) = dashboard {
-        tracing::info!(url = dashboard.url(), "serving the dashboard");
-        return dashboard.run().await;
-    }
-    if !settings.ui.history || settings.relay.poll_idle.0 > POLL_IDLE_AWAKE {
-        return std::future::pending().await;
+    if dashboard.is_some() || !settings.ui.history || settings.relay.poll_idle.0 > POLL_IDLE_AWAKE {
+        return serve(dashboard).await;
     }
     // The relay reports an unavailable store itself.
     let failed = |error: outbox_operations::Error| {

@@ -8,16 +8,19 @@ use outbox_dashboard::{Schedule, Services};
 use outbox_operations::{BrokerError, Brokers, Error};
 use tokio::sync::{OnceCell, watch};
 
-use crate::commands::{configured, doctor};
-use crate::config::Settings;
+use crate::commands::{configured, doctor, hints, verdict};
+use crate::config::{Settings, StoreSettings};
 use crate::exit::Exit;
 use crate::redact::{redact, redact_url};
 use crate::store::InboxAddress;
 
 pub struct Configured {
     settings: watch::Receiver<Settings>,
+    /// The store, if `settings` has several.
+    chosen: Option<(String, StoreSettings)>,
     admin: Arc<dyn Admin>,
     inboxes: Vec<Inbox>,
+    checks_brokers: bool,
 }
 
 /// Opened on first use, so that one that is unavailable does not stop the dashboard.
@@ -28,14 +31,47 @@ struct Inbox {
 }
 
 impl Configured {
-    /// The inboxes are the store's own, those of `[[inbox]]`, and those of `[[reconcile]]`.
     pub fn new(settings: watch::Receiver<Settings>, admin: Arc<dyn Admin>) -> Self {
-        let current = settings.borrow().clone();
+        Self::of(settings, None, admin)
+    }
+
+    /// Returns the services of one store among many, whose own inbox is open already.
+    pub fn among_many(
+        settings: watch::Receiver<Settings>,
+        (name, store): (&str, StoreSettings),
+        admin: Arc<dyn Admin>,
+        inbox: Arc<dyn InboxAdmin>,
+    ) -> Self {
+        let mut services = Self::of(settings, Some((name.to_owned(), store)), admin);
+        services.inboxes[0].open = inbox.into();
+        services
+    }
+
+    /// Leaves out the brokers and the other inboxes, which are the same for every store.
+    pub fn without_shared(mut self) -> Self {
+        self.inboxes.truncate(1);
+        self.checks_brokers = false;
+        self
+    }
+
+    /// The inboxes are the store's own, those of `[[inbox]]`, and those of `[[reconcile]]`.
+    fn of(
+        settings: watch::Receiver<Settings>,
+        chosen: Option<(String, StoreSettings)>,
+        admin: Arc<dyn Admin>,
+    ) -> Self {
+        let mut services = Self {
+            settings,
+            chosen,
+            admin,
+            inboxes: Vec::new(),
+            checks_brokers: true,
+        };
+        let (current, inboxes) = (services.settings(), &mut services.inboxes);
         let watched = current.inboxes.iter().map(|of| (&of.url, &of.schema));
         let compared = (current.reconciling.iter())
             .flat_map(|of| of.inbox.iter().map(move |url| (url, &of.inbox_schema)));
         let own = std::iter::once((&current.store.url, &None));
-        let mut inboxes: Vec<Inbox> = Vec::new();
         for (url, schema) in own.chain(watched).chain(compared) {
             let schema = schema.as_ref().unwrap_or(&current.store.schema);
             if !inboxes.iter().any(|known| known.is(url.expose(), schema)) {
@@ -46,15 +82,15 @@ impl Configured {
                 });
             }
         }
-        Self {
-            settings,
-            admin,
-            inboxes,
-        }
+        services
     }
 
     fn settings(&self) -> Settings {
-        self.settings.borrow().clone()
+        let settings = self.settings.borrow();
+        match &self.chosen {
+            Some((name, store)) => settings.for_store(name, store.clone()),
+            None => settings.clone(),
+        }
     }
 }
 
@@ -64,10 +100,29 @@ impl Inbox {
     }
 }
 
-/// Turns a broker's name into a pattern, with a star for `{key}` and for what no topic contains.
+/// Returns a store's address for the page's header, without its login and options.
+pub fn address(url: &str, schema: &str) -> String {
+    let url = redact_url(url);
+    let place = url.split('?').next().unwrap_or_default();
+    let name = match (place.split_once("://"), place.rsplit_once('@')) {
+        (Some((scheme, _)), Some((_, host))) => format!("{scheme}://{host}"),
+        _ => place.to_owned(),
+    };
+    let has_schemas = !["sqlite:", "mysql:", "mariadb:"]
+        .iter()
+        .any(|s| url.starts_with(s));
+    match has_schemas {
+        true => format!("{name}, schema {schema}"),
+        false => name,
+    }
+}
+
+/// Turns a broker's name into a pattern, with a star for `{key}`, `{store}` and what no topic
+/// contains.
 fn as_pattern(name: &str) -> Option<TopicPattern> {
     let is_other = |c: char| !c.is_ascii_alphanumeric() && !"._-*".contains(c);
     name.replace("{key}", "*")
+        .replace("{store}", "*")
         .replace(is_other, "*")
         .parse()
         .ok()
@@ -104,24 +159,21 @@ impl Services for Configured {
     }
 
     async fn doctor(&self) -> Result<Vec<Finding>, Error> {
-        doctor::findings(&*self.admin, &self.settings()).await
+        let (admin, settings) = (&*self.admin, self.settings());
+        if self.checks_brokers {
+            return doctor::findings(admin, &settings).await;
+        }
+        let mut findings = admin.doctor().await?;
+        findings.extend(verdict::size_limit(admin, &settings).await);
+        Ok(findings)
     }
 
     fn store_name(&self) -> String {
-        let own = &self.inboxes[0];
-        let url = redact_url(&own.url);
-        let place = url.split('?').next().unwrap_or_default();
-        let name = match (place.split_once("://"), place.rsplit_once('@')) {
-            (Some((scheme, _)), Some((_, host))) => format!("{scheme}://{host}"),
-            _ => place.to_owned(),
-        };
-        let has_schemas = !["sqlite:", "mysql:", "mariadb:"]
-            .iter()
-            .any(|s| url.starts_with(s));
-        match has_schemas {
-            true => format!("{name}, schema {}", own.schema),
-            false => name,
-        }
+        address(&self.inboxes[0].url, &self.inboxes[0].schema)
+    }
+
+    fn store_header(&self) -> Option<String> {
+        self.settings().store_name
     }
 
     fn broker_topics(&self, topics: &TopicPattern) -> Vec<TopicPattern> {
@@ -166,6 +218,11 @@ impl Services for Configured {
     }
 
     fn redact(&self, text: &str) -> String {
-        redact(text)
+        let settings = self.settings.borrow();
+        let chosen = self.chosen.as_ref().map(|(name, _)| name);
+        match chosen.or(settings.store_name.as_ref()) {
+            Some(name) => hints::with_store(&redact(text), name),
+            None => redact(text),
+        }
     }
 }
