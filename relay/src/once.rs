@@ -63,20 +63,28 @@ pub(crate) async fn stop_at<T>(
 /// Decides when the delivery of a store is over.
 #[derive(Debug, Default)]
 pub(crate) struct Finish {
-    /// Since when the destinations that are behind fail, and how much they had sent by then.
-    failing: Option<(Instant, u64)>,
+    /// When the destinations that are behind first failed after their last message.
+    failing_since: Option<Instant>,
+    /// What they have sent. It starts at 0 with each wake of a store.
+    sent: u64,
 }
 
 impl Finish {
     pub fn is_reached(&mut self, situation: &Situation) -> bool {
         let (phase, sent) = situation.behind;
-        if phase != Phase::Failing {
-            self.failing = None;
-            return phase == Phase::Idle;
+        if sent > std::mem::replace(&mut self.sent, sent) {
+            self.failing_since = None;
         }
-        let known = self.failing.filter(|(_, before)| *before == sent);
-        let (since, _) = self.failing.insert(known.unwrap_or((Instant::now(), sent)));
-        since.elapsed() >= OUTAGE_MAX
+        match phase {
+            Phase::Idle => true,
+            Phase::Failing => {
+                self.failing_since
+                    .get_or_insert_with(Instant::now)
+                    .elapsed()
+                    >= OUTAGE_MAX
+            }
+            Phase::Busy | Phase::Starting => false,
+        }
     }
 }
 

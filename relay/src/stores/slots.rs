@@ -21,6 +21,9 @@ pub(super) enum Offer {
 /// A busy store makes room only after stores have waited this long, because an idle one may.
 const BUSY_AFTER: Duration = Duration::from_millis(500);
 
+/// An offer that is not repeated for this long is from a store that is ending anyway.
+const OFFER_VALID: Duration = Duration::from_millis(200);
+
 /// Stores get a slot in the order in which they asked.
 #[derive(Debug)]
 pub(super) struct Slots {
@@ -33,7 +36,8 @@ struct State {
     next_id: u64,
     /// Since when each store has waited, in order.
     waiting: BTreeMap<u64, Instant>,
-    offers: BTreeMap<u64, Offer>,
+    /// With the time when each was made.
+    offers: BTreeMap<u64, (Offer, Instant)>,
     leaving: BTreeSet<u64>,
 }
 
@@ -90,10 +94,13 @@ impl Slot<'_> {
             Offer::Idle(_) => true,
             Offer::Busy(_) => since.elapsed() >= BUSY_AFTER,
         });
-        let is_taken = is_needed && state.offers.values().all(|other| offer <= *other);
-        match is_taken {
-            true => drop(state.leaving.insert(self.id)),
-            false => drop(state.offers.insert(self.id, offer)),
+        let is_before =
+            |(other, at): &(Offer, Instant)| *other < offer && at.elapsed() < OFFER_VALID;
+        let is_taken = is_needed && !state.offers.values().any(is_before);
+        if is_taken {
+            state.leaving.insert(self.id);
+        } else {
+            state.offers.insert(self.id, (offer, Instant::now()));
         }
         is_taken
     }
@@ -136,9 +143,11 @@ mod tests {
             slots.acquire().await,
         );
         assert!(!busy.must_yield(Some(Offer::Busy(at))));
-        assert!(!idle.must_yield(Some(Offer::Idle(at))));
         let mut waiting = pin!(slots.acquire());
         assert!(timeout(BUSY_AFTER, &mut waiting).await.is_err());
+        lock(&slots.state)
+            .offers
+            .insert(idle.id, (Offer::Idle(at), Instant::now()));
         assert!(!busy.must_yield(Some(Offer::Busy(at))));
         assert!(idle.must_yield(Some(Offer::Idle(at))));
         assert!(!other.must_yield(Some(Offer::Idle(at))));

@@ -245,7 +245,10 @@ impl<'a> Ending<'a> {
         let (many, now) = (&self.wake.shared.many, Instant::now());
         self.count(situation);
         self.wake.store.shown().is_stopped = !situation.stopped.is_empty();
-        if self.slice_until.is_none() && situation.phase != Phase::Starting {
+        let options = &self.wake.shared.options;
+        let has_started = situation.phase != Phase::Starting
+            || now - self.woke_at >= options.lease_ttl * 2 + options.stall_timeout();
+        if self.slice_until.is_none() && has_started {
             // Waiting for a dead relay's lease is not repeated, so it earns no longer slice.
             let opening = (now - self.woke_at).min(many.time_slice);
             self.slice_until = Some(now + many.time_slice.max(opening * SLICE_FACTOR));
