@@ -38,6 +38,7 @@ nav:
       - guides/comparison.md
       - guides/postgres.md
       - guides/mysql.md
+      - guides/many-databases.md
       - guides/states.md
       - guides/failures.md
       - guides/message-formats.md
@@ -101,6 +102,7 @@ nav:
       - internals/gaps.md
       - internals/mysql.md
       - internals/sharing.md
+      - internals/many-stores.md
       - internals/consumers.md
       - internals/decisions.md
       - internals/ledger.md

@@ -57,6 +57,7 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
                                          try to break every promise, from outside; --help says more
        cargo xtask chaos --store mysql|mariadb [--messages N --seconds S --direct-percent P]
                                          the random run on that server, with a failover
+       cargo xtask chaos --stores N      many databases, added, dropped and broken, on three relays
        cargo xtask simulate [--seeds N | --seconds S] [--seed X]
                                          seeded runs of the relay in virtual time, from seed X on;
                                          --seed alone replays one run and prints its trace
@@ -77,6 +78,8 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask bench mysql [ROW]...  on MySQL: drain, enqueue, snapshot, backlog
        cargo xtask bench destinations [ROW]...
                                          many destinations on one relay: idle, shared, thousand
+       cargo xtask bench stores [ROW]... [--stores N]
+                                         many databases on one relay
        cargo xtask bench clients [LANGUAGE]... [--runs N]
        cargo xtask bench chart           draw docs/benchmarks.svg from docs/benchmarks.md
        cargo xtask api                   check the docs, and compare the Rust API with every release
