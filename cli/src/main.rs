@@ -25,7 +25,8 @@ mod time;
 mod traces;
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::sync::LazyLock;
+use std::time::{Duration, Instant};
 
 use clap::Parser;
 
@@ -43,7 +44,11 @@ const RUNTIME_END_MAX: Duration = Duration::from_secs(10);
 /// sixty of other users are worked on.
 const BROKER_EVENT_INTERVAL: u32 = 7;
 
+/// When the process started.
+static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
+
 fn main() -> ExitCode {
+    LazyLock::force(&STARTED);
     let cli = match Cli::try_parse() {
         Ok(cli) => cli,
         Err(error) => return ExitCode::from(usage(&error).code()),

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use futures_util::{StreamExt, stream};
 use outbox_operations::difference::{self, Difference};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -13,11 +14,16 @@ use crate::args::ConfigCheck;
 use crate::brokers;
 use crate::config::value::Span;
 use crate::config::{
-    ClientSection, DestinationSettings, InboxSettings, ReconcileSettings, Settings,
+    ClientSection, DestinationSettings, DiscoverySettings, InboxSettings, ReconcileSettings,
+    Settings, StoreSettings,
 };
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, table};
-use crate::store::{IfMissing, backend, open};
+use crate::store::{IfMissing, backend, open_unshared};
+use crate::stores;
+
+/// `--connect` opens this many stores at a time.
+const STORES_AT_ONCE: usize = 4;
 
 #[derive(Debug, Serialize)]
 struct Checked {
@@ -25,6 +31,12 @@ struct Checked {
     file: Option<String>,
     /// Value and origin of each setting.
     settings: BTreeMap<String, InForce>,
+    /// With several stores: the listed ones, with what they inherit.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    stores: BTreeMap<String, StoreSettings>,
+    /// The queries that find more stores.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    discovery: Vec<DiscoverySettings>,
     /// Destinations as the store will know them.
     destinations: Vec<Value>,
     /// When ledgers are compared, and which.
@@ -49,7 +61,7 @@ struct Checked {
 
 #[derive(Debug, Serialize)]
 struct Connection {
-    /// `store`, or the destination's name.
+    /// `store`, `store NAME`, `discovery`, or the destination's name.
     to: String,
     /// Null when a relay could start with it.
     problem: Option<String>,
@@ -108,6 +120,8 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
         settings: settings
             .in_force()
             .into_iter()
+            // It is shown among the stores.
+            .filter(|(key, _)| key != "store.url" || !settings.has_many_stores())
             .map(|(key, value)| {
                 let origin = settings.origins.get(&key).cloned();
                 let origin = origin.unwrap_or_else(|| "default".to_owned());
@@ -122,6 +136,10 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
                 )
             })
             .collect(),
+        stores: (settings.listed_stores())
+            .map(|(name, store)| (name.clone(), store.clone()))
+            .collect(),
+        discovery: settings.discovery.clone(),
         destinations: settings
             .destinations
             .iter()
@@ -213,22 +231,35 @@ fn check_ports(settings: &Settings) -> Result<(), Problem> {
 /// Asks everything that a relay needs, and answers with the status of the first that is not well; and what is
 /// otherwise in the store, if that can be read.
 async fn connect(settings: &Settings) -> (Exit, Vec<Connection>, Option<Vec<Difference>>) {
-    let mut differences = None;
-    let store = match open(&settings.store, IfMissing::Fail).await {
-        Ok(store) => {
-            differences = difference::find(&*store.admin, &configuration(settings))
-                .await
-                .ok();
-            match store.store.check().await {
-                Ok(()) => default_destination::check(settings, &*store.admin).await,
-                Err(error) => Err(error.into()),
+    let (mut asked, mut differences) = (Vec::new(), None::<Vec<Difference>>);
+    if settings.has_many_stores() {
+        let listing = stores::list(settings).await;
+        for problem in listing.problems {
+            let exit = listing.exit.unwrap_or(Exit::Failed);
+            let problem = Problem::new(exit, format!("list the stores: {problem}"));
+            asked.push(("discovery".to_owned(), Err(problem)));
+        }
+        let check = async |(name, store): (String, StoreSettings)| {
+            let checked = connect_store(&settings.for_store(&name, store)).await;
+            (format!("store {name}"), checked)
+        };
+        let mut checks = stream::iter(listing.stores)
+            .map(check)
+            .buffered(STORES_AT_ONCE);
+        while let Some((to, (checked, found))) = checks.next().await {
+            asked.push((to, checked));
+            let all = differences.get_or_insert_default();
+            for new in found.unwrap_or_default() {
+                if !all.iter().any(|known| known.to_string() == new.to_string()) {
+                    all.push(new);
+                }
             }
         }
-        // A relay makes an embedded store that is not there yet.
-        Err(problem) if problem.exit == Exit::Schema && is_to_be_made(settings) => Ok(()),
-        Err(problem) => Err(problem),
-    };
-    let mut asked = vec![("store".to_owned(), store)];
+    } else {
+        let checked;
+        (checked, differences) = connect_store(settings).await;
+        asked.push(("store".to_owned(), checked));
+    }
     for destination in &settings.destinations {
         let name = destination.destination.name.clone();
         asked.push((name, brokers::check(destination).await));
@@ -242,8 +273,59 @@ async fn connect(settings: &Settings) -> (Exit, Vec<Connection>, Option<Vec<Diff
     (exit.unwrap_or(Exit::Ok), connections.collect(), differences)
 }
 
+async fn connect_store(settings: &Settings) -> (Result<(), Problem>, Option<Vec<Difference>>) {
+    let store = match open_unshared(&settings.store, IfMissing::Fail).await {
+        Ok(store) => store,
+        // A relay makes an embedded store that is not there yet.
+        Err(problem) if problem.exit == Exit::Schema && is_to_be_made(settings) => {
+            return (Ok(()), None);
+        }
+        Err(problem) => return (Err(problem), None),
+    };
+    let differences = difference::find(&*store.admin, &configuration(settings)).await;
+    let checked = match store.store.check().await {
+        Ok(()) => default_destination::check(settings, &*store.admin).await,
+        Err(error) => Err(error.into()),
+    };
+    store.store.close().await;
+    (checked, differences.ok())
+}
+
 fn is_to_be_made(settings: &Settings) -> bool {
-    backend(&settings.store).is_ok_and(|store| store.is_to_be_made())
+    let store = &settings.store;
+    !store.is_discovered && backend(store).is_ok_and(|store| store.is_to_be_made())
+}
+
+/// Lists the stores and discoveries, if there are several stores.
+fn stores_tables(checked: &Checked) -> String {
+    let default = serde_json::json!(StoreSettings::default());
+    let mut stores = table(["STORE", "URL", "OTHER"]);
+    for (name, store) in &checked.stores {
+        let all = serde_json::json!(store);
+        let set = all.as_object().into_iter().flatten();
+        let is_own = |key: &str| !["url", "name", "connections_max"].contains(&key);
+        let set = set.filter(|&(key, value)| is_own(key) && *value != default[key]);
+        let other: Vec<_> = set.map(|(key, v)| format!("{key}={}", plain(v))).collect();
+        stores.add_row([name.clone(), store.url.masked_url(), other.join(" ")]);
+    }
+    let mut text = match checked.stores.is_empty() {
+        true => String::new(),
+        false => format!("Stores:\n{stores}\n\n"),
+    };
+    for (discovery, number) in checked.discovery.iter().zip(1..) {
+        text.push_str(&format!(
+            "Discovery {number}, every {}:\n url        {}\n query      {}\n store_url  {}\n\n",
+            Span(discovery.interval.0),
+            discovery.url.masked_url(),
+            discovery
+                .query
+                .split_whitespace()
+                .collect::<Vec<_>>()
+                .join(" "),
+            discovery.store_url.masked_url(),
+        ));
+    }
+    text
 }
 
 fn settings_table(checked: &Checked, is_default: bool) -> Option<String> {
@@ -316,8 +398,10 @@ fn human(checked: &Checked) -> String {
         Some(table) => format!("Settings that differ from the defaults:\n{table}"),
         None => "No setting differs from its default.".to_owned(),
     };
-    let mut text =
-        format!("valid: {file}\n\n{changed}\n\nDestinations:\n{destinations}\n{overridden}");
+    let stores = stores_tables(checked);
+    let mut text = format!(
+        "valid: {file}\n\n{changed}\n\n{stores}Destinations:\n{destinations}\n{overridden}"
+    );
     for (what, said) in [
         ("user", &checked.users),
         ("rule", &checked.rules),

@@ -20,7 +20,11 @@ fn is_default(destination: &Destination) -> bool {
 }
 
 fn is_server(settings: &Settings) -> bool {
-    backend(&settings.store).is_ok_and(|store| store.is_server())
+    let is_server = |store| backend(store).is_ok_and(|store| store.is_server());
+    let mut listed = settings.listed_stores();
+    is_server(&settings.store)
+        || listed.any(|(_, store)| is_server(store))
+        || !settings.discovery.is_empty()
 }
 
 fn why_default(settings: &Settings) -> String {

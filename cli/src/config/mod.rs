@@ -177,6 +177,12 @@ impl Settings {
         (self.unread.as_ref()).is_some_and(|(sections, _)| sections.contains(&section))
     }
 
+    /// Replaces the destinations with those of `other`.
+    pub fn take_destinations(&mut self, other: &Self) {
+        self.destinations.clone_from(&other.destinations);
+        self.has_default_destination = other.has_default_destination;
+    }
+
     /// Logs the variables and settings that have no effect.
     pub fn log_warnings(&self) {
         for warning in &self.warnings {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use outbox_core::PageLimit;
-use outbox_relay::{RelayOptions, Schedule};
+use outbox_relay::{MultiStoreOptions, RelayOptions, Schedule};
 use serde::de::{Deserializer, Error as _};
 use serde::{Deserialize, Serialize};
 
@@ -101,7 +101,7 @@ impl Default for RelaySettings {
             allow_remote: false,
             lease_ttl: SpanWithin(options.lease_ttl),
             poll_idle: SpanWithin(POLL_DORMANT),
-            visit_interval: SpanWithin(Duration::from_secs(25)),
+            visit_interval: SpanWithin(MultiStoreOptions::default().visit_interval),
             page_rows: Within(page.rows),
             page_bytes: Size(page.bytes),
         }

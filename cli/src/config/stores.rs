@@ -57,7 +57,7 @@ struct Own {
     schema: Option<String>,
     pooled: Option<bool>,
     direct: Option<bool>,
-    connections_max: Option<Within<u32, 4, 1_000>>,
+    connections_max: Option<u32>,
     wait_for_standbys: Option<Text<outbox_postgres::Standbys>>,
     allow_non_durable: Option<bool>,
 }
@@ -102,6 +102,11 @@ impl Entry {
     /// Lays its own settings over those that it inherits. Its URL must have been fetched.
     fn over(self, defaults: &StoreSettings) -> Result<StoreSettings, String> {
         let (own, mut store) = (self.own, defaults.inherited_by(self.url)?);
+        if own.connections_max.is_some() {
+            let text = "connections_max has no effect: the stores of a server share one limit. \
+                        Hint: set it in [store]";
+            return Err(text.to_owned());
+        }
         // These two exclude each other, so either one replaces both.
         if own.password_command.is_some() || own.rds_iam.is_some() {
             store.password_command = own.password_command;
@@ -112,7 +117,6 @@ impl Entry {
         store.schema = own.schema.unwrap_or(store.schema);
         store.pooled = own.pooled.unwrap_or(store.pooled);
         store.direct = own.direct.unwrap_or(store.direct);
-        store.connections_max = own.connections_max.unwrap_or(store.connections_max);
         store.wait_for_standbys = own.wait_for_standbys.or(store.wait_for_standbys);
         store.allow_non_durable = own.allow_non_durable.unwrap_or(store.allow_non_durable);
         effect::check_listed(&store)?;
@@ -176,11 +180,15 @@ impl Settings {
             selected: None,
             ..self.clone()
         };
+        if self.selected.is_some() {
+            (settings.origins).insert("store.url".to_owned(), "--store".to_owned());
+        }
         settings.set_store_name(Some(name));
         settings
     }
 
-    fn set_store_name(&mut self, name: Option<&str>) {
+    /// Sets the name that the messages of the only store carry.
+    pub fn set_store_name(&mut self, name: Option<&str>) {
         self.store_name = name.map(str::to_owned);
         for destination in &mut self.destinations {
             destination.store.clone_from(&self.store_name);

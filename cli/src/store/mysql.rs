@@ -124,7 +124,7 @@ impl Backend for MySql {
         // MySQL knows only the first variable, and MariaDB only the second.
         for limit in [
             format!("set max_execution_time = {}", query.timeout.as_millis()),
-            format!("set max_statement_time = {}", query.timeout.as_secs()),
+            format!("set max_statement_time = {}", query.timeout.as_secs_f64()),
         ] {
             db.execute(AssertSqlSafe(limit)).await.ok();
         }

@@ -3,17 +3,20 @@
 use std::sync::Arc;
 
 use futures_util::future::join_all;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::Listing;
 use super::discovery::Discovery;
 use crate::config::Settings;
 
+/// New settings, and a channel that closes when their listing is published.
+type Reload = (Settings, oneshot::Sender<()>);
+
 /// The current stores. Discovery ends when the last clone is dropped.
 #[derive(Clone)]
 pub struct Catalog {
-    settings: watch::Sender<Settings>,
+    reloads: mpsc::Sender<Reload>,
     listing: watch::Receiver<Arc<Listing>>,
 }
 
@@ -25,9 +28,9 @@ impl Catalog {
         let first = Listing::of(settings, &discoveries);
         log_problems(&Listing::default(), &first);
         let (published, listing) = watch::channel(Arc::new(first));
-        let (settings, reloaded) = watch::channel(settings.clone());
-        tokio::spawn(repeat(discoveries, reloaded, published));
-        Self { settings, listing }
+        let (reloads, requested) = mpsc::channel(1);
+        tokio::spawn(repeat(settings.clone(), discoveries, requested, published));
+        Self { reloads, listing }
     }
 
     /// Returns the current listing, and reports each change.
@@ -35,18 +38,20 @@ impl Catalog {
         self.listing.clone()
     }
 
-    /// Switches to the stores and discoveries of `settings`, and runs those at once.
-    pub fn reload(&self, settings: &Settings) {
-        self.settings.send_replace(settings.clone());
+    /// Switches to the stores and discoveries of `settings`. Returns when those have run.
+    pub async fn reload(&self, settings: &Settings) {
+        let (done, is_done) = oneshot::channel();
+        self.reloads.send((settings.clone(), done)).await.ok();
+        is_done.await.ok();
     }
 }
 
 async fn repeat(
+    mut settings: Settings,
     mut discoveries: Vec<Discovery>,
-    mut settings: watch::Receiver<Settings>,
+    mut reloads: mpsc::Receiver<Reload>,
     published: watch::Sender<Arc<Listing>>,
 ) {
-    let mut current = settings.borrow().clone();
     loop {
         let round = async {
             match discoveries.iter().map(|discovery| discovery.due).min() {
@@ -55,22 +60,21 @@ async fn repeat(
             }
             run_due(&mut discoveries).await;
         };
-        tokio::select! {
-            () = round => {}
-            changed = settings.changed() => {
-                if changed.is_err() {
-                    return;
-                }
-                current = settings.borrow_and_update().clone();
-                let previous = std::mem::replace(&mut discoveries, Discovery::all(&current));
+        let _done = tokio::select! {
+            () = round => None,
+            reload = reloads.recv() => {
+                let Some((new, done)) = reload else { return };
+                settings = new;
+                let previous = std::mem::replace(&mut discoveries, Discovery::all(&settings));
                 discoveries.iter_mut().for_each(|new| new.continue_from(&previous));
                 // Otherwise a store that moves from `[stores]` to discovery would briefly be gone.
                 run_due(&mut discoveries).await;
+                Some(done)
             }
-        }
+        };
         let (old, new) = (
             published.borrow().clone(),
-            Listing::of(&current, &discoveries),
+            Listing::of(&settings, &discoveries),
         );
         if *old != new {
             log_problems(&old, &new);

@@ -12,7 +12,6 @@ use crate::exit::{Exit, Problem};
 use crate::redact::redact;
 use crate::store::{Location, NameQuery, backend};
 
-/// Covers connecting and the query.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// More rows than this mean a wrong query.
@@ -32,6 +31,8 @@ pub(super) struct Discovery {
     pub invalid: Vec<String>,
     /// Why the last query changed nothing.
     pub failure: Option<Problem>,
+    /// Covers connecting and the query.
+    pub timeout: Duration,
     /// When the next query is due.
     pub due: Instant,
 }
@@ -53,6 +54,7 @@ impl Discovery {
             stores: BTreeMap::new(),
             invalid: Vec::new(),
             failure: None,
+            timeout: TIMEOUT,
             due: Instant::now(),
         };
         settings.discovery.iter().zip(1..).map(new).collect()
@@ -88,14 +90,17 @@ impl Discovery {
         let query = NameQuery {
             sql: &self.settings.query,
             rows_max: ROWS_MAX + 1,
-            timeout: TIMEOUT,
+            timeout: self.timeout,
         };
-        let rows = timeout(TIMEOUT, backend.names(query)).await.map_err(|_| {
-            let text = format!(
-                "run the query: no result within {TIMEOUT:?}. Hint: check the server and the query"
-            );
-            Problem::new(Exit::Unreachable, text)
-        })??;
+        let rows = timeout(query.timeout, backend.names(query))
+            .await
+            .map_err(|_| {
+                let text = format!(
+                    "run the query: no result within {:.1?}. Hint: check the server and the query",
+                    query.timeout
+                );
+                Problem::new(Exit::Unreachable, text)
+            })??;
         if rows.len() > ROWS_MAX {
             let text = format!(
                 "run the query: it returns more than {ROWS_MAX} rows. Hint: return each store once"

@@ -4,6 +4,7 @@ mod catalog;
 mod discovery;
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 
@@ -87,7 +88,15 @@ fn first_few(items: &[String]) -> String {
 
 /// Returns the stores, after one round of discovery.
 pub async fn list(settings: &Settings) -> Listing {
+    list_within(settings, None).await
+}
+
+/// Like [`list`]. A query that takes longer than `limit` fails.
+pub async fn list_within(settings: &Settings, limit: Option<Duration>) -> Listing {
     let mut discoveries = Discovery::all(settings);
+    for discovery in &mut discoveries {
+        discovery.timeout = discovery.timeout.min(limit.unwrap_or(Duration::MAX));
+    }
     join_all(discoveries.iter_mut().map(Discovery::run)).await;
     Listing::of(settings, &discoveries)
 }

@@ -2,18 +2,17 @@
 //!
 //! Everything that can fail comes before the brokers and secrets are replaced.
 
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use outbox_broker_adapters::log::folder;
-use outbox_core::{Admin, Alert, AlertSink};
-use outbox_relay::{BrokerSet, WebhookSink};
+use outbox_core::{Alert, AlertSink};
+use outbox_relay::WebhookSink;
 use serde_json::json;
-use tokio::signal::unix::Signal;
 use tokio::sync::watch;
 
-use crate::brokers;
 use crate::config::{DestinationSettings, Secret, Settings};
 use crate::exit::{Exit, Problem};
 
@@ -53,35 +52,49 @@ impl AlertSink for Webhook {
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn Error + Send + Sync>> {
         self.current().send(alert).await
     }
+
+    async fn send_for_store(
+        &self,
+        store: &str,
+        alert: &Alert,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.current().send_for_store(store, alert).await
+    }
 }
 
 /// The parts of a running relay that a reload changes.
 pub struct Reloader {
     /// The settings from startup, with the current destinations.
     pub effective: watch::Sender<Settings>,
-    pub instance: String,
-    pub admin: Arc<dyn Admin>,
-    pub brokers: BrokerSet,
     pub webhooks: Vec<Arc<Webhook>>,
 }
 
 impl Reloader {
-    /// Reloads after each signal. Never returns.
-    pub async fn run(&self, mut hangup: Signal) -> std::convert::Infallible {
-        while hangup.recv().await.is_some() {
-            if let Err(problem) = self.reload().await {
-                tracing::error!(
-                    problem = format!("failed to {}", problem.text),
-                    "reload failed; the previous configuration stays in effect"
-                );
-            }
+    /// Reads the configuration again, and logs the result. `apply` gets the old and the new
+    /// settings, and replaces the destinations and stores. If it fails, it must change nothing.
+    pub async fn reload(
+        &self,
+        apply: impl AsyncFnOnce(&Settings, &Settings) -> Result<(), Problem>,
+    ) {
+        if let Err(problem) = self.try_reload(apply).await {
+            tracing::error!(
+                problem = format!("failed to {}", problem.text),
+                "reload failed; the previous configuration stays in effect"
+            );
         }
-        std::future::pending().await
     }
 
-    async fn reload(&self) -> Result<(), Problem> {
+    async fn try_reload(
+        &self,
+        apply: impl AsyncFnOnce(&Settings, &Settings) -> Result<(), Problem>,
+    ) -> Result<(), Problem> {
         let old = self.effective.borrow().clone();
-        let mut new = load().await?;
+        let mut new = crate::stores::select(&load().await?).await?;
+        if new.has_many_stores() != old.has_many_stores() {
+            let text = "reload: a running relay cannot change between one store and several. \
+                        Hint: restart it";
+            return Err(Problem::new(Exit::Config, text));
+        }
         if new.has_default_destination && !old.has_default_destination {
             let text = "reload: the configuration has no destination. Hint: to stop delivery, \
                         pause the destinations or stop the relay";
@@ -91,18 +104,9 @@ impl Reloader {
         let webhooks = super::webhooks(&new.alerts)?;
         let mut restart = restart_settings(&old, &new);
         restart.extend(keep_directories(&old, &mut new));
+        new.set_store_name(old.store_name.as_deref());
+        apply(&old, &new).await?;
 
-        let mut opened = self.brokers.current();
-        opened.retain(|name, _| {
-            let both = find(&old, name).zip(find(&new, name));
-            both.is_some_and(|(old, new)| old.has_same_broker(new))
-        });
-        let mut to_open = new.destinations.clone();
-        to_open.retain(|d| !opened.contains_key(&d.destination.name));
-        opened.extend(brokers::open(&to_open).await?);
-        super::declare(&new, &*self.admin, &self.instance).await?;
-
-        self.brokers.replace(opened);
         for webhook in &self.webhooks {
             if let Some(newer) = webhooks.iter().find(|newer| newer.key == webhook.key) {
                 webhook.follow(newer);
@@ -122,12 +126,24 @@ impl Reloader {
             );
         }
         log_changes(&old, &new);
-        self.effective.send_modify(|effective| {
-            effective.destinations = new.destinations;
-            effective.has_default_destination = new.has_default_destination;
-        });
+        (self.effective).send_modify(|effective| effective.take_destinations(&new));
         Ok(())
     }
+}
+
+/// Keeps the brokers in `opened` that serve `new` too. Returns the destinations that then lack one.
+pub fn reuse_brokers<B>(
+    opened: &mut BTreeMap<String, B>,
+    old: &Settings,
+    new: &Settings,
+) -> Vec<DestinationSettings> {
+    opened.retain(|name, _| {
+        let both = find(old, name).zip(find(new, name));
+        both.is_some_and(|(old, new)| old.has_same_broker(new))
+    });
+    let mut to_open = new.destinations.clone();
+    to_open.retain(|d| !opened.contains_key(&d.destination.name));
+    to_open
 }
 
 /// Reads the configuration on another thread, because a secret's file can block.
@@ -213,6 +229,9 @@ fn restart_settings(old: &Settings, new: &Settings) -> Vec<String> {
     if new.reconciling.iter().any(|of| of.destination.is_none()) {
         let added = new.destinations.iter().filter(|d| is_added(d));
         keys.extend(added.map(|d| format!("reconcile of {}", d.destination.name)));
+    }
+    if new.has_many_stores() {
+        keys.retain(|key| !key.starts_with("store.") || key == "store.connections_max");
     }
     keys
 }

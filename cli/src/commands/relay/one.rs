@@ -1,0 +1,112 @@
+//! The relay of a configuration with one store.
+
+use std::sync::Arc;
+
+use outbox_relay::{PreparedOptions, Relay, RelayOptions};
+use tokio::signal::unix::Signal;
+use tokio_util::sync::CancellationToken;
+
+use super::declare::{check_max_size, declare, log_destinations};
+use super::reload::{Reloader, reuse_brokers};
+use crate::brokers;
+use crate::commands::verdict::RelayChecks;
+use crate::commands::{default_destination, reconcile, ui, watching};
+use crate::config::Settings;
+use crate::exit::Problem;
+use crate::store::{IfMissing, OpenStore, backend, open};
+
+/// Opens the store, and checks that this relay may serve it.
+pub async fn connect(settings: &Settings) -> Result<OpenStore, Problem> {
+    let missing = match settings.store.is_discovered {
+        true => IfMissing::Fail,
+        false => IfMissing::Create,
+    };
+    let store = open(&settings.store, missing).await?;
+    // First of all, so that a login without any role hears of the one for relays.
+    store.store.check().await?;
+    tracing::info!(
+        store = crate::send::store_name(&settings.store),
+        "connected"
+    );
+    default_destination::check(settings, &*store.admin).await?;
+    check_max_size(settings, &*store.admin).await?;
+    default_destination::warn(settings);
+    default_destination::warn_of_default_store(settings);
+    Ok(store)
+}
+
+/// Opens the brokers, declares the destinations, and returns the relay.
+pub async fn relay(
+    settings: &Settings,
+    store: &OpenStore,
+    options: RelayOptions,
+) -> Result<Relay, Problem> {
+    let brokers = brokers::open(&settings.destinations).await?;
+    declare(settings, &*store.admin, &options.instance).await?;
+    log_destinations(settings);
+    let mut relay = Relay::new(store.store.clone(), brokers, options);
+    if let Some(size) = settings.maintenance.max_size {
+        relay = relay.with_max_size(size.0);
+    }
+    Ok(relay.with_dormant_poll(settings.relay.poll_idle.0))
+}
+
+/// Runs until `shutdown`.
+pub async fn run(
+    settings: &Settings,
+    mut options: RelayOptions,
+    (reloader, mut hangup): (&Reloader, Signal),
+    shutdown: CancellationToken,
+) -> Result<(), Problem> {
+    let store = connect(settings).await?;
+    let (current, admin) = (reloader.effective.subscribe(), &store.admin);
+    let dashboard = match settings.ui.listen {
+        Some(_) => Some(ui::bind(current.clone(), admin.clone()).await?),
+        None => None,
+    };
+    options.reconciling = reconcile::scheduled(&current, admin);
+    let inboxes = watching::inboxes(settings);
+    options.watching = watching::watching(&inboxes);
+    options.prepared = prepared_options(settings).await?;
+    let instance = options.instance.clone();
+    let inboxes = inboxes.into_iter().map(|(inbox, _)| inbox).collect();
+    let checks = Arc::new(RelayChecks::new(admin.clone(), current, inboxes));
+    let relay = relay(settings, &store, options).await?.with_checks(checks);
+    let set = relay.brokers();
+    let apply = async |old: &Settings, new: &Settings| {
+        let mut opened = set.current();
+        let to_open = reuse_brokers(&mut opened, old, new);
+        opened.extend(brokers::open(&to_open).await?);
+        declare(new, &**admin, &instance).await?;
+        log_destinations(new);
+        set.replace(opened);
+        Ok(())
+    };
+    let reloads = async {
+        while hangup.recv().await.is_some() {
+            reloader.reload(apply).await;
+        }
+        std::future::pending().await
+    };
+    // An unfinished reload is dropped at shutdown. The next start declares the destinations again.
+    tokio::select! {
+        ran = relay.run(shutdown) => ran.map_err(super::problem),
+        never = reloads => never,
+        never = ui::beside_relay(dashboard, settings, &**admin) => match never {},
+    }
+}
+
+/// `None` when nobody may prepare messages.
+async fn prepared_options(settings: &Settings) -> Result<Option<PreparedOptions>, Problem> {
+    let section = &settings.prepared;
+    let Some(http) = super::prepared_http(settings) else {
+        return Ok(None);
+    };
+    Ok(Some(PreparedOptions {
+        store: backend(&settings.store)?.prepared().await?,
+        http,
+        clients: section.clients.clone(),
+        undecided_max: section.undecided_max.0,
+        retry: section.retry(),
+    }))
+}

@@ -1,0 +1,194 @@
+//! One of several stores, as the relay visits and wakes it.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use outbox_core::{Admin, Destination, StoreError, Visit, Visitable};
+use outbox_relay::{OpenedStore, SharedBroker, StoreSource};
+use tokio::sync::{OnceCell, watch};
+
+use super::declare::{check_max_size, declare, destinations};
+use super::summary::Kept;
+use crate::brokers;
+use crate::commands::verdict::RelayChecks;
+use crate::commands::{default_destination, hints};
+use crate::config::value::Within;
+use crate::config::{Settings, StoreSettings};
+use crate::exit::{Exit, Problem};
+use crate::store::{self, IfMissing, Kind, UnsharedStore, open_unshared};
+
+/// The most connections of a store that is awake.
+pub const AWAKE_CONNECTIONS: u32 = 4;
+
+/// What all stores of a relay have in common.
+pub struct Common {
+    pub settings: Settings,
+    pub brokers: BTreeMap<String, SharedBroker>,
+    /// The relay's name.
+    pub instance: String,
+    destinations: Vec<Destination>,
+}
+
+impl Common {
+    pub fn new(
+        settings: &Settings,
+        brokers: BTreeMap<String, SharedBroker>,
+        instance: &str,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            destinations: destinations(settings),
+            settings: settings.clone(),
+            brokers,
+            instance: instance.to_owned(),
+        })
+    }
+}
+
+pub struct Source {
+    name: String,
+    store: StoreSettings,
+    server: String,
+    common: Arc<Common>,
+    visitor: OnceCell<Arc<dyn Visitable>>,
+    /// Set when the store has passed the checks that a relay makes at its start.
+    accepted: OnceCell<()>,
+    kept: Mutex<Kept>,
+}
+
+impl Source {
+    /// Opens nothing.
+    pub fn new(name: &str, store: &StoreSettings, common: &Arc<Common>) -> Self {
+        Self {
+            name: name.to_owned(),
+            store: limited(store),
+            server: store::server(store),
+            common: common.clone(),
+            visitor: OnceCell::new(),
+            accepted: OnceCell::new(),
+            kept: Mutex::default(),
+        }
+    }
+
+    /// Returns whether it was made from these.
+    pub fn is_of(&self, store: &StoreSettings, common: &Arc<Common>) -> bool {
+        Arc::ptr_eq(&self.common, common) && self.store == limited(store)
+    }
+
+    /// Returns what its last visit has found.
+    pub fn kept(&self) -> Kept {
+        let kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
+        kept.clone()
+    }
+
+    /// Creates or upgrades a listed SQLite file first. That happens once, so a file that
+    /// disappears later is reported.
+    async fn new_visitor(&self) -> Result<Arc<dyn Visitable>, Problem> {
+        if !self.store.is_discovered && Kind::of(self.store.url.expose()) == Ok(Kind::Sqlite) {
+            let created = open_unshared(&self.store, IfMissing::Create).await?;
+            created.store.close().await;
+        }
+        store::visitable(&self.store)
+    }
+
+    async fn wake(&self) -> Result<OpenedStore, Problem> {
+        let settings = (self.common.settings).for_store(&self.name, self.store.clone());
+        let open = open_unshared(&self.store, IfMissing::Fail).await?;
+        if let Err(problem) = self.prepare(&settings, &open).await {
+            open.store.close().await;
+            return Err(problem);
+        }
+        let shared = self.common.brokers.iter();
+        let brokers = shared.map(|(name, broker)| (name.clone(), broker.for_store(&self.name)));
+        let mut opened = OpenedStore::new(open.store, brokers.collect());
+        let inboxes = Vec::new();
+        let checks = RelayChecks::new(open.admin, watch::channel(settings).1, inboxes);
+        opened.checks = Some(Arc::new(checks));
+        Ok(opened)
+    }
+
+    async fn prepare(&self, settings: &Settings, open: &UnsharedStore) -> Result<(), Problem> {
+        let admin = &*open.admin;
+        open.store.check().await?;
+        let is_new = !self.accepted.initialized();
+        if is_new {
+            check_max_size(settings, admin).await?;
+        }
+        if self.differs(admin).await? {
+            default_destination::check(settings, admin).await?;
+            declare(settings, admin, &self.common.instance).await?;
+            tracing::info!("declared the destinations");
+        } else if is_new {
+            brokers::note_logs(&settings.destinations, admin).await?;
+        }
+        self.accepted.set(()).ok();
+        Ok(())
+    }
+
+    async fn differs(&self, admin: &dyn Admin) -> Result<bool, Problem> {
+        let stored = admin.declared().await?;
+        Ok(self.common.destinations.iter().any(|wanted| {
+            let stored = stored.iter().find(|stored| stored.name == wanted.name);
+            stored.is_none_or(|stored| !wanted.changes(stored).is_empty())
+        }))
+    }
+
+    /// A problem has no password in it. Its hint gets this store's name.
+    fn error(&self, problem: Problem) -> StoreError {
+        let (exit, text) = (problem.exit, hints::with_store(&problem.text, &self.name));
+        // The error's variant puts these back.
+        let prefixes = ["reach the store: ", "use the store: ", "use the schema: "];
+        let bare = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix));
+        let bare = bare.unwrap_or(&text);
+        let (problem, cure) = match bare.split_once(". Hint: ") {
+            Some((problem, cure)) => (problem.to_owned(), cure.to_owned()),
+            None => {
+                let cure = format!("run `outbox doctor --store {}`", self.name);
+                (bare.to_owned(), cure)
+            }
+        };
+        match exit {
+            Exit::Unreachable => StoreError::Outage(bare.into()),
+            Exit::Schema => StoreError::Schema { problem, cure },
+            Exit::Failed => StoreError::Other {
+                context: "use the store".to_owned(),
+                source: bare.into(),
+            },
+            _ => StoreError::Refused { problem, cure },
+        }
+    }
+}
+
+fn limited(store: &StoreSettings) -> StoreSettings {
+    StoreSettings {
+        connections_max: Within(AWAKE_CONNECTIONS),
+        ..store.clone()
+    }
+}
+
+#[async_trait]
+impl StoreSource for Source {
+    fn server(&self) -> &str {
+        &self.server
+    }
+
+    fn destinations(&self) -> &[Destination] {
+        &self.common.destinations
+    }
+
+    async fn visit(&self, instance: &str, valid_for: Duration) -> Result<Visit, StoreError> {
+        let visit = async {
+            let visitor = self.visitor.get_or_try_init(|| self.new_visitor()).await?;
+            Ok(visitor.visit(instance, valid_for).await?)
+        };
+        let visit = visit.await.map_err(|problem| self.error(problem))?;
+        let kept = Kept::visited(&visit, self.destinations());
+        *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = kept;
+        Ok(visit)
+    }
+
+    async fn open(&self) -> Result<OpenedStore, StoreError> {
+        self.wake().await.map_err(|problem| self.error(problem))
+    }
+}

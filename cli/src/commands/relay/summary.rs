@@ -1,0 +1,173 @@
+//! What `outbox relay --once` prints, and its exit code.
+
+use outbox_core::{Destination, Status, StoreError, Visit};
+use outbox_relay::Drained;
+use serde::Serialize;
+
+use crate::commands::hints;
+use crate::config::Settings;
+use crate::exit::{Exit, Problem};
+use crate::output::line;
+
+/// The text has a line for at most this many stores.
+const STORES_SHOWN: usize = 20;
+
+#[derive(Debug, Serialize)]
+pub struct Summary {
+    /// Summed over the stores and destinations.
+    sent: u64,
+    /// Any store has one.
+    backlog: bool,
+    stores: Vec<StoreSummary>,
+    /// The problems of discovery.
+    problems: Vec<String>,
+    #[serde(skip)]
+    discovery_exit: Option<Exit>,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub struct StoreSummary {
+    /// Null for a single store without a name.
+    name: Option<String>,
+    sent: u64,
+    /// Messages that were due are pending, retrying or parked.
+    pub backlog: bool,
+    #[serde(flatten)]
+    pub kept: Kept,
+    /// Completes "failed to".
+    problem: Option<String>,
+    #[serde(skip)]
+    exit: Option<Exit>,
+}
+
+/// Messages that stay in a store, but are no backlog.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Kept {
+    has_scheduled: bool,
+    dead: u64,
+    /// The names of the paused destinations.
+    paused: Vec<String>,
+}
+
+impl Kept {
+    /// Returns what `visit` has found at `destinations`.
+    pub fn visited(visit: &Visit, destinations: &[Destination]) -> Self {
+        let mut kept = Self::default();
+        for found in &visit.destinations {
+            let name = &found.destination.name;
+            if destinations.iter().any(|ours| ours.name == *name) {
+                // A retry is due at some time too.
+                let has_scheduled = found.due_in.is_some() && !found.has_waiting;
+                kept.add(name, found.paused, has_scheduled, found.dead);
+            }
+        }
+        kept
+    }
+
+    fn add(&mut self, destination: &str, is_paused: bool, has_scheduled: bool, dead: u64) {
+        self.has_scheduled |= has_scheduled;
+        self.dead += dead;
+        self.paused
+            .extend(is_paused.then(|| destination.to_owned()));
+    }
+}
+
+impl StoreSummary {
+    pub fn new(name: Option<String>, result: Result<Drained, StoreError>) -> Self {
+        let mut summary = Self {
+            name,
+            ..Self::default()
+        };
+        match result {
+            Ok(drained) => {
+                (summary.sent, summary.backlog) = (drained.sent, drained.has_backlog);
+                if let Some(text) = drained.stopped {
+                    summary.fail(Problem::new(Exit::Refused, text));
+                }
+            }
+            Err(error) => summary.fail(error.into()),
+        }
+        summary
+    }
+
+    /// Records the first problem.
+    pub fn fail(&mut self, problem: Problem) {
+        self.exit.get_or_insert(problem.exit);
+        self.problem.get_or_insert(match &self.name {
+            Some(name) => hints::with_store(&problem.text, name),
+            None => problem.text,
+        });
+    }
+
+    /// Adds the delivery records of the configured destinations.
+    pub fn add_status(&mut self, status: &Status, settings: &Settings) {
+        for found in &status.destinations {
+            if (settings.destinations.iter()).any(|ours| ours.destination.name == found.name) {
+                self.backlog |= !found.paused && found.retrying + found.parked > 0;
+                (self.kept).add(&found.name, found.paused, found.scheduled > 0, found.dead);
+            }
+        }
+    }
+
+    /// Returns `None` if there is nothing to report.
+    fn human(&self) -> Option<String> {
+        let kept = &self.kept;
+        let mut notes = Vec::new();
+        notes.extend((self.backlog && self.name.is_some()).then(|| "backlog".to_owned()));
+        notes.extend(kept.has_scheduled.then(|| "scheduled messages".to_owned()));
+        notes.extend((kept.dead > 0).then(|| format!("{} dead", kept.dead)));
+        notes.extend(kept.paused.iter().map(|name| format!("{name} is paused")));
+        notes.extend(
+            self.problem
+                .iter()
+                .map(|p| format!("FAILED to {}", line(p))),
+        );
+        let name = self.name.as_deref().unwrap_or("store");
+        (!notes.is_empty()).then(|| format!("{name}: {}", notes.join("; ")))
+    }
+}
+
+impl Summary {
+    pub fn new(
+        stores: Vec<StoreSummary>,
+        problems: Vec<String>,
+        discovery_exit: Option<Exit>,
+    ) -> Self {
+        Self {
+            sent: stores.iter().map(|store| store.sent).sum(),
+            backlog: stores.iter().any(|store| store.backlog),
+            stores,
+            problems,
+            discovery_exit,
+        }
+    }
+
+    /// A failure comes before a backlog.
+    pub fn exit(&self) -> Exit {
+        let failed = self.stores.iter().find_map(|store| store.exit);
+        let backlog = self.backlog.then_some(Exit::Backlog);
+        (failed.or(self.discovery_exit).or(backlog)).unwrap_or(Exit::Ok)
+    }
+
+    pub fn human(&self) -> String {
+        let plural = if self.sent == 1 { "" } else { "s" };
+        let mut first = format!("sent {} message{plural}", self.sent);
+        if self.stores.len() != 1 {
+            first += &format!(" from {} stores", self.stores.len());
+        }
+        first += match self.exit() {
+            Exit::Ok => "; no backlog",
+            Exit::Backlog => "; a backlog remains",
+            _ => "; not everything was delivered",
+        };
+        let mut worst_first: Vec<_> = self.stores.iter().collect();
+        worst_first.sort_by_key(|store| (store.exit.is_none(), !store.backlog));
+        let mut notes = worst_first.into_iter().filter_map(StoreSummary::human);
+        let mut lines = vec![first];
+        lines.extend(self.problems.iter().cloned());
+        lines.extend(notes.by_ref().take(STORES_SHOWN));
+        let more = notes.count();
+        lines.extend((more > 0).then(|| format!("and {more} more stores; --json lists all")));
+        lines.join("\n")
+    }
+}
