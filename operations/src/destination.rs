@@ -117,6 +117,9 @@ impl RemovalPlan {
 /// messages that were sent but not settled would be sent again under the new name.
 ///
 /// Cancel through `stop`, which resumes the destination. Dropping the future can leave it paused.
+///
+/// # Errors
+/// [`Error::RenameVisited`] while a relay [visits](crate::visits) the store.
 pub async fn rename(
     admin: &dyn Admin,
     old: &str,
@@ -124,6 +127,15 @@ pub async fn rename(
     stop: &CancellationToken,
 ) -> Result<Changed, Error> {
     let before = find(old, admin).await?;
+    let visitors = admin.visitors().await?.into_iter();
+    let last = visitors.max_by_key(|v| v.valid_for.saturating_sub(v.age));
+    if let Some(visitor) = last.filter(|_| before.is_some()) {
+        return Err(Error::RenameVisited {
+            destination: old.to_owned(),
+            seconds: visitor.valid_for.saturating_sub(visitor.age).as_secs() + 1,
+            relay: visitor.instance,
+        });
+    }
     let still_paused = before.as_ref().is_some_and(|d| d.paused);
     let pauses = !still_paused && before.is_some_and(|d| d.led_by.is_some());
     let renamed = hand_over(old, new, pauses, admin, stop).await;

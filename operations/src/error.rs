@@ -164,6 +164,18 @@ pub enum Error {
         renaming: Option<Box<Error>>,
         source: StoreError,
     },
+    /// A relay that serves many stores would undo a rename.
+    #[error(
+        "rename destination {destination:?}: relay {relay} visits this store. It would declare the \
+         old name again, and resend every retained message. Hint: stop the relays, rename the \
+         destination in each store, and start them with the new name. A stopped relay's last visit \
+         expires within {seconds} s"
+    )]
+    RenameVisited {
+        destination: String,
+        relay: String,
+        seconds: u64,
+    },
     /// The caller cancelled the operation.
     #[error("finish: interrupted by a signal. Work that was already reported is complete")]
     Interrupted,
@@ -286,6 +298,7 @@ impl Error {
             Self::ResendsQueued { .. }
             | Self::Unredrivable { .. }
             | Self::NotInspectable
+            | Self::RenameVisited { .. }
             | Self::WrongState { .. }
             | Self::RedriveRejected { .. }
             | Self::RedriveStopped { .. }

@@ -7,6 +7,7 @@
 //!
 //! - [`verdict`]: whether the outbox works.
 //! - [`status`], [`doctor`], [`disk`], [`difference`], [`audit`]: inspect a store.
+//! - [`visits`]: the relay that serves an idle store among many.
 //! - [`search`], [`trace`], [`history`]: find messages, follow one, and keep rates and backlogs.
 //! - [`dead`]: messages that the relay could not deliver.
 //! - [`letters`]: records that a consumer could not apply.
@@ -56,6 +57,7 @@ pub mod text;
 pub mod trace;
 pub mod unrouted;
 pub mod verdict;
+pub mod visits;
 
 mod brokers;
 mod error;

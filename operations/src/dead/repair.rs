@@ -258,6 +258,7 @@ impl RepairPlan {
         stop: &CancellationToken,
         report: &(dyn Fn(u64) + Sync),
     ) -> Result<Repaired, Error> {
+        let timeout = options.timeout + crate::visits::delay(admin).await?;
         let (mut fewest, mut moved) = (u64::MAX, Instant::now());
         loop {
             let began = Instant::now();
@@ -277,7 +278,7 @@ impl RepairPlan {
             }
             if seen.queued < fewest {
                 (fewest, moved) = (seen.queued, Instant::now());
-            } else if moved.elapsed() > options.timeout {
+            } else if moved.elapsed() > timeout {
                 let (destination, left) = (self.destination.clone(), seen.queued);
                 return Err(Error::RelayIdle { destination, left });
             }

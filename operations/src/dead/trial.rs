@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::detail::Tally;
 use super::wanted::{Filter, each, picked};
-use crate::{Error, OnProgress, Stage};
+use crate::{Error, OnProgress, Stage, visits};
 
 /// How often the store is looked at.
 const LOOK: Duration = Duration::from_millis(500);
@@ -23,7 +23,8 @@ const LOOK: Duration = Duration::from_millis(500);
 pub struct TrialOptions {
     /// Messages per second after the first one. Default: 100.
     pub rate: u32,
-    /// The trial stops if no message is delivered for this long. Default: 5 minutes.
+    /// The trial stops if no message is delivered for this long, not counting the wait for a
+    /// [visit](visits::delay). Default: 5 minutes.
     pub timeout: Duration,
     /// An inbox and the name of a consumer that must apply the first message before the others
     /// are sent. Default: none, so delivery to the broker is enough.
@@ -132,6 +133,10 @@ impl TrialPlan {
     ) -> Result<Tried, Error> {
         let audited = self.tally.audited(admin, None);
         let admin = audited.as_deref().unwrap_or(admin);
+        let options = &TrialOptions {
+            timeout: options.timeout + visits::delay(admin).await?,
+            ..options.clone()
+        };
         let deadline = self.send_first(admin, options).await?;
         let others = self.send_rest(admin, options, deadline, progress).await?;
         Ok(Tried {

@@ -6,6 +6,7 @@
 
 mod observe;
 mod rules;
+mod visited;
 
 use outbox_core::{Finding, Severity};
 use serde::Serialize;
@@ -103,7 +104,13 @@ pub fn judge(observed: &Observed, examined: &[Finding]) -> Verdict {
     let slow = examined
         .iter()
         .filter(|f| !LIVE_CHECKS.contains(&&*f.check));
-    let slow: Vec<Check> = slow.cloned().map(Check::from).collect();
+    let mut slow: Vec<Check> = slow.cloned().map(Check::from).collect();
+    if let (Ok(status), Some(served)) = (&observed.status, &observed.served) {
+        let made = |c: &&mut Check| c.finding.check == "destinations" && c.state != State::Unknown;
+        for check in slow.iter_mut().filter(made) {
+            *check = visited::destinations(served, status).into();
+        }
+    }
     let mut checks = rules::checks(observed);
     // A store that cannot be used at all, as without a schema, has one cause.
     if observed.status.is_err() && slow.iter().any(|check| check.state == State::Error) {

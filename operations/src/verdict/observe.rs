@@ -8,7 +8,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use outbox_core::{
     Admin, ConsumerFailures, ConsumerHealth, ConsumerStatus, DeliveryState, ExceptionFilter,
-    ExceptionRow, FiringAlert, InboxAdmin, Status, StoreError,
+    ExceptionRow, FiringAlert, InboxAdmin, Served, Status, StoreError, Visitor,
 };
 use serde::Serialize;
 
@@ -36,6 +36,10 @@ pub struct Observed {
     pub alerts: Result<Vec<FiringAlert>, String>,
     /// The consumers' inboxes.
     pub inboxes: Vec<ObservedInbox>,
+    /// The relays that [visit](crate::visits) the store.
+    pub visitors: Vec<Visitor>,
+    /// Who serves each destination. Read only for a store with visitors.
+    pub(super) served: Option<Vec<Served>>,
 }
 
 /// The oldest retrying messages of a destination.
@@ -101,6 +105,10 @@ pub async fn observe(
     let mut observed = Observed::new(status, inboxes);
     if observed.status.is_ok() {
         let read = async {
+            observed.visitors = admin.visitors().await?;
+            if !observed.visitors.is_empty() {
+                observed.served = Some(admin.destinations().await?);
+            }
             observed.read_waiting(admin).await?;
             admin.alerts().await
         };
@@ -131,7 +139,15 @@ impl Observed {
             retrying: BTreeMap::new(),
             alerts: Ok(Vec::new()),
             inboxes,
+            visitors: Vec::new(),
+            served: None,
         }
+    }
+
+    /// Returns the relay that visits the store most often. If there is one, a destination without
+    /// a leader is idle, not abandoned.
+    pub fn visitor(&self) -> Option<&Visitor> {
+        crate::visits::most_frequent(&self.visitors)
     }
 
     async fn read_waiting(&mut self, admin: &dyn Admin) -> Result<(), StoreError> {

@@ -4,10 +4,10 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use outbox_core::store_rules::{finding, unknown_finding, unrouted_finding};
 use outbox_core::{
     ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, Finding, FiringAlert,
-    Severity, Status, relays_finding, standstill_finding,
+    Severity, Status,
 };
 
-use super::{Check, Observed, ObservedInbox, Retrying, State};
+use super::{Check, Observed, ObservedInbox, Retrying, State, visited};
 use crate::text::{count, duration};
 
 /// A message that waits this long for a consumer is not simply on its way.
@@ -64,11 +64,12 @@ pub(super) fn checks(observed: &Observed) -> Vec<Check> {
 }
 
 fn delivery(status: &Status, observed: &Observed) -> Vec<Check> {
-    let mut checks = vec![relays_finding(status).into(), unrouted(status)];
+    let visitor = observed.visitor();
+    let mut checks = vec![visited::relays(status, visitor).into(), unrouted(status)];
     for d in &status.destinations {
         let retried = observed.retrying.get(&d.name);
         let found = [
-            standstill_finding(d, status).map(Check::from),
+            visited::standstill(d, status, visitor).map(Check::from),
             retrying(d, retried),
             dead(d),
             losses(d, observed.at),

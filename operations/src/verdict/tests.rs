@@ -1,8 +1,10 @@
+use std::time::Duration;
+
 use chrono::{TimeDelta, Utc};
 use outbox_core::store_rules::{finding, unknown_finding};
 use outbox_core::{
     AlertKind, ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, FiringAlert,
-    LeadReport, LeadState, Reconciled, RelayStatus, Status, UnroutedStatus,
+    LeadReport, LeadState, Reconciled, RelayStatus, Served, Status, UnroutedStatus, Visitor,
 };
 
 use super::*;
@@ -173,4 +175,70 @@ fn the_result_of_a_removed_schedule_expires() {
     let mut observed = healthy();
     missing(&mut observed, TimeDelta::days(36));
     assert_eq!(judge(&observed, &[]).state, State::Ok);
+}
+
+/// An idle store whose owner's visits are valid for 90 s.
+fn visited() -> Observed {
+    let mut observed = healthy();
+    status(&mut observed).relays.clear();
+    orders(&mut observed).lead = None;
+    observed.visitors = [("other", 900), ("owner", 90)]
+        .map(|(name, valid_for)| {
+            let seconds = Duration::from_secs;
+            Visitor::new(name.to_owned(), seconds(3), seconds(valid_for))
+        })
+        .into();
+    observed
+}
+
+#[test]
+fn a_message_in_a_visited_store_is_overdue_only_after_the_visits() {
+    let mut observed = visited();
+    assert_eq!(judge(&observed, &[]).state, State::Ok);
+    orders(&mut observed).pending = 1;
+    orders(&mut observed).oldest_pending_seconds = Some(89.0);
+    assert_eq!(judge(&observed, &[]).state, State::Ok);
+
+    orders(&mut observed).oldest_pending_seconds = Some(90.0);
+    let verdict = judge(&observed, &[]);
+    assert_eq!(verdict.state, State::Error);
+    assert!(
+        verdict.headline.contains("relay owner visits"),
+        "{verdict:#?}"
+    );
+
+    observed.visitors.clear();
+    orders(&mut observed).oldest_pending_seconds = Some(1.0);
+    let verdict = judge(&observed, &[]);
+    assert_eq!(verdict.state, State::Error);
+    assert!(
+        verdict.headline.contains("no relay is running"),
+        "{verdict:#?}"
+    );
+}
+
+#[test]
+fn a_visited_store_reports_only_a_destination_that_its_relay_leaves_out() {
+    let served = |name: &str, idle_seconds| Served {
+        name: name.to_owned(),
+        patterns: Vec::new(),
+        paused: false,
+        led_by: None,
+        idle_seconds: Some(idle_seconds),
+    };
+    let problem = Some((Severity::Warning, String::new()));
+    let examined = [finding("destinations", "no relay has served it", problem)];
+    let mut observed = visited();
+    status(&mut observed).last_seq = 5;
+    observed.served = Some(vec![served("audit", 3_600.0), served("orders", 3_601.0)]);
+    assert_eq!(judge(&observed, &examined).state, State::Ok);
+
+    observed.served = Some(vec![served("audit", 600.0), served("orders", 3_600.0)]);
+    let verdict = judge(&observed, &examined);
+    assert!(
+        verdict.headline.contains("\"orders\" for 50 min"),
+        "{verdict:#?}"
+    );
+    orders(&mut observed).cursor = 5;
+    assert_eq!(judge(&observed, &examined).state, State::Ok);
 }
