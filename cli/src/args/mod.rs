@@ -25,7 +25,7 @@ pub use dead::{
     LetterSelection, Letters, LettersList, Redrive,
 };
 pub use init::{Destinations, Init};
-pub use operate::{Audit, Consent, Destination, Reconcile, Resend, Unrouted};
+pub use operate::{AllStores, Audit, Consent, Destination, Reconcile, Resend, Unrouted};
 pub use remote::{
     Group, GroupCommand, GroupDrain, GroupReset, Publisher, PublisherCommand, Remote, Topic,
     TopicAlter, TopicCommand, TopicCreate,
@@ -93,7 +93,7 @@ pub enum Command {
     /// Enqueue messages from a JSON or CSV file; a repeated run resumes where it stopped
     Send(Send),
     /// Show the backlog, throughput and failures of each destination
-    Status,
+    Status(AllStores),
     /// Serve the dashboard and its HTTP API until SIGTERM or SIGINT, or manage its users
     Ui(Ui),
     /// Inspect, resend, edit or discard dead messages and consumers' dead letters
@@ -115,7 +115,7 @@ pub enum Command {
     /// Make this copied or promoted store the authoritative one
     Adopt(Consent),
     /// Check the store, relays and brokers for known problems
-    Doctor,
+    Doctor(AllStores),
     /// Check that the local relay or broker is alive, for container health checks
     Health(Health),
     /// Inspect, verify or repair the broker's data directory
@@ -182,14 +182,14 @@ pub struct Relay {
     #[arg(long)]
     pub once: bool,
     /// With --once: stop after this long, such as 50s [default: no limit]
-    #[arg(long, value_name = "DURATION", requires = "once", value_parser = deadline)]
+    #[arg(long, value_name = "DURATION", requires = "once", value_parser = time_limit)]
     pub deadline: Option<Duration>,
 }
 
-fn deadline(text: &str) -> Result<Duration, String> {
+fn time_limit(text: &str) -> Result<Duration, String> {
     match text.parse::<Span>()?.0 {
         Duration::ZERO => Err("expected a time above zero, such as 50s".to_owned()),
-        deadline => Ok(deadline),
+        limit => Ok(limit),
     }
 }
 
@@ -241,6 +241,16 @@ pub struct Migrate {
     /// privileges
     #[arg(long, value_name = "ROLE")]
     pub trust_owner: Option<String>,
+    /// With several stores: exit with status 0 if at most this many fail and another one succeeds
+    #[arg(
+        long,
+        value_name = "COUNT",
+        default_value_t = 0,
+        conflicts_with = "print"
+    )]
+    pub allow_failures: usize,
+    #[command(flatten)]
+    pub all_stores: AllStores,
 }
 
 /// `outbox send`
@@ -424,6 +434,11 @@ impl Command {
         }
     }
 
+    /// Whether it reads the store's settings: `migrate --print` does, to choose its dialect.
+    pub fn reads_store(&self) -> bool {
+        self.uses_store() || matches!(self, Self::Migrate(_))
+    }
+
     fn uses_store(&self) -> bool {
         match self {
             Self::Demo(_)
@@ -445,7 +460,7 @@ impl Command {
         match self {
             Self::Config(_) => &["store", "destination", "relay", "ui", "broker"],
             Self::Relay(_) => &["store", "destination", "relay"],
-            Self::Doctor | Self::Init(_) => &["store", "destination"],
+            Self::Doctor(_) | Self::Init(_) => &["store", "destination"],
             Self::Ui(ui) if ui.command.is_none() => &["ui"],
             Self::Broker(_) => &["broker"],
             _ => &[],
@@ -459,7 +474,7 @@ impl Command {
             Self::Relay(_) => &["broker"],
             Self::Ui(ui) if ui.command.is_none() => &["alerts", "broker", "prepared"],
             Self::Reconcile(asked) if asked.scheduled => &["alerts", "broker", "inbox", "prepared"],
-            Self::Doctor | Self::Init(_) | Self::Reconcile(_) => {
+            Self::Doctor(_) | Self::Init(_) | Self::Reconcile(_) => {
                 &["alerts", "broker", "inbox", "prepared", "reconcile"]
             }
             Self::Broker(_) => &["alerts", "destination", "inbox", "prepared", "reconcile"],
@@ -528,8 +543,8 @@ impl Cli {
             unused: self.command.unused(),
             runs: self.command.runs(),
             optional: match self.command {
-                Command::Status => &["destination", "inbox"],
-                Command::Doctor => &["inbox"],
+                Command::Status(_) => &["destination", "inbox"],
+                Command::Doctor(_) => &["inbox"],
                 _ => &[],
             },
         }

@@ -1,6 +1,7 @@
 //! The arguments of what an operator decides: destinations, unrouted messages, resends.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use outbox_core::TopicPattern;
@@ -70,6 +71,14 @@ pub struct Consent {
     /// Show what would be done and change nothing, even with --yes
     #[arg(long)]
     pub dry_run: bool,
+}
+
+/// Options of a command that works on all stores when none is selected.
+#[derive(Clone, Debug, Default, Args)]
+pub struct AllStores {
+    /// With several stores: the time limit for each [default: 1m; migrate: 10m; reconcile: 1h]
+    #[arg(long, value_name = "TIME", value_parser = super::time_limit)]
+    pub store_timeout: Option<Duration>,
 }
 
 /// `outbox resend`
@@ -185,6 +194,8 @@ pub struct Reconcile {
     /// How to go about it
     #[command(flatten)]
     pub consent: Consent,
+    #[command(flatten)]
+    pub all_stores: AllStores,
 }
 
 /// `outbox audit`

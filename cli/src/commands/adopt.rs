@@ -1,7 +1,7 @@
 //! `outbox adopt`: this store, a copy or one that was set back, is the one from now on.
 
 use outbox_core::{Admin, Adoption};
-use outbox_operations::adopt;
+use outbox_operations::{adopt, visits};
 
 use super::ask;
 use crate::args::Consent;
@@ -21,13 +21,14 @@ pub async fn run(args: &Consent, admin: &dyn Admin, output: Output) -> Result<Ex
     } else if !output.json {
         output.emit(before, describe)?;
     }
+    let resumption = match visits::visitor(admin).await {
+        Ok(Some(_)) => "Its relay resumes when it next tries this store",
+        _ => "Stopped relays resume within 15 s",
+    };
     let adopted = plan.execute(admin).await?;
     output.emit(&adopted, |a| match &a.adopted[..] {
         [] => "adopted: the store has no destinations yet".to_owned(),
-        names => format!(
-            "adopted: {}. Stopped relays resume within 15 s",
-            names.join(", ")
-        ),
+        names => format!("adopted: {}. {resumption}", names.join(", ")),
     })?;
     Ok(Exit::Ok)
 }

@@ -63,7 +63,9 @@ pub async fn run(args: &Capture, settings: &Settings, output: Output) -> Result<
     let Some(table) = &args.table else {
         let captures = call!(store, list)?;
         let all_work = captures.iter().all(|capture| capture.state.works());
-        output.emit(&Listing { captures }, listed)?;
+        output.emit(&Listing { captures }, |all| {
+            super::hints::usable(&listed(all), settings)
+        })?;
         return Ok(if all_work { Exit::Ok } else { Exit::Failed });
     };
     let options = &options(args);

@@ -8,7 +8,7 @@ use outbox_operations::dead::trial::{self, TrialOptions};
 use outbox_operations::dead::{self, Filter, Listed, Messages, Shown};
 
 use super::resend::tell;
-use super::{ask, groups};
+use super::{ask, groups, hints};
 use crate::args::{DeadFilter, DeadMessages, DeadResend, DeadSelection};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
@@ -35,7 +35,8 @@ pub async fn run(
             let listed = dead::list(admin, &filter).await?;
             output.emit(&listed, human_list)?;
             if listed.exceptions.is_empty() && !output.json {
-                eprintln!("Hint: `outbox dead letters` lists what consumers have dead-lettered");
+                let hint = "Hint: `outbox dead letters` lists what consumers have dead-lettered";
+                eprintln!("{}", hints::usable(hint, settings));
             }
         }
         DeadMessages::Show { id } => output.emit(&dead::show(admin, *id).await?, human_message)?,
@@ -44,6 +45,7 @@ pub async fn run(
             let grouped = dead::groups(admin, destination, &filter(&args.filter)).await?;
             let act =
                 "Hint: resend one group with `outbox dead resend -d DESTINATION --group GROUP`";
+            let act = &hints::usable(act, settings);
             output.emit(&grouped, |grouped| groups::human(grouped, act))?;
         }
         DeadMessages::Edit(args) => edit::run(args, admin, output).await?,
@@ -64,7 +66,7 @@ async fn request(
     let destination = &args.destination;
     let plan = dead::plan(admin, destination, action, &messages(args)).await?;
     if args.consent.dry_run {
-        return tell(&plan.preview(admin).await?, output);
+        return tell(&plan.preview(admin).await?, admin, output).await;
     }
     if args.ids.is_empty() && action == RequestAction::Discard && !args.consent.yes {
         let count = thousands(plan.preview(admin).await?.messages);
@@ -72,7 +74,7 @@ async fn request(
         let question = format!("Permanently discard {count} messages at {destination:?}?");
         ask::confirm(&doing, &question, output)?;
     }
-    tell(&plan.execute(admin).await?, output)
+    tell(&plan.execute(admin).await?, admin, output).await
 }
 
 async fn trial(

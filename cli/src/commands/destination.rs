@@ -1,19 +1,31 @@
 //! `outbox destination`: who serves the store's destinations, and decisions about them.
 
-use outbox_core::Admin;
+use outbox_core::{Admin, Visitor};
 use outbox_operations::destination::{self, Changed, Listed};
+use outbox_operations::visits;
 
-use super::ask;
+use super::configured::configuration;
+use super::{ask, hints};
 use crate::args::{Consent, Destination};
+use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, table, thousands};
 use crate::signals;
 use crate::time::short;
 
 /// Runs one of the sub-commands.
-pub async fn run(args: &Destination, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
+pub async fn run(
+    args: &Destination,
+    admin: &dyn Admin,
+    settings: &Settings,
+    output: Output,
+) -> Result<Exit, Problem> {
     match args {
-        Destination::List => output.emit(&destination::list(admin).await?, human_list)?,
+        Destination::List => {
+            let listed = destination::list(admin).await?;
+            let visitor = visits::visitor(admin).await?;
+            output.emit(&listed, |listed| human_list(listed, visitor.as_ref()))?;
+        }
         Destination::Pause { name } => {
             let text =
                 "paused. Its relay stops sending within a second, and its messages are retained";
@@ -23,8 +35,10 @@ pub async fn run(args: &Destination, admin: &dyn Admin, output: Output) -> Resul
             let resumed = destination::resume(admin, name).await?;
             tell(&resumed, "resumed", output)?;
         }
-        Destination::Remove { name, consent } => remove(name, consent, admin, output).await?,
-        Destination::Rename { old, new } => rename(old, new, admin, output).await?,
+        Destination::Remove { name, consent } => {
+            remove(name, consent, admin, settings, output).await?
+        }
+        Destination::Rename { old, new } => rename(old, new, admin, settings, output).await?,
     }
     Ok(Exit::Ok)
 }
@@ -37,6 +51,7 @@ async fn remove(
     name: &str,
     consent: &Consent,
     admin: &dyn Admin,
+    settings: &Settings,
     output: Output,
 ) -> Result<(), Problem> {
     let plan = destination::plan_removal(admin, name).await?;
@@ -52,6 +67,7 @@ async fn remove(
             format!("removing {name} would discard {lost}")
         });
     }
+    check_stays_removed(name, admin, settings).await?;
     if !consent.yes {
         let question = format!("Remove destination {name:?} and discard {lost}?");
         ask::confirm(&format!("remove destination {name:?}"), &question, output)?;
@@ -61,7 +77,40 @@ async fn remove(
     tell(&plan.execute(admin).await?, text, output)
 }
 
-async fn rename(old: &str, new: &str, admin: &dyn Admin, output: Output) -> Result<(), Problem> {
+/// A relay with several stores leads no destination of an idle one, so the store cannot reject the
+/// removal. That relay would declare the destination again at its next visit.
+async fn check_stays_removed(
+    name: &str,
+    admin: &dyn Admin,
+    settings: &Settings,
+) -> Result<(), Problem> {
+    let Some(Visitor { instance, .. }) = visits::visitor(admin).await? else {
+        return Ok(());
+    };
+    let configured = configuration(settings);
+    let mut names = configured.destinations.iter().map(|d| &d.destination.name);
+    let hint = if !configured.from_file {
+        "pass the relay's file with --config, to show that it no longer has the destination"
+    } else if names.any(|configured| configured == name) {
+        "remove it from the configuration, and restart the relays first. To stop it in this store \
+         only, use `outbox destination pause NAME`"
+    } else {
+        return Ok(());
+    };
+    let text = format!(
+        "remove destination {name:?}: relay {instance} visits this store. It declares each of its \
+         destinations again, and then resends every retained message. Hint: {hint}"
+    );
+    Err(Problem::new(Exit::Refused, text))
+}
+
+async fn rename(
+    old: &str,
+    new: &str,
+    admin: &dyn Admin,
+    settings: &Settings,
+    output: Output,
+) -> Result<(), Problem> {
     let renamed = destination::rename(admin, old, new, &signals::shutdown(output)?).await?;
     let paused = match renamed.still_paused {
         true => format!(". It is still paused: run `outbox destination resume {new}`"),
@@ -70,10 +119,10 @@ async fn rename(old: &str, new: &str, admin: &dyn Admin, output: Output) -> Resu
     let text = format!(
         "renamed to {new}. Use that name in the relay's configuration and restart the relay{paused}"
     );
-    tell(&renamed, &text, output)
+    tell(&renamed, &hints::usable(&text, settings), output)
 }
 
-fn human_list(listed: &Listed) -> String {
+fn human_list(listed: &Listed, visitor: Option<&Visitor>) -> String {
     if listed.destinations.is_empty() {
         return "none: `outbox relay` creates the configured destinations at startup".to_owned();
     }
@@ -84,7 +133,10 @@ fn human_list(listed: &Listed) -> String {
             (Some(relay), false) => relay.clone(),
             (Some(relay), true) => format!("{relay} (pausing)"),
             (None, true) => format!("(paused for {idle})"),
-            (None, false) => format!("(no relay for {idle})"),
+            (None, false) => match visitor {
+                Some(visitor) => format!("(idle for {idle}; {} visits)", visitor.instance),
+                None => format!("(no relay for {idle})"),
+            },
         };
         table.add_row([d.name.clone(), served, d.patterns.join(" ")]);
     }

@@ -8,7 +8,7 @@ use outbox_operations::letters::redrive::{self, Redriven};
 use outbox_operations::letters::{self, Filter, Letters, Listed, Planned, Shown};
 use serde_json::Value;
 
-use super::{ask, groups};
+use super::{ask, groups, hints};
 use crate::args::{self, LetterFilter, LetterSelection, LettersList};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
@@ -24,7 +24,7 @@ pub async fn run(
 ) -> Result<Exit, Problem> {
     let inbox = &*backend(&settings.store)?.inbox().await?;
     match command {
-        args::Letters::List(args) => list(args, inbox, output).await?,
+        args::Letters::List(args) => list(args, inbox, settings, output).await?,
         args::Letters::Show { id } => {
             output.emit(&letters::show(inbox, *id).await?, human_letter)?
         }
@@ -34,12 +34,18 @@ pub async fn run(
     Ok(Exit::Ok)
 }
 
-async fn list(args: &LettersList, inbox: &dyn InboxAdmin, output: Output) -> Result<(), Problem> {
+async fn list(
+    args: &LettersList,
+    inbox: &dyn InboxAdmin,
+    settings: &Settings,
+    output: Output,
+) -> Result<(), Problem> {
     let mut filter = filter(&args.filter);
     filter.applied_since = args.all;
     if args.groups {
         let grouped = letters::groups(inbox, &filter).await?;
         let act = "Hint: republish one group with `outbox dead redrive --group GROUP --broker URL`";
+        let act = &hints::usable(act, settings);
         return output.emit(&grouped, |grouped| groups::human(grouped, act));
     }
     let listed = letters::list(inbox, &filter, args.after, args.limit as usize).await?;

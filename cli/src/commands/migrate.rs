@@ -6,6 +6,7 @@ use outbox_migrations::{
 };
 use serde::Serialize;
 
+use super::hints;
 use crate::args::Migrate;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
@@ -13,13 +14,13 @@ use crate::output::Output;
 use crate::store::{backend, is_mysql, mysql_roles_script};
 
 #[derive(Debug, Serialize)]
-struct Migrated {
+pub(super) struct Migrated {
     /// The store, without its password.
     store: String,
     /// The version it has now.
-    schema_version: u32,
+    pub schema_version: u32,
     /// What this login could not do, and who can.
-    undone: Vec<Finding>,
+    pub undone: Vec<Finding>,
 }
 
 #[derive(Debug, Serialize)]
@@ -39,15 +40,25 @@ pub async fn run(args: &Migrate, settings: &Settings, output: Output) -> Result<
         output.emit(&script, |script| script.sql.clone())?;
         return Ok(Exit::Ok);
     }
-    let store = backend(&settings.store)?;
-    let migrated = store.migrate(args.trust_owner.as_deref()).await?;
-    let migrated = Migrated {
-        store: settings.store.url.masked_url(),
-        schema_version: migrated.0,
-        undone: migrated.1,
-    };
+    let migrated = migrate(args.trust_owner.as_deref(), settings).await?;
     output.emit(&migrated, human)?;
     Ok(Exit::Ok)
+}
+
+/// Migrates the one store of `settings`.
+pub(super) async fn migrate(
+    trust_owner: Option<&str>,
+    settings: &Settings,
+) -> Result<Migrated, Problem> {
+    let (schema_version, mut undone) = backend(&settings.store)?.migrate(trust_owner).await?;
+    for finding in &mut undone {
+        hints::in_finding(finding, settings);
+    }
+    Ok(Migrated {
+        store: settings.store.url.masked_url(),
+        schema_version,
+        undone,
+    })
 }
 
 fn human(migrated: &Migrated) -> String {

@@ -1,6 +1,7 @@
 //! The commands, one a file: each opens what it needs, does one thing, and prints it.
 
 mod adopt;
+mod all_stores;
 mod ask;
 mod audit;
 mod broker;
@@ -16,6 +17,7 @@ mod drain;
 mod group;
 mod groups;
 mod health;
+pub mod hints;
 mod init;
 mod letters;
 mod log;
@@ -47,12 +49,26 @@ pub async fn run(command: &Command, settings: &Settings, output: Output) -> Resu
     if !command.finishes() {
         signals::end_at_once(output)?;
     }
+    // A relay resolves `--store NAME` itself, within its deadline.
+    if !command.reads_store() || matches!(command, Command::Relay(_)) {
+        return dispatch(command, settings, output).await;
+    }
+    let settings = &crate::stores::select(settings).await?;
+    // These two work on all stores by themselves.
+    if settings.has_many_stores() && !matches!(command, Command::Config(_) | Command::Ui(_)) {
+        return all_stores::run(command, settings, output).await;
+    }
+    let ended = dispatch(command, settings, output).await;
+    ended.map_err(|problem| hints::in_problem(problem, settings))
+}
+
+async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Result<Exit, Problem> {
     match command {
         // Runs outside of this runtime, which is one that it must be able to kill.
         Command::Demo(demo) => crate::demo::run(demo, settings, output),
         Command::Config(Config::Check(args)) => config_check::run(args, settings, output).await,
         Command::Init(args) => init::run(args, output).await,
-        Command::Relay(_) => relay::run(settings, output).await,
+        Command::Relay(args) => relay::start(args, settings, output).await,
         Command::Broker(_) => broker::run(settings, output).await,
         Command::Topic(args) => topic::run(args, settings, output).await,
         Command::Group(args) => group::run(args, settings, output).await,
@@ -60,7 +76,7 @@ pub async fn run(command: &Command, settings: &Settings, output: Output) -> Resu
         Command::Migrate(args) => migrate::run(args, settings, output).await,
         Command::Capture(args) => capture::run(args, settings, output).await,
         Command::Send(args) => send::run(args, &settings.store, output).await,
-        Command::Status => status::run(&*admin(settings).await?, settings, output).await,
+        Command::Status(_) => status::run(&*admin(settings).await?, settings, output).await,
         Command::Ui(args) => ui::run(args, settings, output).await,
         Command::Dead(Dead::Messages(dead)) => {
             dead::run(dead, &*admin(settings).await?, settings, output).await
@@ -69,13 +85,13 @@ pub async fn run(command: &Command, settings: &Settings, output: Output) -> Resu
         Command::Resend(args) => resend::run(args, &*admin(settings).await?, output).await,
         Command::Reconcile(args) => reconcile::run(args, settings, output).await,
         Command::Destination(args) => {
-            destination::run(args, &*admin(settings).await?, output).await
+            destination::run(args, &*admin(settings).await?, settings, output).await
         }
         Command::Unrouted(args) => unrouted::run(args, &*admin(settings).await?, output).await,
         Command::Audit(args) => audit::run(args, &*admin(settings).await?, output).await,
         Command::Adopt(args) => adopt::run(args, &*admin(settings).await?, output).await,
         Command::Log(command) => log::run(command, settings, output),
-        Command::Doctor => doctor::run(&*admin(settings).await?, settings, output).await,
+        Command::Doctor(_) => doctor::run(&*admin(settings).await?, settings, output).await,
         Command::Health(args) => health::run(args, settings, output).await,
         Command::Completions(args) => completions::run(args, output),
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use chrono::Utc;
 use outbox_core::{Admin, Selection};
-use outbox_operations::{Requested, resend};
+use outbox_operations::{Requested, resend, visits};
 use uuid::Uuid;
 
 use super::ask;
@@ -34,7 +34,7 @@ pub async fn run(args: &args::Resend, admin: &dyn Admin, output: Output) -> Resu
     };
     let plan = resend::plan(admin, destination, selection).await?;
     if args.consent.dry_run {
-        return tell(plan.preview(), output);
+        return tell(plan.preview(), admin, output).await;
     }
     if args.since.is_some() && !args.consent.yes {
         confirm(plan.preview().messages, destination, output)?;
@@ -46,7 +46,7 @@ pub async fn run(args: &args::Resend, admin: &dyn Admin, output: Output) -> Resu
         }
         false => plan.execute(admin, args.rate).await?,
     };
-    tell(&requested, output)
+    tell(&requested, admin, output).await
 }
 
 /// Returns the IDs on the command line and in the file of `--ids`.
@@ -84,8 +84,22 @@ pub(super) fn confirm(count: u64, destination: &str, output: Output) -> Result<(
     ask::confirm(&doing, &question, output)
 }
 
+/// Returns when a relay takes up a request.
+pub(super) async fn when(admin: &dyn Admin) -> &'static str {
+    // The request is made, so an error here must not fail the command.
+    match visits::visitor(admin).await {
+        Ok(Some(_)) => "by its next visit to this store",
+        _ => "immediately",
+    }
+}
+
 /// Prints a request. Exits with [`Exit::NotFound`] if it named an unknown message.
-pub(super) fn tell(requested: &Requested, output: Output) -> Result<Exit, Problem> {
+pub(super) async fn tell(
+    requested: &Requested,
+    admin: &dyn Admin,
+    output: Output,
+) -> Result<Exit, Problem> {
+    let when = when(admin).await;
     output.emit(requested, |r| {
         let (action, messages) = (r.action.as_str(), thousands(r.messages));
         let said = match (r.dry_run, r.done) {
@@ -99,7 +113,7 @@ pub(super) fn tell(requested: &Requested, output: Output) -> Result<Exit, Proble
             ),
             _ => format!(
                 "{action} of {messages} messages at {} is requested; its relay applies it \
-                 immediately, unless the destination is paused",
+                 {when}, unless the destination is paused",
                 r.destination
             ),
         };

@@ -7,11 +7,15 @@ use outbox_core::{
     Admin, ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, LeadState,
     UnroutedStatus,
 };
+use outbox_operations::Brokers;
 use outbox_operations::status::{Overview, overview};
-use outbox_operations::verdict::{Check, Observed, Retrying, State, judge};
+use outbox_operations::verdict::{Check, Observed, ObservedInbox, Retrying, State, judge, observe};
 use serde::Serialize;
 
-use super::verdict::{examine, known_inboxes, lines, observed, or_unknown, size_limit, word};
+use super::hints;
+use super::verdict::{
+    examine, known_inboxes, lines, observe_inboxes, or_unknown, size_limit, word,
+};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::output::{Output, Table, line, table, thousands};
@@ -24,12 +28,12 @@ const UNROUTED_SHOWN: usize = 5;
 const PROBLEMS_SHOWN: usize = 10;
 
 #[derive(Serialize)]
-struct Report {
+pub(super) struct Report {
     state: State,
     headline: String,
-    problems: Vec<Check>,
+    pub problems: Vec<Check>,
     #[serde(flatten)]
-    overview: Overview,
+    pub overview: Overview,
     #[serde(flatten)]
     waiting: Waiting,
     /// Read from the inboxes, so it needs no relay.
@@ -38,31 +42,68 @@ struct Report {
     inbox_errors: Vec<String>,
 }
 
-/// Messages that were tried and still wait.
+impl Report {
+    /// Returns the age of the oldest message that waits for any destination.
+    pub fn oldest_seconds(&self) -> Option<f64> {
+        let ages = self.waiting.oldest_waiting_seconds.values();
+        ages.copied().reduce(f64::max)
+    }
+
+    /// Returns a relay that serves the store, for a table.
+    pub fn relay(&self) -> String {
+        let mut relays = self.overview.status.relays.iter();
+        match (relays.find(|relay| relay.alive), &self.waiting.visited_by) {
+            (Some(relay), _) => relay.instance.clone(),
+            (None, Some(visitor)) => format!("{visitor} (visits)"),
+            (None, None) => "-".to_owned(),
+        }
+    }
+}
+
+/// Messages that still wait, and for whom.
 #[derive(Default, Serialize)]
 struct Waiting {
     /// By destination, including retrying and parked messages.
     oldest_waiting_seconds: BTreeMap<String, f64>,
     retry_causes: BTreeMap<String, Retrying>,
     consumer_failures: Vec<ConsumerFailures>,
+    /// The relay that serves this store among many, and leads it only while it has work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    visited_by: Option<String>,
 }
 
 /// Runs the command. Its exit status does not depend on the verdict; that of `doctor` does.
 pub async fn run(admin: &dyn Admin, settings: &Settings, output: Output) -> Result<Exit, Problem> {
+    let inboxes = known_inboxes(settings);
+    let report = report(admin, settings, settings, observe_inboxes(&inboxes)).await?;
+    output.emit(&report, |report| {
+        let text = summary(report) + "\n" + &human(&report.overview, &report.waiting);
+        hints::usable(&text, settings)
+    })?;
+    Ok(Exit::Ok)
+}
+
+/// Reads one store.
+pub(super) async fn report(
+    admin: &dyn Admin,
+    settings: &Settings,
+    brokers: &dyn Brokers,
+    inboxes: impl Future<Output = Vec<ObservedInbox>>,
+) -> Result<Report, Problem> {
     let mut overview = overview(admin).await?;
-    let (inboxes, status) = (known_inboxes(settings), overview.status.clone());
-    let (examined, observed) = tokio::join!(
-        examine(admin, settings),
-        observed(admin, Ok(status), &inboxes)
-    );
+    let status = overview.status.clone();
+    let (examined, observed) = tokio::join!(examine(admin, settings, brokers), async {
+        observe(admin, Ok(status), inboxes.await).await
+    });
     let mut examined = or_unknown(examined);
     examined.extend(size_limit(admin, settings).await);
-    let verdict = judge(&observed, &examined);
+    let verdict = hints::in_verdict(judge(&observed, &examined), settings);
+    let visited_by = observed.visitor().map(|visitor| visitor.instance.clone());
     let Observed {
         status, inboxes, ..
     } = observed;
     overview.status = status.unwrap_or(overview.status);
-    let report = Report {
+    Ok(Report {
         state: verdict.state,
         problems: verdict.problems().cloned().collect(),
         headline: verdict.headline,
@@ -71,14 +112,11 @@ pub async fn run(admin: &dyn Admin, settings: &Settings, output: Output) -> Resu
             oldest_waiting_seconds: observed.oldest_seconds,
             retry_causes: observed.retrying,
             consumer_failures: inboxes.iter().flat_map(|i| i.failures.clone()).collect(),
+            visited_by,
         },
         consumer_health: inboxes.iter().flat_map(|i| i.health.clone()).collect(),
         inbox_errors: inboxes.into_iter().filter_map(|i| i.error).collect(),
-    };
-    output.emit(&report, |report| {
-        summary(report) + "\n" + &human(&report.overview, &report.waiting)
-    })?;
-    Ok(Exit::Ok)
+    })
 }
 
 fn summary(report: &Report) -> String {
@@ -122,10 +160,16 @@ fn human(told: &Overview, waiting: &Waiting) -> String {
         "LED BY",
         "BROKER",
     ]);
+    let visitor = waiting.visited_by.as_deref();
     for destination in &status.destinations {
         let empty_in = told.empty_in_seconds.get(&destination.name);
         let oldest = waiting.oldest_waiting_seconds.get(&destination.name);
-        table.add_row(row(destination, oldest.copied(), empty_in.copied()));
+        table.add_row(row(
+            destination,
+            visitor,
+            oldest.copied(),
+            empty_in.copied(),
+        ));
     }
     let mut text = format!("last seq: {last}\n\n{table}\n");
     text.extend(status.destinations.iter().filter_map(stalled));
@@ -212,12 +256,17 @@ fn unrouted(all: &[UnroutedStatus]) -> String {
     text
 }
 
-fn row(d: &DestinationStatus, oldest: Option<f64>, empty_in: Option<f64>) -> [String; 15] {
+fn row(
+    d: &DestinationStatus,
+    visitor: Option<&str>,
+    oldest: Option<f64>,
+    empty_in: Option<f64>,
+) -> [String; 15] {
     let about = if d.pending_exact { "" } else { "~" };
     let rate = d.lead.as_ref().map_or(0.0, |lead| lead.sent_per_second);
     [
         d.name.clone(),
-        state(d).to_owned(),
+        state(d, visitor.is_some()).to_owned(),
         format!("{about}{}", thousands(d.pending)),
         oldest.map_or_else(|| "-".to_owned(), short),
         format!("{rate:.0}"),
@@ -229,17 +278,18 @@ fn row(d: &DestinationStatus, oldest: Option<f64>, empty_in: Option<f64>) -> [St
         thousands(d.expired),
         thousands(d.blocked_keys),
         thousands(d.gaps),
-        match (&d.owner, &d.lead) {
-            (Some(owner), Some(_)) => owner.clone(),
-            (Some(owner), None) => format!("{owner} (gone)"),
-            (None, _) => "-".to_owned(),
+        match (&d.owner, &d.lead, visitor) {
+            (Some(owner), Some(_), _) => owner.clone(),
+            (_, _, Some(visitor)) => format!("{visitor} (visits)"),
+            (Some(owner), None, None) => format!("{owner} (gone)"),
+            (None, _, None) => "-".to_owned(),
         },
         d.broker.clone(),
     ]
 }
 
 /// One word for whether messages flow.
-fn state(d: &DestinationStatus) -> &'static str {
+fn state(d: &DestinationStatus, is_visited: bool) -> &'static str {
     match d.lead.as_ref().map(|lead| &lead.state) {
         _ if d.paused => "paused",
         Some(LeadState::Opening) => "opening",
@@ -247,6 +297,7 @@ fn state(d: &DestinationStatus) -> &'static str {
         Some(LeadState::Running) => "running",
         Some(LeadState::Outage { .. }) => "OUTAGE",
         Some(LeadState::Stopped { .. }) => "STOPPED",
+        None if is_visited => "idle",
         None => "NO RELAY",
     }
 }

@@ -7,21 +7,21 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures_util::future::join_all;
 use outbox_core::store_rules::finding;
-use outbox_core::{Admin, AlertKind, Finding, Severity, Status};
-use outbox_operations::verdict::{Check, Observed, State, Verdict, judge, observe, unread};
-use outbox_operations::{Error, disk, doctor};
+use outbox_core::{Admin, AlertKind, Finding, Severity};
+use outbox_operations::verdict::{Check, ObservedInbox, State, Verdict, judge, observe, unread};
+use outbox_operations::{Brokers, Error, disk, doctor};
 use outbox_relay::{CheckResult, Checks};
 use tokio::sync::watch;
 
 use super::configured::configuration;
-use super::default_destination;
 use super::watching::{Watched, inboxes};
+use super::{default_destination, hints};
 use crate::config::Settings;
 use crate::output::line;
 use crate::redact::redact;
 
 /// How long an inbox may take to respond.
-const INBOX_TIMEOUT: Duration = Duration::from_secs(10);
+pub const INBOX_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Checks whose problems have an alert of their own, which fires sooner.
 const ALERTED_ELSEWHERE: [&str; 7] = [
@@ -35,14 +35,16 @@ const ALERTED_ELSEWHERE: [&str; 7] = [
 ];
 
 /// Runs the slow checks of the store, the brokers and this configuration.
-pub async fn examine(admin: &dyn Admin, settings: &Settings) -> Result<Vec<Finding>, Error> {
+pub async fn examine(
+    admin: &dyn Admin,
+    settings: &Settings,
+    brokers: &dyn Brokers,
+) -> Result<Vec<Finding>, Error> {
     let mut configured = configuration(settings);
     if settings.lacks("destination") {
         (configured.destinations, configured.from_file) = (Vec::new(), false);
     }
-    let mut findings = doctor::examine(admin, &configured, settings)
-        .await?
-        .findings;
+    let mut findings = doctor::examine(admin, &configured, brokers).await?.findings;
     if let Some((_, error)) = &settings.unread {
         let text = format!("configured brokers or inboxes were not checked: {error}");
         let hint = "run this command with the relay's environment and secrets".to_owned();
@@ -73,20 +75,19 @@ pub fn or_unknown(examined: Result<Vec<Finding>, impl ToString>) -> Vec<Finding>
     examined.unwrap_or_else(|error| vec![unread("store", &error.to_string(), hint)])
 }
 
-/// Reads the state of delivery and of the consumers in `inboxes`.
-pub async fn observed(
-    admin: &dyn Admin,
-    status: Result<Status, String>,
-    inboxes: &[Arc<Watched>],
-) -> Observed {
-    let inboxes = join_all(inboxes.iter().map(|inbox| inbox.observe(INBOX_TIMEOUT)));
-    observe(admin, status, inboxes.await).await
+/// Reads the state of the consumers in `inboxes`.
+pub async fn observe_inboxes(inboxes: &[Arc<Watched>]) -> Vec<ObservedInbox> {
+    join_all(inboxes.iter().map(|inbox| inbox.observe(INBOX_TIMEOUT))).await
 }
 
 /// Returns the verdict, reading the store's status again.
-pub async fn verdict(admin: &dyn Admin, inboxes: &[Arc<Watched>], examined: &[Finding]) -> Verdict {
+pub async fn verdict(
+    admin: &dyn Admin,
+    inboxes: impl Future<Output = Vec<ObservedInbox>>,
+    examined: &[Finding],
+) -> Verdict {
     let status = admin.status().await.map_err(|error| error.to_string());
-    judge(&observed(admin, status, inboxes).await, examined)
+    judge(&observe(admin, status, inboxes.await).await, examined)
 }
 
 /// Returns a check as one line, and its hint as another.
@@ -144,7 +145,8 @@ impl Checks for RelayChecks {
         let (admin, settings) = (&*self.admin, self.settings.borrow().clone());
         let mut examined = or_unknown(admin.doctor().await);
         examined.extend(size_limit(admin, &settings).await);
-        let verdict = verdict(admin, &self.inboxes, &examined).await;
+        let verdict = verdict(admin, observe_inboxes(&self.inboxes), &examined).await;
+        let verdict = hints::in_verdict(verdict, &settings);
         // The store's outage has its own alert.
         let is_down = verdict.problems().any(|c| c.finding.check == "status");
         let worst_last = verdict.checks.iter().rev();

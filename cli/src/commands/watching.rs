@@ -32,25 +32,44 @@ pub fn watching(inboxes: &[(Arc<Watched>, Duration)]) -> Vec<Watching> {
 
 /// Returns the inboxes of these settings, each with the lag that raises an alert.
 pub fn inboxes(settings: &Settings) -> Vec<(Arc<Watched>, Duration)> {
+    let own = || watched(settings.store.url.expose(), None, settings);
+    let own = (!lists_own_inbox(settings)).then(|| (own(), unapplied_after().0));
+    own.into_iter().chain(listed_inboxes(settings)).collect()
+}
+
+/// Returns only those of `[[inbox]]`.
+pub fn listed_inboxes(settings: &Settings) -> Vec<(Arc<Watched>, Duration)> {
+    let inbox = |of: &InboxSettings| watched(of.url.expose(), of.schema.as_ref(), settings);
+    let inboxes = listed(settings).map(|of| (inbox(of), of.unapplied_after.0));
+    inboxes.collect()
+}
+
+/// Returns the inbox beside the store of `settings`, which is already open.
+pub fn opened(settings: &Settings, inbox: Arc<dyn InboxAdmin>) -> Arc<Watched> {
+    let watched = watched(settings.store.url.expose(), None, settings);
+    watched.inbox.set(inbox).ok();
+    watched
+}
+
+/// An `[[inbox]]` may name the store's own inbox, to give it another `unapplied_after`.
+pub fn lists_own_inbox(settings: &Settings) -> bool {
     let store = &settings.store;
-    // An `[[inbox]]` may name the store's own inbox, to give it another `unapplied_after`.
-    let is_beside = |of: &InboxSettings| {
+    listed(settings).any(|of| {
         let same_schema = of.schema.as_ref().is_none_or(|name| *name == store.schema);
         of.url.expose() == store.url.expose() && same_schema
-    };
-    let others = || settings.inboxes.iter().filter(|_| !settings.lacks("inbox"));
-    let beside = (!others().any(is_beside)).then(|| (&store.url, None, unapplied_after()));
-    let others = others().map(|of| (&of.url, of.schema.as_ref(), of.unapplied_after));
-    let all = beside.into_iter().chain(others);
-    all.map(|(url, schema, unapplied_after)| {
-        let inbox = Watched {
-            name: redact_url(url.expose()),
-            address: InboxAddress::new(url.expose(), schema, settings),
-            inbox: OnceCell::new(),
-        };
-        (Arc::new(inbox), unapplied_after.0)
     })
-    .collect()
+}
+
+fn listed(settings: &Settings) -> impl Iterator<Item = &InboxSettings> {
+    settings.inboxes.iter().filter(|_| !settings.lacks("inbox"))
+}
+
+fn watched(url: &str, schema: Option<&String>, settings: &Settings) -> Arc<Watched> {
+    Arc::new(Watched {
+        name: redact_url(url),
+        address: InboxAddress::new(url, schema, settings),
+        inbox: OnceCell::new(),
+    })
 }
 
 impl Watched {

@@ -43,7 +43,7 @@ pub struct Plan {
     pub settings: Settings,
     pub path: PathBuf,
     action: Action,
-    /// The variables without the flags: what a later `outbox relay` sees.
+    /// The variables, without flags other than `--store NAME`: what a later `outbox relay` sees.
     environment: Overrides,
 }
 
@@ -52,7 +52,7 @@ impl Plan {
     pub fn new(overrides: &Overrides, force: bool) -> Result<Self, Problem> {
         let path = overrides.path();
         let environment = Overrides {
-            flags: Vec::new(),
+            flags: overrides.flags.iter().filter(selects).cloned().collect(),
             destinations: DestinationFlags::default(),
             ..overrides.clone()
         };
@@ -124,9 +124,10 @@ impl Plan {
     pub fn overridden(&self) -> Option<String> {
         let (ours, relay) = (&self.settings, Settings::load(&self.environment).ok()?);
         let broker = |settings| default_destination(settings).map(|d| d.broker().expose());
-        let key = if relay.store.url.expose() != ours.store.url.expose() {
+        let is_own = !relay.has_many_stores();
+        let key = if is_own && relay.store.url.expose() != ours.store.url.expose() {
             "store.url".to_owned()
-        } else if relay.store.schema != ours.store.schema {
+        } else if is_own && relay.store.schema != ours.store.schema {
             "store.schema".to_owned()
         } else if broker(&relay) != broker(ours) {
             format!("destination.{DEFAULT_NAME}.broker")
@@ -215,7 +216,7 @@ fn difference(
     wanted: impl Fn() -> Result<Settings, Problem>,
 ) -> Result<Option<String>, Problem> {
     let differs = |flag: &str| Ok(Some(format!("{flag} differs from its setting")));
-    for (flag, key, text) in &overrides.flags {
+    for (flag, key, text) in overrides.flags.iter().filter(|flag| !selects(flag)) {
         let value = match *key {
             "store.url" => existing.store.url.expose(),
             _ => &existing.store.schema,
@@ -245,6 +246,11 @@ fn difference(
         }
     }
     Ok(None)
+}
+
+/// Returns whether a flag is `--store NAME`, which selects a store of the file and changes nothing.
+fn selects((_, key, text): &&(&'static str, &'static str, String)) -> bool {
+    *key == "store.url" && outbox_core::check_store_name(text).is_ok()
 }
 
 fn default_destination(settings: &Settings) -> Option<&DestinationSettings> {

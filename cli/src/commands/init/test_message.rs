@@ -93,7 +93,12 @@ pub async fn send(
             problem: None,
         });
     }
-    let relay = temporary_relay(&destinations, settings, store).await?;
+    // A relay that visits the store delivers the message, and is what the test is about.
+    let delay = outbox_operations::visits::delay(admin).await?;
+    let relay = match delay.is_zero() {
+        true => temporary_relay(&destinations, settings, store).await?,
+        false => None,
+    };
     let payload = r#"{"text":"Test message from outbox init"}"#;
     let message = Message::bytes(topic, payload).content_type("application/json");
     let position = admin.import_position(NAME).await?;
@@ -112,7 +117,8 @@ pub async fn send(
     let waiting = async {
         let _stop = stop.clone().drop_guard();
         for tested in &mut results {
-            tested.problem = wait_until_sent(admin, &tested.destination, id).await?;
+            tested.problem =
+                wait_until_sent(admin, &tested.destination, id, TIMEOUT + delay).await?;
             tested.confirmed = tested.problem.is_none();
             if !tested.confirmed {
                 discard(admin, &tested.destination, id).await?;
@@ -186,9 +192,10 @@ async fn wait_until_sent(
     admin: &dyn Admin,
     destination: &str,
     id: Uuid,
+    limit: Duration,
 ) -> Result<Option<String>, Problem> {
     let (began, mut rejected_at) = (Instant::now(), None);
-    while began.elapsed() < TIMEOUT {
+    while began.elapsed() < limit {
         match state(admin, destination, id).await?.as_str() {
             "sent" => return Ok(None),
             "pending" => {}
@@ -205,7 +212,7 @@ async fn wait_until_sent(
     let lead = stored.find(|d| d.name == destination).and_then(|d| d.lead);
     Ok(Some(match lead.map(|lead| lead.state) {
         Some(LeadState::Outage { text } | LeadState::Stopped { text }) => text,
-        _ => format!("still pending after {TIMEOUT:?}. Hint: run `outbox status`"),
+        _ => format!("still pending after {limit:?}. Hint: run `outbox status`"),
     }))
 }
 

@@ -11,7 +11,7 @@ use outbox_operations::reconcile::{self, Ledgers};
 use outbox_reconcile::{Missing, Outcome, Plan, Report, Verdict};
 use serde::Serialize;
 
-use super::{admin, ask, resend};
+use super::{admin, ask, hints, resend};
 use crate::args;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
@@ -39,11 +39,19 @@ pub async fn run(
     if let Some(path) = &args.html {
         html::write(path, &report, args.fail_on_unknown)?;
     }
-    finish(args, &*admin, report, missing, output).await
+    finish(
+        args,
+        &*admin,
+        Said::new(args, report, &missing),
+        missing,
+        settings,
+        output,
+    )
+    .await
 }
 
 /// Compares the ledgers that are named.
-async fn compare(
+pub(super) async fn compare(
     args: &args::Reconcile,
     settings: &Settings,
     admin: &dyn Admin,
@@ -68,7 +76,8 @@ async fn compare(
         let name = format!("file {}", path.display());
         ledgers.others.push((name, Box::new(ids)));
     }
-    if args.broker || (args.inbox.is_empty() && args.ids.is_empty()) {
+    ledgers.store.clone_from(&settings.store_name);
+    if uses_broker(args) {
         ledgers.broker = Some(settings);
     }
     let now = Utc::now();
@@ -83,55 +92,80 @@ async fn compare(
     Ok(reconcile::compare(admin, plan, ledgers, &output.bars()).await?)
 }
 
+/// Returns whether the broker is one of the ledgers.
+pub(super) fn uses_broker(args: &args::Reconcile) -> bool {
+    args.broker || (args.inbox.is_empty() && args.ids.is_empty())
+}
+
 /// The report, and what was done about it.
 #[derive(Debug, Serialize)]
-struct Said<'a> {
+pub(super) struct Said {
     #[serde(flatten)]
-    report: &'a Report,
+    pub report: Report,
     /// `ok`, `failed` or `unknown`.
-    verdict: &'static str,
+    pub verdict: &'static str,
     /// Messages that were asked for again; `null` without --resend.
-    resent: Option<u64>,
+    pub resent: Option<u64>,
     /// They were only counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
 }
 
+impl Said {
+    pub fn new(args: &args::Reconcile, report: Report, missing: &Missing) -> Self {
+        Self {
+            verdict: verdict::word(verdict::of(&report, args.fail_on_unknown)),
+            report,
+            resent: args.resend.then_some(missing.count()),
+            dry_run: args.resend && args.consent.dry_run,
+        }
+    }
+
+    /// Returns the verdict with its numbers.
+    pub fn verdict_text(&self, args: &args::Reconcile) -> String {
+        told::verdict(&self.report, args.resend, args.fail_on_unknown)
+    }
+
+    /// Returns the exit status. `is_resent`: the missing messages have been queued.
+    pub fn exit(&self, args: &args::Reconcile, is_resent: bool) -> Exit {
+        let (report, strict) = (&self.report, args.fail_on_unknown);
+        let is_repaired = is_resent && reconcile::resend_repairs(report);
+        match verdict::of(report, strict) {
+            Verdict::Well => Exit::Ok,
+            Verdict::Ill if is_repaired && !(strict && verdict::unknown(report) > 0) => Exit::Ok,
+            Verdict::Ill | Verdict::Unknown => Exit::Failed,
+        }
+    }
+}
+
 async fn finish(
     args: &args::Reconcile,
     admin: &dyn Admin,
-    report: Report,
+    mut said: Said,
     missing: Missing,
+    settings: &Settings,
     output: Output,
 ) -> Result<Exit, Problem> {
-    let strict = args.fail_on_unknown;
-    let found = verdict::of(&report, strict);
-    let mut said = Said {
-        report: &report,
-        verdict: verdict::word(found),
-        resent: args.resend.then_some(missing.count()),
-        dry_run: args.resend && args.consent.dry_run,
-    };
     if !output.json {
-        output.emit(&report, |report| told::report(report, args.resend, strict))?;
+        let text = told::report(&said.report, args.resend, args.fail_on_unknown);
+        output.emit(&said, |_| hints::usable(&text, settings))?;
     }
     let sends = args.resend && !args.consent.dry_run && missing.count() > 0;
     if sends {
-        let destination = &report.destination;
+        let destination = &said.report.destination;
         if !args.consent.yes {
             resend::confirm(missing.count(), destination, output)?;
         }
         said.resent = Some(reconcile::resend(admin, destination, missing, args.rate).await?);
     }
     if output.json || said.resent.is_some() {
-        output.emit(&said, told::resent)?;
+        let when = resend::when(admin).await;
+        output.emit(&said, |said| told::resent(said, when))?;
     }
-    let is_repaired = sends && reconcile::resend_repairs(&report);
-    match found {
+    let is_empty = said.verdict == "ok" && said.report.outbox.committed == 0;
+    Ok(match args.topic {
         // Mistyped it would be well for ever.
-        Verdict::Well if args.topic.is_some() && report.outbox.committed == 0 => Ok(Exit::NotFound),
-        Verdict::Well => Ok(Exit::Ok),
-        Verdict::Ill if is_repaired && !(strict && verdict::unknown(&report) > 0) => Ok(Exit::Ok),
-        Verdict::Ill | Verdict::Unknown => Ok(Exit::Failed),
-    }
+        Some(_) if is_empty => Exit::NotFound,
+        _ => said.exit(args, sends),
+    })
 }

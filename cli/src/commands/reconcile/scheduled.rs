@@ -111,6 +111,7 @@ fn arguments(of: &ReconcileSettings, destination: &str) -> args::Reconcile {
         resend: false,
         rate: None,
         consent: args::Consent::default(),
+        all_stores: args::AllStores::default(),
     }
 }
 

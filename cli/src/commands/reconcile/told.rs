@@ -35,12 +35,17 @@ pub(super) fn report(report: &Report, resends: bool, strict: bool) -> String {
     let settled = time(report.settled_until);
     text.push_str(&format!(
         "\nverdict: {} (messages sent after {settled} may still be under way)\n",
-        match resends && report.verdict() == Verdict::Ill {
-            true => format!("{}; problems were found", verdict::numbers(report, strict)),
-            false => verdict::text(report, strict),
-        }
+        verdict(report, resends, strict)
     ));
     text
+}
+
+/// With `resends`, the verdict does not advise `--resend`.
+pub(super) fn verdict(report: &Report, resends: bool, strict: bool) -> String {
+    match resends && report.verdict() == Verdict::Ill {
+        true => format!("{}; problems were found", verdict::numbers(report, strict)),
+        false => verdict::text(report, strict),
+    }
 }
 
 /// What is missing by topic, and some of everything that was found.
@@ -65,15 +70,14 @@ fn found(ledger: &LedgerReport) -> String {
     text
 }
 
-pub(super) fn resent(said: &Said<'_>) -> String {
+pub(super) fn resent(said: &Said, when: &str) -> String {
     let messages = thousands(said.resent.unwrap_or(0));
     let destination = &said.report.destination;
     match (said.dry_run, said.resent) {
         (_, Some(0)) => "nothing to resend".to_owned(),
         (true, _) => format!("{messages} messages would be resent to {destination}"),
         (false, _) => format!(
-            "queued {messages} messages for resend to {destination}; its relay sends them \
-             immediately"
+            "queued {messages} messages for resend to {destination}; its relay sends them {when}"
         ),
     }
 }

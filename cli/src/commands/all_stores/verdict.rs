@@ -1,0 +1,153 @@
+//! `outbox status` and `outbox doctor` on all stores.
+
+use std::cmp::Reverse;
+use std::time::Duration;
+
+use outbox_core::DestinationStatus;
+use outbox_operations::verdict::{Check, State};
+
+use super::report::{Entry, Judged, Report, paragraphs};
+use super::shared::Shared;
+use super::sweep::Sweep;
+use crate::args::AllStores;
+use crate::commands::verdict::word;
+use crate::commands::{doctor, status};
+use crate::config::Settings;
+use crate::exit::{Exit, Problem};
+use crate::output::{Output, table, thousands};
+use crate::store::{IfMissing, UnsharedStore};
+use crate::time::short;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const STORES_AT_ONCE: usize = 32;
+
+/// Problems and stores that `status` shows.
+const PROBLEMS_SHOWN: usize = 10;
+const STORES_SHOWN: usize = 20;
+
+impl Judged for status::Report {
+    fn problems(&self) -> Vec<Check> {
+        self.problems.clone()
+    }
+}
+
+impl Judged for doctor::Report {
+    fn problems(&self) -> Vec<Check> {
+        let failed = self.findings.iter().filter(|c| c.state != State::Ok);
+        failed.cloned().collect()
+    }
+
+    fn exit(&self) -> Exit {
+        Self::exit(self)
+    }
+}
+
+pub async fn doctor(
+    args: &AllStores,
+    settings: &Settings,
+    output: Output,
+) -> Result<Exit, Problem> {
+    let report = check_all(args, settings, output, async |one, store, shared| {
+        let (brokers, inboxes) = (shared.brokers(one), shared.inboxes(one, store));
+        doctor::report(&*store.admin, one, &brokers, inboxes).await
+    });
+    let report = report.await;
+    output.emit(&report, |report| {
+        paragraphs(&[report.problems().concat(), report.summary()])
+    })?;
+    Ok(report.exit(0))
+}
+
+pub async fn status(
+    args: &AllStores,
+    settings: &Settings,
+    output: Output,
+) -> Result<Exit, Problem> {
+    let report = check_all(args, settings, output, async |one, store, shared| {
+        let (brokers, inboxes) = (shared.brokers(one), shared.inboxes(one, store));
+        status::report(&*store.admin, one, &brokers, inboxes).await
+    });
+    let report = report.await;
+    output.emit(&report, |report| {
+        let mut problems = report.problems();
+        let all = problems.len();
+        if all > PROBLEMS_SHOWN {
+            problems.truncate(PROBLEMS_SHOWN);
+            problems.push(format!("`outbox doctor` lists all {all} problems\n"));
+        }
+        paragraphs(&[problems.concat(), overview(report), report.summary()])
+    })?;
+    Ok(report.exit(0))
+}
+
+async fn check_all<T: Judged>(
+    args: &AllStores,
+    settings: &Settings,
+    output: Output,
+    check: impl AsyncFn(&Settings, &UnsharedStore, &Shared) -> Result<T, Problem>,
+) -> Report<T> {
+    let listing = crate::stores::list(settings).await;
+    let shared = Shared::read(settings, &listing).await;
+    let sweep = Sweep {
+        settings,
+        output,
+        label: "checked",
+        at_once: STORES_AT_ONCE,
+        timeout: args.store_timeout.unwrap_or(TIMEOUT),
+        missing: IfMissing::Fail,
+    };
+    let job = async |one: &Settings, store: &UnsharedStore| check(one, store, &shared).await;
+    Report::new(&listing, sweep.run(&listing.stores, job).await)
+}
+
+/// Returns a table of the worst stores, and then those with the most pending messages. Its last row
+/// sums up the others.
+fn overview(report: &Report<status::Report>) -> String {
+    let read = report.stores.iter().filter(|entry| entry.result.is_some());
+    let mut read: Vec<_> = read.collect();
+    if read.is_empty() {
+        return String::new();
+    }
+    read.sort_by_key(|entry| Reverse((entry.state, sum(&[entry], |d| d.pending))));
+    let (shown, others) = read.split_at(read.len().min(STORES_SHOWN));
+    let mut table = table([
+        "STORE", "STATE", "PENDING", "OLDEST", "RETRYING", "PARKED", "DEAD", "RELAY",
+    ]);
+    for entry in shown {
+        let relay = entry.result.as_ref().map(status::Report::relay);
+        table.add_row(row(
+            entry.store.clone(),
+            &[entry],
+            relay.unwrap_or_default(),
+        ));
+    }
+    if !others.is_empty() {
+        let name = format!("({} more)", thousands(others.len() as u64));
+        table.add_row(row(name, others, String::new()));
+    }
+    format!("{table}\n")
+}
+
+fn row(name: String, entries: &[&Entry<status::Report>], relay: String) -> [String; 8] {
+    let state = entries.iter().map(|entry| entry.state).max();
+    let results = entries.iter().filter_map(|entry| entry.result.as_ref());
+    let ages = results.filter_map(status::Report::oldest_seconds);
+    let is_exact = sum(entries, |d| u64::from(!d.pending_exact && d.pending > 0)) == 0;
+    let about = if is_exact { "" } else { "~" };
+    [
+        name,
+        word(state.unwrap_or(State::Ok)).to_owned(),
+        format!("{about}{}", thousands(sum(entries, |d| d.pending))),
+        ages.reduce(f64::max).map_or_else(|| "-".to_owned(), short),
+        thousands(sum(entries, |d| d.retrying)),
+        thousands(sum(entries, |d| d.parked)),
+        thousands(sum(entries, |d| d.dead)),
+        relay,
+    ]
+}
+
+fn sum(entries: &[&Entry<status::Report>], count: fn(&DestinationStatus) -> u64) -> u64 {
+    let results = entries.iter().filter_map(|entry| entry.result.as_ref());
+    let destinations = results.flat_map(|result| &result.overview.status.destinations);
+    destinations.map(count).sum()
+}
