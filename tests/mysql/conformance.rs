@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use outbox_core::{Admin, Message, Store, StoreError};
-use outbox_mysql::{MySqlInbox, MySqlStore, Outbox};
+use outbox_core::{Admin, Message, Store, StoreError, Visitable};
+use outbox_mysql::{ConnectionSettings, MySqlInbox, MySqlStore, MySqlVisitor, Outbox};
 use outbox_tests::conformance::inbox_admin::InboxFixture;
 use outbox_tests::conformance::tampering::Tamper;
+use outbox_tests::conformance::visiting::{Schema, Visits};
 use outbox_tests::conformance::{Fixture, Open};
 use outbox_tests::mysql::{Flavor, TestDb};
 use sqlx::{AssertSqlSafe, Executor, MySql, Row, Transaction};
@@ -122,6 +123,35 @@ impl Tamper for MySqlFixture {
     }
 }
 
+/// Returns a visitor with the default settings.
+pub fn visitor(url: &str) -> Arc<dyn Visitable> {
+    Arc::new(MySqlVisitor::new(url, ConnectionSettings::default()).expect("a valid URL"))
+}
+
+#[async_trait]
+impl Visits for MySqlFixture {
+    fn visitor(&self) -> Arc<dyn Visitable> {
+        visitor(&self.db.url())
+    }
+
+    fn visitor_of_missing_store(&self) -> Arc<dyn Visitable> {
+        visitor(&format!("{}_missing", self.db.url()))
+    }
+
+    async fn visit_records(&self) -> i64 {
+        self.db.number("select count(*) from outbox_visit").await
+    }
+
+    async fn set_schema(&self, schema: Schema) {
+        let change = match schema {
+            Schema::Older => "delete from outbox_migrations order by version desc limit 1",
+            Schema::Newer => "insert into outbox_migrations values (99, '', false, '', now())",
+            Schema::Missing => "drop table outbox_migrations, outbox_visit",
+        };
+        self.db.run(change).await;
+    }
+}
+
 struct Inboxes {
     db: TestDb,
     inbox: MySqlInbox,
@@ -167,6 +197,7 @@ macro_rules! suites {
 
             outbox_tests::store_conformance!(store);
             outbox_tests::tampering_conformance!(store);
+            outbox_tests::visiting_conformance!(store);
             outbox_tests::inbox_admin_conformance!(inbox);
         }
     )*};

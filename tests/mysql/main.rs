@@ -31,6 +31,7 @@ mod prepared;
 mod reading;
 mod roles;
 mod sequencer;
+mod visits;
 
 /// How long a test waits for something that the server or the store does by itself.
 const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(60);

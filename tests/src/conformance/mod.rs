@@ -40,6 +40,7 @@ pub mod recovering;
 pub mod refusing;
 pub mod retaining;
 pub mod tampering;
+pub mod visiting;
 pub mod watching;
 
 pub mod inbox_admin;
@@ -335,7 +336,11 @@ mod tests {
     /// A case that no list names would never run.
     #[test]
     fn every_case_is_in_a_list() {
-        let lists = concat!(include_str!("mod.rs"), include_str!("tampering.rs"));
+        let lists = concat!(
+            include_str!("mod.rs"),
+            include_str!("tampering.rs"),
+            include_str!("visiting.rs")
+        );
         let files = [
             include_str!("reading.rs"),
             include_str!("routing.rs"),
@@ -353,6 +358,7 @@ mod tests {
             include_str!("retaining.rs"),
             include_str!("refusing.rs"),
             include_str!("tampering.rs"),
+            include_str!("visiting.rs"),
             include_str!("watching.rs"),
             include_str!("late.rs"),
             include_str!("model.rs"),

@@ -4,9 +4,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use outbox_core::{Admin, Message, Store, StoreError};
-use outbox_sqlite::{Outbox, SqliteStore};
+use outbox_core::{Admin, Message, Store, StoreError, Visitable};
+use outbox_sqlite::{Outbox, SqliteStore, SqliteVisitor};
 use outbox_tests::conformance::tampering::Tamper;
+use outbox_tests::conformance::visiting::{Schema, Visits};
 use outbox_tests::conformance::{Fixture, Open};
 use sqlx::sqlite::SqlitePool;
 use sqlx::{Sqlite, Transaction};
@@ -22,6 +23,7 @@ mod processes;
 mod transactions;
 mod unreadable;
 mod upgrading;
+mod visits;
 
 /// A store in a folder of its own.
 pub struct SqliteFixture {
@@ -150,6 +152,32 @@ impl Tamper for SqliteFixture {
     }
 }
 
+#[async_trait]
+impl Visits for SqliteFixture {
+    fn visitor(&self) -> Arc<dyn Visitable> {
+        Arc::new(SqliteVisitor::new(self.path()))
+    }
+
+    fn visitor_of_missing_store(&self) -> Arc<dyn Visitable> {
+        Arc::new(SqliteVisitor::new(self.folder.path().join("missing.db")))
+    }
+
+    async fn visit_records(&self) -> i64 {
+        let count = sqlx::query_scalar("SELECT count(*) FROM outbox_visit");
+        count.fetch_one(&self.pool).await.expect("count")
+    }
+
+    async fn set_schema(&self, schema: Schema) {
+        let change = match schema {
+            Schema::Older => "DELETE FROM outbox_additive_migrations",
+            Schema::Newer => "INSERT INTO outbox_migrations VALUES (99, '', 0)",
+            Schema::Missing => "DROP TABLE outbox_migrations; DROP TABLE outbox_visit",
+        };
+        let changed = sqlx::raw_sql(change).execute(&self.pool).await;
+        changed.expect("change the schema");
+    }
+}
+
 /// A consistent copy of the file at `from`, as a backup makes it.
 async fn copy_file(from: &Path, to: &Path) {
     let pool = outbox_sqlite::pool(from).await.expect("pool");
@@ -160,3 +188,4 @@ async fn copy_file(from: &Path, to: &Path) {
 
 outbox_tests::store_conformance!(fixture);
 outbox_tests::tampering_conformance!(fixture);
+outbox_tests::visiting_conformance!(fixture);
