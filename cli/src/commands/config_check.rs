@@ -124,8 +124,10 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
             .filter(|(key, _)| key != "store.url" || !settings.has_many_stores())
             .map(|(key, value)| {
                 let origin = settings.origins.get(&key).cloned();
+                // Several stores have defaults of their own.
+                let is_default = defaults.get(&key) == Some(&value)
+                    || (origin.is_none() && settings.has_many_stores());
                 let origin = origin.unwrap_or_else(|| "default".to_owned());
-                let is_default = defaults.get(&key) == Some(&value);
                 (
                     key,
                     InForce {

@@ -45,7 +45,7 @@ pub async fn start(
 }
 
 /// Runs until SIGTERM or SIGINT. SIGHUP reloads the configuration.
-pub async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
+async fn run(settings: &Settings, output: Output) -> Result<Exit, Problem> {
     let shutdown = crate::signals::shutdown(output)?;
     let hangup = crate::signals::hangup()?;
     let settings = &crate::stores::select(settings).await?;

@@ -71,6 +71,10 @@ impl Sources {
         let awake = (settings.store.connections_max.0 - SHORT_CONNECTIONS) / AWAKE_CONNECTIONS;
         many.awake_per_server = awake as usize;
         many.awake_max = many.awake_max.max(many.awake_per_server);
+        // An interval above the default is meant to spare the databases, however few they are.
+        if settings.relay.visit_interval.0 > many.visit_interval {
+            many.visits_per_second = 0;
+        }
         many.visit_interval = settings.relay.visit_interval.0;
         many.max_bytes = settings.maintenance.max_size.map(|size| size.0);
         let relay = MultiStoreRelay::new(options, many);

@@ -13,7 +13,7 @@ use super::declare::{check_max_size, declare, destinations};
 use super::summary::Kept;
 use crate::brokers;
 use crate::commands::verdict::RelayChecks;
-use crate::commands::{default_destination, hints};
+use crate::commands::{default_destination, hints, watching};
 use crate::config::value::Within;
 use crate::config::{Settings, StoreSettings};
 use crate::exit::{Exit, Problem};
@@ -102,7 +102,7 @@ impl Source {
         let shared = self.common.brokers.iter();
         let brokers = shared.map(|(name, broker)| (name.clone(), broker.for_store(&self.name)));
         let mut opened = OpenedStore::new(open.store, brokers.collect());
-        let inboxes = Vec::new();
+        let inboxes = vec![watching::opened(&settings, open.inbox)];
         let checks = RelayChecks::new(open.admin, watch::channel(settings).1, inboxes);
         opened.checks = Some(Arc::new(checks));
         Ok(opened)
