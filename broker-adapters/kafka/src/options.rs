@@ -218,7 +218,7 @@ impl Options {
             // Nobody means these by `*`.
             .set(
                 "topic.blacklist",
-                format!("^__.*,^{positions}$,^{positions}\\..*"),
+                format!("^__.*,^{positions}$,^{positions}\\.store\\..*"),
             );
         config
     }
@@ -251,7 +251,7 @@ impl Options {
     pub fn positions_of(&self, destination: &str, store: Option<&str>) -> String {
         let topic = self.positions.replace(DESTINATION, destination);
         match store {
-            Some(store) => format!("{topic}.{store}"),
+            Some(store) => format!("{topic}.store.{store}"),
             None => topic,
         }
     }
