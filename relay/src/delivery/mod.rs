@@ -9,12 +9,13 @@
 //! - `target`, `window`, `evidence`: what is known about one target.
 //! - `keys`: which keys are blocked; `ledger`: what the next settle writes.
 //!
-//! `driver` does the I/O, and `status` derives what operators see.
+//! `driver` does the I/O through `io`, and `status` derives what operators see.
 
 mod admit;
 mod calls;
 mod driver;
 mod evidence;
+mod io;
 mod job;
 mod keys;
 mod ledger;

@@ -1,0 +1,150 @@
+//! Groups what [`Alerts`] report, and passes the notices to the sinks.
+
+use std::sync::Arc;
+
+use outbox_core::{AlertKind, AlertSink, Clock, Store};
+use tokio::sync::mpsc;
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+
+use super::crowd::Crowd;
+use super::delivery::{Notice, deliver};
+use super::group::{Event, Groups};
+use super::{Alerts, Counts, word};
+use crate::lead::bounded_by;
+use crate::{limits, telemetry};
+
+/// Replaces [`limits::ALERT_QUEUE`] for many stores, whose alerts can all end at once.
+const QUEUE_OF_STORES: usize = 32_768;
+
+/// The task that groups and hands out. It ends when every [`Alerts`] is gone and what they said
+/// is delivered.
+pub(crate) struct Dispatcher {
+    events: mpsc::Receiver<Event>,
+    counts: Arc<Counts>,
+    groups: Groups,
+    crowd: Crowd,
+    sinks: Vec<mpsc::Sender<Notice>>,
+    tasks: JoinSet<()>,
+    clock: Arc<dyn Clock>,
+    /// The only store, if there is just one.
+    store: Option<Arc<dyn Store>>,
+    began: Instant,
+}
+
+impl Dispatcher {
+    /// A dispatcher for `sinks`, and the end to tell it things.
+    pub(crate) fn new(
+        sinks: &[Arc<dyn AlertSink>],
+        interval: std::time::Duration,
+        clock: Arc<dyn Clock>,
+        store: Option<Arc<dyn Store>>,
+    ) -> (Alerts, Self) {
+        let queue = store
+            .as_ref()
+            .map_or(QUEUE_OF_STORES, |_| limits::ALERT_QUEUE);
+        let (events_in, events) = mpsc::channel(queue);
+        let mut tasks = JoinSet::new();
+        let mut senders = Vec::new();
+        for sink in sinks {
+            let (sender, receiver) = mpsc::channel(limits::SINK_QUEUE);
+            tasks.spawn(deliver(sink.clone(), receiver));
+            senders.push(sender);
+        }
+        let alerts = Alerts {
+            events: events_in,
+            counts: Arc::default(),
+            firing: Arc::default(),
+            outages: Arc::default(),
+            store: None,
+        };
+        let dispatcher = Self {
+            events,
+            counts: alerts.counts.clone(),
+            groups: Groups::new(interval),
+            crowd: Crowd::new(interval),
+            sinks: senders,
+            tasks,
+            clock,
+            store,
+            began: Instant::now(),
+        };
+        (alerts, dispatcher)
+    }
+
+    /// Runs until nobody can say anything any more.
+    pub(crate) async fn run(mut self) {
+        loop {
+            let next = self.groups.next().into_iter().chain(self.crowd.next());
+            let next = next.min().map(|at| self.began + at);
+            // Cancel-safe: `recv` loses nothing, `notified` is told again, and the timer is set anew each round.
+            tokio::select! {
+                biased;
+                event = self.events.recv() => match event {
+                    Some(event) => self.groups.add(event, self.began.elapsed()),
+                    None => break,
+                },
+                () = self.counts.added.notified() => {}
+                () = sleep_until(next) => {}
+            }
+            self.add_counts();
+            let notices = self.groups.due(self.began.elapsed());
+            let notices = self.still_so(notices).await;
+            let notices = self.crowd.pass(notices, self.began.elapsed());
+            self.hand_out(notices);
+        }
+        // What waited for the end of its interval is said before the process goes.
+        self.add_counts();
+        let mut rest = self.crowd.pass(self.groups.flush(), self.began.elapsed());
+        rest.extend(self.crowd.flush());
+        self.hand_out(rest);
+        self.sinks.clear();
+        while self.tasks.join_next().await.is_some() {}
+    }
+
+    fn add_counts(&mut self) {
+        for event in self.counts.take() {
+            self.groups.add(event, self.began.elapsed());
+        }
+    }
+
+    /// Leaves out messages that were dead and have been resent or discarded while their notice waited.
+    async fn still_so(&self, mut notices: Vec<Event>) -> Vec<Event> {
+        let doubtful = |event: &Event| event.waited && event.kind == AlertKind::Dead;
+        let Some(store) = self.store.as_ref().filter(|_| notices.iter().any(doubtful)) else {
+            return notices;
+        };
+        let look = bounded_by(limits::ALERT_LOOK_MAX, "measure", store.backlogs());
+        let backlogs = look.await.unwrap_or_default();
+        notices.retain_mut(|event| {
+            let mut known = backlogs.iter();
+            let now = known.find(|b| Some(&b.destination) == event.destination.as_ref());
+            if let Some(backlog) = now.filter(|_| doubtful(event)) {
+                event.count = event.count.min(backlog.dead);
+            }
+            event.count > 0
+        });
+        notices
+    }
+
+    fn hand_out(&self, notices: Vec<Event>) {
+        for event in notices {
+            let store = event.store.clone();
+            let alert = event.into_alert(self.clock.now());
+            let (kind, state) = (word(alert.kind), word(alert.state));
+            metrics::counter!(telemetry::ALERTS, "kind" => kind, "state" => state).increment(1);
+            for sink in &self.sinks {
+                if sink.try_send((alert.clone(), store.clone())).is_err() {
+                    metrics::counter!(telemetry::ALERTS_DROPPED).increment(1);
+                }
+            }
+        }
+    }
+}
+
+async fn sleep_until(at: Option<Instant>) {
+    match at {
+        Some(at) => tokio::time::sleep_until(at).await,
+        None => std::future::pending().await,
+    }
+}

@@ -1,0 +1,170 @@
+//! The calls of the session and of the broker that the driver makes, with their timeouts.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use outbox_core::{
+    Answer, Attempt, Batch, Class, Failure, KeyRef, Outcome, PageLimit, Parked, Response, Session,
+    Stopped, StoreError,
+};
+use tokio::time::{Instant, timeout};
+use tracing::Instrument;
+
+use super::calls::Returned;
+use super::machine::{Command, Event};
+use crate::lead::Context;
+use crate::limits;
+use crate::pace::Read;
+
+pub(super) async fn execute(
+    context: &Context,
+    session: &mut dyn Session,
+    command: Command,
+    read: Option<Read>,
+) -> Result<Event, StoreError> {
+    Ok(match command {
+        Command::Page(limit) => {
+            if read.is_some_and(Read::polls) && !context.store_call("poll", session.poll()).await? {
+                return Ok(Event::Polled);
+            }
+            Event::Paged(context.store_call("page", session.page(limit)).await?)
+        }
+        Command::Due(now, limit) => {
+            Event::Due(context.store_call("due", session.due(now, limit)).await?)
+        }
+        Command::Parked(keys, limit) => {
+            Event::Parked(read_parked(context, session, keys, limit).await?)
+        }
+        Command::Requests => {
+            Event::Requests(context.store_call("requests", session.requests()).await?)
+        }
+        Command::Settle(settlement) => {
+            let began = Instant::now();
+            context
+                .store_call("settle", session.settle(&settlement))
+                .await?;
+            context.meters.settle.record(began.elapsed().as_secs_f64());
+            context.meters.settles.increment(1);
+            Event::Settled
+        }
+    })
+}
+
+/// Reads the parked messages of as many `keys` as fit into `limit`.
+async fn read_parked(
+    context: &Context,
+    session: &mut dyn Session,
+    mut keys: Vec<KeyRef>,
+    mut limit: PageLimit,
+) -> Result<Vec<(KeyRef, Parked)>, StoreError> {
+    let mut found = std::collections::BTreeMap::<KeyRef, Parked>::new();
+    let mut spend = |messages: &[outbox_core::Pending]| {
+        limit.rows = limit.rows.saturating_sub(messages.len());
+        limit.bytes = limit
+            .bytes
+            .saturating_sub(messages.iter().map(|m| m.size()).sum());
+        limit
+    };
+    let rows = context
+        .store_call("parked", session.parked_rows(&keys, spend(&[])))
+        .await?;
+    let mut left = spend(&rows);
+    for message in rows {
+        if let Some(key) = message.key_ref() {
+            found.entry(key).or_default().messages.push(message);
+        }
+    }
+    keys.retain(|key| !found.contains_key(key));
+    for key in keys.into_iter().take(limits::DRAIN_KEYS_MAX) {
+        if left.rows == 0 || left.bytes == 0 {
+            break;
+        }
+        let parked = context
+            .store_call("parked", session.parked(&key, left))
+            .await?;
+        left = spend(&parked.messages);
+        found.insert(key, parked);
+    }
+    Ok(found.into_iter().collect())
+}
+
+/// One call of the broker. `is_divided`: a timeout then concerns only the call's target.
+pub(super) async fn publish(
+    context: Arc<Context>,
+    (call, batch, attempt, deadline): (u64, Arc<Batch>, Attempt, Duration),
+    is_divided: bool,
+) -> Returned {
+    let stop = |text| Response::from(Answer::untried(&batch, Stopped::Outage(text)));
+    let fail_first = |class, text| {
+        let mut outcomes = vec![Outcome::Untried; batch.messages.len()];
+        outcomes[0] = Outcome::Failed(Failure { class, text });
+        Response::from(Answer {
+            outcomes,
+            stopped: None,
+        })
+    };
+    let (size, began) = (batch.messages.len(), Instant::now());
+    let span = tracing::debug_span!("publish", destination = %context.name, messages = size);
+    let deliver = async {
+        match &batch.messages[0].unreadable {
+            None => context.broker.deliver(&batch, attempt).await,
+            Some(_)
+                if let Some(cause) = outbox_core::capture::unmapped_cause(&batch.messages[0]) =>
+            {
+                fail_first(Class::Permanent, cause)
+            }
+            Some(flaw) => fail_first(
+                Class::Permanent,
+                format!(
+                    "invalid message row: {flaw}. The outbox's functions did not write it. Hint: \
+                 discard it, or fix the row and resend it"
+                ),
+            ),
+        }
+    };
+    // Dropping the call leaves its outcome unknown, so its messages are sent again.
+    let response = tokio::select! {
+        biased;
+        () = context.deadline.over() => None,
+        () = context.abandon.cancelled() => None,
+        response = timeout(deadline, deliver.instrument(span)) => Some(response),
+    };
+    let (is_abandoned, timed_out) = (response.is_none(), matches!(response, Some(Err(_))));
+    let silence = || format!("no response within {deadline:.0?}");
+    let response = match response {
+        Some(Ok(response)) if response.answer.outcomes.len() == size => response,
+        Some(Ok(response)) => {
+            let given = response.answer.outcomes.len();
+            stop(format!(
+                "the broker adapter returned {given} outcomes for {size} messages"
+            ))
+        }
+        Some(Err(_)) if is_divided => fail_first(Class::Outage, silence()),
+        Some(Err(_)) => stop(silence()),
+        None => Response::from(Answer {
+            outcomes: vec![Outcome::Untried; size],
+            stopped: None,
+        }),
+    };
+    let outcomes = response.answer.outcomes.iter();
+    let sent = outcomes
+        .filter(|outcome| matches!(outcome, Outcome::Sent { .. }))
+        .count();
+    if sent > 0 {
+        context.meters.sent.increment(sent as u64);
+        context.published(&batch, sent, began.elapsed());
+    }
+    let is_reachable = matches!(response.answer.stopped, Some(Stopped::Outage(_)))
+        && !is_abandoned
+        && tokio::select! {
+            biased;
+            () = context.stop.cancelled() => false,
+            checked = timeout(limits::BROKER_CHECK_MAX, context.broker.check()) => matches!(checked, Ok(Ok(()))),
+        };
+    Returned {
+        call,
+        response,
+        timed_out,
+        is_reachable,
+    }
+}
