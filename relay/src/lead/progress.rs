@@ -42,6 +42,14 @@ pub(crate) struct History {
 pub(crate) struct Histories(Arc<Mutex<BTreeMap<String, Arc<Progress>>>>);
 
 impl Histories {
+    /// Forgets failed sessions, when the whole store has failed. That has an alert of its own.
+    pub(crate) fn clear_store_failures(&self) {
+        for progress in self.lock().values() {
+            let mut history = progress.history();
+            (history.condition.store, history.timeouts) = (None, 0);
+        }
+    }
+
     pub(crate) fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Arc<Progress>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

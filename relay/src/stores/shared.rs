@@ -20,6 +20,9 @@ use crate::telemetry;
 /// A visit's record is valid for this many intervals. After that, another relay serves the store.
 const VALID_INTERVALS: u32 = 3;
 
+/// However few the stores are, each regular visit costs a connection.
+const INTERVAL_MIN: Duration = Duration::from_secs(1);
+
 /// The timeout of a visit. A store that hangs keeps one of its server's few visits for this long.
 const VISIT_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -65,6 +68,14 @@ impl Shared {
         servers.retain(|_, server| server.strong_count() > 0);
         servers.insert(name.to_owned(), Arc::downgrade(&server));
         server
+    }
+
+    /// Returns the time between an owner's regular visits of a store.
+    pub fn interval(&self) -> Duration {
+        let stores = u32::try_from(self.stores.sources().len()).unwrap_or(u32::MAX);
+        let interval = Duration::from_secs(stores.into()).checked_div(self.many.visits_per_second);
+        let interval = interval.unwrap_or(Duration::MAX).max(INTERVAL_MIN);
+        interval.min(self.many.visit_interval)
     }
 
     /// Returns how long the record of an ordinary visit is valid.

@@ -65,6 +65,9 @@ pub struct MultiStoreOptions {
     /// The longest time between two visits of a store, and so the longest wait of its first
     /// message. Default 28 s.
     pub visit_interval: Duration,
+    /// Few stores are visited more often than that: this many times a second together, and each at
+    /// most once a second. Default 4. With 0, only `visit_interval` applies.
+    pub visits_per_second: u32,
     /// A store becomes dormant after this long without a message. Default 10 s.
     pub idle_after: Duration,
     /// A busy store keeps its slot for at least this long while others wait. Default 2 s.
@@ -83,6 +86,7 @@ impl Default for MultiStoreOptions {
     fn default() -> Self {
         Self {
             visit_interval: Duration::from_secs(28),
+            visits_per_second: 4,
             idle_after: Duration::from_secs(10),
             time_slice: Duration::from_secs(2),
             awake_per_server: 11,

@@ -285,6 +285,7 @@ impl Tender {
 
     /// Returns the time of the next visit.
     fn failed(&mut self, step: Step, error: &StoreError, is_own: bool) -> Instant {
+        self.scope.histories.clear_store_failures();
         let period = self.period();
         let failure = Failure::add(&mut self.failure, step, &self.store, error);
         if self.serves {
@@ -316,11 +317,11 @@ impl Tender {
     }
 
     fn period(&self) -> Duration {
-        let intervals = match self.serves {
-            true => 1,
-            false => BACKUP_INTERVALS * u32::try_from(self.rank.clamp(1, 1_000)).unwrap_or(1),
-        };
-        self.shared.many.visit_interval * intervals
+        let rank = u32::try_from(self.rank.clamp(1, 1_000)).unwrap_or(1);
+        match self.serves {
+            true => self.shared.interval(),
+            false => self.shared.many.visit_interval * BACKUP_INTERVALS * rank,
+        }
     }
 
     /// Returns the store's next regular visit. Each store has its own phase, so that the visits

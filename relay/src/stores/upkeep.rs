@@ -78,14 +78,16 @@ impl Upkeep {
         loop {
             is_working.store(true, Ordering::Relaxed);
             let inspects = self.inspect_at.is_some_and(|at| at <= Instant::now());
-            self.maintain(opened, clock).await;
+            // Maintenance costs as much as a whole wake, so a short one leaves it to an inspection.
+            let is_long = inspects || woke_at.elapsed() >= limits::TICK;
+            if is_long {
+                self.maintain(opened, clock).await;
+            }
             let has_lasted = woke_at.elapsed() >= checks::INTERVAL || self.checker.has_problems();
             if inspects || (has_lasted && is_due(self.checked_at, checks::INTERVAL)) {
                 self.check(opened).await;
             }
-            // A short wake ends without a backlog.
-            let has_lasted = woke_at.elapsed() >= limits::TICK;
-            if inspects || (has_lasted && is_due(self.surveyed_at, limits::SURVEY_INTERVAL)) {
+            if inspects || (is_long && is_due(self.surveyed_at, limits::SURVEY_INTERVAL)) {
                 survey::look(&*opened.store, &self.scope, &mut shown).await;
                 self.surveyed_at = Some(Instant::now());
             }
