@@ -44,7 +44,12 @@ pub fn run(settings: &[(&str, u64)]) -> Result<bool> {
         .iter()
         .find(|program| program.is_test && program.name == "simulation");
     let mut command = Command::new(&test.context("cargo built no simulation test")?.file);
-    command.args(["--exact", "random_runs_keep_the_guarantees", "--nocapture"]);
+    // The simulation of one store, and then that of many.
+    command.args([
+        "random_runs_keep_the_guarantees",
+        "--test-threads=1",
+        "--nocapture",
+    ]);
     command.envs(settings.iter().map(|(name, n)| (name, n.to_string())));
     step("simulate", &mut command)
 }
