@@ -19,6 +19,9 @@ use crate::faults::{self, Crash, one_of};
 use crate::judge::Finding;
 use crate::rig::Rig;
 
+/// The longest fault of a program, and the longest time between two faults. It exceeds a lease.
+const AWAY_MAX: Duration = Duration::from_secs(4);
+
 /// The longest fault of a database or of discovery. It spans several visits or discovery rounds.
 const BROKEN_MAX: Duration = Duration::from_secs(8);
 
@@ -44,7 +47,7 @@ pub struct Faults<'a> {
     pub rig: &'a Rig,
     pub tenants: &'a Tenants,
     pub connections: &'a Connections,
-    /// How long the run is. No fault lasts for more than a quarter of it.
+    /// How long the run is. No fault lasts for more than a third of it.
     pub length: Duration,
     pub stop: &'a CancellationToken,
 }
@@ -68,7 +71,7 @@ impl Faults<'_> {
             findings.extend(rig.supervise().await?);
             // A relay's counters end with it.
             rig.count_duplicates().await;
-            let away = self.duration(seed) / 2;
+            let away = self.up_to(AWAY_MAX, seed);
             let n = seed.random_range(0..rig.relays.len());
             match seed.random_range(0..100) {
                 0..25 => self.kill_relays(&[n], away).await?,
@@ -104,7 +107,7 @@ impl Faults<'_> {
     async fn add_and_drop(&self, mut seed: Seed) -> Result<()> {
         let (tenants, seed, mut added) = (self.tenants, &mut seed, 0);
         while self.calm(seed).await {
-            let (kind, away) = (seed.random_range(0..6), self.duration(seed));
+            let (kind, away) = (seed.random_range(0..6), self.up_to(BROKEN_MAX, seed));
             added += 1;
             let name = format!("tenant_new_{added}");
             if kind == 0 {
@@ -142,7 +145,7 @@ impl Faults<'_> {
             let Ok(_fault) = tenant.fault.try_lock() else {
                 continue;
             };
-            let (name, away) = (&tenant.name, self.duration(seed));
+            let (name, away) = (&tenant.name, self.up_to(BROKEN_MAX, seed));
             self.tenants.books.lock().note_broken(tenant.number);
             match seed.random_range(0..3) {
                 0 => {
@@ -185,7 +188,7 @@ impl Faults<'_> {
     async fn break_discovery(&self, mut seed: Seed) -> Result<()> {
         let seed = &mut seed;
         while self.calm(seed).await {
-            let away = self.duration(seed);
+            let away = self.up_to(BROKEN_MAX, seed);
             let (what, fault) = match seed.random_range(0..6) {
                 0 => ("fails", DISCOVERY_FAILS),
                 1 => ("is empty", DISCOVERY_IS_EMPTY),
@@ -213,13 +216,13 @@ impl Faults<'_> {
         tenant.filter(|tenant| !tenant.is_sqlite())
     }
 
-    fn duration(&self, seed: &mut Seed) -> Duration {
-        BROKEN_MAX.min(self.length / 4).mul_f64(seed.random())
+    fn up_to(&self, longest: Duration, seed: &mut Seed) -> Duration {
+        longest.min(self.length / 3).mul_f64(seed.random())
     }
 
     /// Waits between two faults. Returns `false` once the run is stopped.
     async fn calm(&self, seed: &mut Seed) -> bool {
-        let calm = sleep(self.duration(seed) / 2);
+        let calm = sleep(self.up_to(AWAY_MAX, seed));
         self.stop.run_until_cancelled(calm).await.is_some()
     }
 }

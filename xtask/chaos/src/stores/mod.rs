@@ -68,7 +68,7 @@ impl fmt::Display for Measured {
         let (delay, store) = (self.delay_max_seconds, &self.delay_max_store);
         write!(
             f,
-            "longest delay in an unbroken store: {delay:.1} s, in {store}"
+            "longest delay in an unbroken store: {delay:.1} s {store}"
         )
     }
 }

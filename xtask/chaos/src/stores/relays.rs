@@ -32,7 +32,7 @@ pub fn connections_max(stores: usize) -> usize {
 
 /// Returns `relay.visit_interval`: the default at 1,000 stores, and as many visits a second below.
 fn visit_interval(stores: usize) -> Duration {
-    Duration::from_millis(25 * stores.clamp(80, 1_000) as u64)
+    Duration::from_millis(28 * stores.clamp(70, 1_000) as u64)
 }
 
 /// Starts the relays. They discover the PostgreSQL tenants, and list the SQLite ones.
@@ -44,7 +44,7 @@ pub async fn start(rig: &mut Rig, tenants: &Tenants, stores: usize) -> Result<()
     }
     for n in 0..RELAYS {
         let login = login(n);
-        let create = format!("create role {login} login in role outbox_relay");
+        let create = format!("create role {login} login in role outbox_relay, outbox_operator");
         tenants.run(CONTROL, create).await?;
         let config = format!(
             "[store]\nconnections_max = {}\n\n[stores]\n{listed}\n\
