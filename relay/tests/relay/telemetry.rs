@@ -108,3 +108,28 @@ async fn failure_counters_are_exported_before_their_first_event() {
     }
     relay.stop().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn relay_with_one_store_exports_no_series_about_stores() {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    let _local = metrics::set_default_local_recorder(&recorder);
+    let bed = Bed::new(ScriptedBroker::plain());
+    let relay = bed.start("a");
+    bed.enqueue("k");
+    pass(Duration::from_secs(60)).await;
+    let text = recorder.handle().render();
+    let names = text
+        .lines()
+        .filter_map(|l| l.strip_prefix("# TYPE outbox_relay_"));
+    let names: BTreeSet<_> = names.filter_map(|line| line.split(' ').next()).collect();
+    let released = "alert_failures_total alerts_dropped_total alerts_total batch_messages \
+        beat_failures_total beats_total blocked_keys cursor dead_messages dead_total \
+        default_partition_rows delivery_seconds duplicates_total expired_total failed_total \
+        gap_age_seconds gaps_open lag_seconds late_total leading live_relays maintenance_total \
+        oldest_pending_seconds outage outages_total pages_total parked_total pending \
+        publish_seconds scheduled_total sent_total sessions_total settle_seconds settles_total \
+        unexpected_duplicates_total unrouted_total";
+    assert_eq!(names, released.split(' ').collect());
+    assert!(!text.contains("store=\""), "{text}");
+    relay.stop().await;
+}

@@ -2,6 +2,7 @@
 //!
 //! A seed draws a [`plan::Plan`]: messages, unhealthy targets and incidents. [`run::run`] plays it in
 //! virtual time and returns a trace. The [`oracle`] compares the trace with the guarantees.
+//! [`stores`] does the same for relays with many stores.
 //! `CONTRIBUTING.md` explains how to run more seeds and how to replay one.
 
 mod broker;
@@ -16,6 +17,7 @@ mod probes;
 mod random;
 mod run;
 mod scenarios;
+mod stores;
 mod trace;
 
 use std::collections::BTreeMap;
@@ -90,21 +92,30 @@ fn print_run(plan: &Plan) {
 
 #[test]
 fn random_runs_keep_the_guarantees() {
+    run_seeds(
+        SEEDS,
+        |seed| violations(&random::plan(seed)),
+        |seed| print_run(&random::plan(seed)),
+    );
+}
+
+/// Runs the seeds that the environment asks for, or the first `seeds`. A single one is printed.
+fn run_seeds(seeds: u64, violations: fn(u64) -> String, print_run: fn(u64)) {
     let first = setting("OUTBOX_TEST_SEED");
     let time = setting("OUTBOX_SIMULATE_SECONDS").map(Duration::from_secs);
     let count = match (setting("OUTBOX_SIMULATE_SEEDS"), time, first) {
         (Some(count), ..) => count,
         (None, Some(_), _) => u64::MAX,
         (None, None, Some(seed)) => {
-            print_run(&random::plan(seed));
+            print_run(seed);
             1
         }
-        (None, None, None) => SEEDS,
+        (None, None, None) => seeds,
     };
     let (began, mut ran, mut failed) = (Instant::now(), 0, Vec::new());
     while ran < count && failed.len() < FAILURES_MAX && time.is_none_or(|t| began.elapsed() < t) {
         let seed = first.unwrap_or(0).wrapping_add(ran);
-        let found = violations(&random::plan(seed));
+        let found = violations(seed);
         if !found.is_empty() {
             eprint!("seed {seed}:\n{found}");
             failed.push(seed);

@@ -38,7 +38,7 @@ pub fn plan(seed: u64) -> Plan {
     plan
 }
 
-fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
+pub fn pick<T: Copy>(rng: &mut StdRng, choices: &[T]) -> T {
     choices[rng.random_range(0..choices.len())]
 }
 

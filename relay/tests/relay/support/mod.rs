@@ -3,6 +3,7 @@
 pub mod broker;
 pub mod session;
 pub mod store;
+mod visit;
 
 use std::collections::BTreeMap;
 use std::error::Error;

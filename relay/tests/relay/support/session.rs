@@ -20,7 +20,7 @@ pub struct MemorySession {
     /// Gaps that are open, those handed out as late and not yet settled included.
     gaps: BTreeSet<Seq>,
     handed: BTreeSet<Seq>,
-    /// It writes down anew which gaps it has found, as that of PostgreSQL does.
+    /// Its gaps may differ from the stored ones. It then asks to settle, as PostgreSQL's does.
     owes: bool,
 }
 
@@ -46,7 +46,7 @@ impl MemorySession {
             match &tables.log[seq as usize - 1] {
                 Slot::Open(_) => {}
                 Slot::RolledBack => {
-                    self.gaps.remove(&seq);
+                    self.owes |= self.gaps.remove(&seq);
                 }
                 Slot::Committed(message) if self.handed.insert(seq) => {
                     if message.covered_by(&self.opened.destination.patterns) {
@@ -55,7 +55,7 @@ impl MemorySession {
                             ..message.clone()
                         });
                     } else {
-                        self.gaps.remove(&seq);
+                        self.owes |= self.gaps.remove(&seq);
                     }
                 }
                 Slot::Committed(_) => {}
@@ -81,7 +81,7 @@ fn opened(rows: &Rows, tables: &Tables) -> Opened {
     }
 }
 
-fn blocked(rows: &Rows) -> Vec<BlockedKey> {
+pub fn blocked(rows: &Rows) -> Vec<BlockedKey> {
     let mut keys: Vec<BlockedKey> = Vec::new();
     let mut of = |key: KeyRef, change: &dyn Fn(&mut BlockedKey)| match keys
         .iter_mut()

@@ -52,6 +52,8 @@ pub struct Tables {
     began: Vec<DateTime<Utc>>,
     pub destinations: BTreeMap<String, Rows>,
     beats: BTreeMap<String, i64>,
+    /// When each relay last visited, and how long that is valid.
+    pub visits: BTreeMap<String, (DateTime<Utc>, Duration)>,
     next_request: i64,
     /// Of everybody.
     pub calls: u64,
@@ -368,10 +370,17 @@ impl Store for MemoryStore {
                 .filter(|r| r.state == DeliveryState::Dead);
             dead.count() as u64
         };
-        let backlogs = tables.destinations.iter().map(|(name, rows)| Backlog {
-            destination: name.clone(),
-            dead: dead(rows),
-            ..Backlog::default()
+        let backlogs = tables.destinations.iter().map(|(name, rows)| {
+            let unread = rows.cursor + 1..=tables.log.len() as Seq;
+            let pending = unread.filter(|seq| tables.committed(*seq).is_some());
+            let age = |seq| tables.age(seq, self.clock.now()).as_secs_f64();
+            Backlog {
+                destination: name.clone(),
+                dead: dead(rows),
+                oldest_seconds: pending.clone().next().map(age),
+                pending: pending.count() as u64,
+                ..Backlog::default()
+            }
         });
         Ok(backlogs.collect())
     }

@@ -1,0 +1,85 @@
+//! The simulation of relays that divide many stores among themselves.
+
+mod database;
+mod oracle;
+mod outputs;
+mod plan;
+mod run;
+mod world;
+
+use std::panic::catch_unwind;
+
+use oracle::{Rule, judge};
+use plan::Plan;
+use run::run;
+use world::Fault;
+
+use crate::{run_seeds, setting};
+
+/// Seeds of the default run.
+const SEEDS: u64 = 12;
+
+fn violations(seed: u64) -> String {
+    let plan = Plan::draw(seed);
+    let Ok(trace) = catch_unwind(|| run(&plan, None)) else {
+        return "  the run panicked\n".into();
+    };
+    let violations = judge(&plan, &trace).into_iter();
+    let lines = violations.map(|(rule, text)| format!("  {rule:?}: {text}\n"));
+    lines.collect::<Vec<_>>().concat()
+}
+
+/// Prints a plan and its trace in the order of time.
+fn print_run(seed: u64) {
+    let mut plan = Plan::draw(seed);
+    let (trace, mut lines) = (run(&plan, None), Vec::new());
+    for (index, message) in std::mem::take(&mut plan.messages).iter().enumerate() {
+        lines.push((message.begins, format!("message {index}: {message:?}")));
+    }
+    let mut add = |at, event: &dyn std::fmt::Debug| lines.push((at, format!("{event:?}")));
+    trace.connections.iter().for_each(|e| add(e.from, e));
+    trace.publishes.iter().for_each(|e| add(e.from, e));
+    trace.notices.iter().for_each(|e| add(e.at, e));
+    lines.sort_by_key(|(at, _)| *at);
+    eprintln!("{plan:?}");
+    for (at, text) in lines {
+        eprintln!("{at:>6} {text}");
+    }
+}
+
+#[test]
+fn random_runs_keep_the_guarantees() {
+    run_seeds(SEEDS, violations, print_run);
+}
+
+#[test]
+fn same_seed_gives_the_same_trace() {
+    for seed in 0..setting("OUTBOX_SIMULATE_SEEDS").unwrap_or(2) {
+        let plan = Plan::draw(seed);
+        assert!(run(&plan, None) == run(&plan, None), "seed {seed}");
+    }
+}
+
+#[test]
+fn oracle_notices_every_planted_fault() {
+    let faults = [
+        (Fault::MissesDueTimes, Rule::Lost),
+        (Fault::MixesStores, Rule::Invented),
+        (Fault::ReversesBatches, Rule::OutOfOrder),
+        (Fault::StealsLeases, Rule::TwoPublishers),
+        (Fault::HidesVisitors, Rule::TooManyVisits),
+        (Fault::IgnoresServers, Rule::TooManyConnections),
+        (Fault::IgnoresServers, Rule::FalseAlert),
+        (Fault::NeverSleeps, Rule::IdleConnection),
+        (Fault::NeverYields, Rule::Delayed),
+        (Fault::IgnoresRings, Rule::DelayedAfterRing),
+        (Fault::NeverAlerts, Rule::MissingAlert),
+        (Fault::NeverResolves, Rule::UnresolvedAlert),
+    ];
+    let plan = Plan::sample();
+    let violations = |fault| judge(&plan, &run(&plan, fault));
+    assert_eq!(violations(None), oracle::Violations::new());
+    let is_missed = |(fault, rule): &&(Fault, Rule)| !violations(Some(*fault)).contains_key(rule);
+    let missed = faults.iter().filter(is_missed);
+    assert_eq!(missed.collect::<Vec<_>>(), Vec::<&(Fault, Rule)>::new());
+}
