@@ -113,9 +113,9 @@ def prometheus(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def many_stores(tmp_path_factory):
-    """Two stores have a dead message each, one is not migrated, and one has no server."""
+    """Two stores have a dead message each, one is not migrated, and two have no server."""
     directory = tmp_path_factory.mktemp("many_stores")
-    relays = [free_address(), free_address()]
+    relays, closed = [free_address(), free_address()], free_address()
     with contextlib.ExitStack() as stack:
         broker = stack.enter_context(Broker(directory))
         server = stack.enter_context(Prometheus(directory, {"outbox-relay": relays}))
@@ -125,7 +125,7 @@ def many_stores(tmp_path_factory):
             run(binary(), "migrate", cwd=directory, OUTBOX_STORE_URL=db.url())
             db.execute(MESSAGES)
         urls = {name: db.url() for name, db in stores.items()}
-        urls["lost"] = f"postgres://relay@{free_address()}/lost"
+        urls |= {name: f"postgres://relay@{closed}/{name}" for name in ["lost", "also_lost"]}
         text = "".join(f'stores.{name} = "{url}"\n' for name, url in urls.items())
         text += f'[[destination]]\nname = "all"\ntopics = ["*"]\nbroker = "log://{broker.address}"'
         (directory / "outbox.toml").write_text(text)
