@@ -205,10 +205,10 @@ export function dialog(onClose) {
         h(
           "header",
           h("h2.grow", { id: "dialog-title" }, title),
-          store(),
           environment(),
           iconButton("Close", "close", close),
         ),
+        storeName && h("p.actions", "In store", store()),
         ...body,
       );
       if (!element.open) element.showModal();

@@ -51,6 +51,8 @@ pub(super) struct StorePage {
     next: Option<usize>,
     /// The stores that match `search`, by state.
     counts: StoreCounts,
+    /// The stores on available servers that have not been read yet, whatever the filter.
+    unread: usize,
     /// The servers that are unavailable. Their stores are `unknown`.
     outages: Vec<ServerOutage>,
     /// Why stores may be missing, such as a failed discovery.
@@ -146,7 +148,9 @@ fn page(board: &mut Board, filter: &Filter, limit: usize) -> StorePage {
             stores: server.stores,
         })
     });
+    let available = board.rows().filter(|(_, server)| server.outage.is_none());
     StorePage {
+        unread: available.filter(|(row, _)| row.reading().is_none()).count(),
         next: Some(offset + stores.len()).filter(|next| *next < total),
         stores,
         counts,

@@ -36,11 +36,11 @@ def control(stand: Stand, statement: str, *values: str) -> None:
         database.execute(statement, values)
 
 
-def add_tenants(stand: Stand, *names: str) -> None:
-    if not (template := stand.directory / "template.db").exists():
-        stand.run("migrate", "--store", "sqlite:template.db")
-    for name in names:
-        shutil.copy(template, stand.directory / f"{name}.db")
+def add_tenants(stand: Stand, first: str, *copies: str) -> None:
+    stand.run("migrate", "--store", f"sqlite:{first}.db")
+    for name in copies:
+        shutil.copy(stand.directory / f"{first}.db", stand.directory / f"{name}.db")
+    for name in [first, *copies]:
         control(stand, "insert into tenant values (?)", name)
 
 
@@ -62,6 +62,9 @@ def test_the_list_leads_to_a_repair_in_the_named_store(
     relay = '[relay]\nvisit_interval = "1s"'
     stand.start("\n".join([USERS, 'path_prefix = "/ops"', relay, DISCOVERY, "[stores]", *down]))
 
+    # The list would show a store that the relay has not reached yet for 10 s.
+    wait_for(lambda: len(stand.run("destination", "list", "--store", "acme")["destinations"]) == 2)
+    wait_for(lambda: len(stand.run("dead", "list", "--store", "outbox")["exceptions"]) == 2)
     page.goto(stand.url)
     page.get_by_label("User name").fill("oncall")
     page.get_by_label("Password").fill(PASSWORD)
@@ -87,7 +90,7 @@ def test_the_list_leads_to_a_repair_in_the_named_store(
     assert page.url == f"{stand.url}stores/outbox/failures"
     expect(page).to_have_title("Failures · outbox · Outbox")
     press(page, "Discard")
-    expect(page.get_by_role("dialog")).to_contain_text("Discard 2 messages?outbox")
+    expect(page.get_by_role("dialog")).to_contain_text("Discard 2 messages?In storeoutbox")
     check_accessibility(page)
     press(page, "Discard 2 messages")
     sees(page, "2 messages discarded at hooks.")
@@ -112,13 +115,11 @@ def test_access_rules_and_hiding_cover_every_store_of_a_changing_set(stand: Stan
     stand.start().failures(1)
     stand.stop()
     stand.postpone(ids, "rejected: 4111")
-    stand.sql("update @destination set paused = 1")
-    stand.sql("pragma wal_checkpoint(truncate)")
-    shutil.copy(stand.directory / "outbox.db", stand.directory / "copy.db")
-    control(stand, "insert into tenant values ('copy'), ('missing')")
+    add_tenants(stand, "acme", "copy")
+    control(stand, "insert into tenant values ('missing')")
     stand.configure(USERS)
     token = stand.run("ui", "token", "add", "ci", "--role", "viewer")["token"]
-    anonymous = stand.start(f'{USERS}\nhidden_payloads = ["orders.*"]\n{DISCOVERY}', "ui")
+    anonymous = stand.start(f'{USERS}\nhidden_payloads = ["orders.*"]\n{DISCOVERY}')
     login = {"authorization": f"Bearer {token}"}
     api, own = Api(stand.url, **login), Api(f"{stand.url}stores/outbox/", **login)
 
@@ -134,10 +135,12 @@ def test_access_rules_and_hiding_cover_every_store_of_a_changing_set(stand: Stan
     for name in ["nowhere", "..", "%2e%2e", "%22%3E%3Cb%3E", "a" * 64, ""]:
         Api(f"{stand.url}stores/{name}/", **login).get("overview", 404)
 
+    wait_for(lambda: "[hidden]" in own.get("overview")["verdict"]["headline"])
     stores = listed(api)
+    assert "copy must not publish" in stores["copy"]["headline"]
     assert stores["missing"]["state"] == "unknown" and stores["missing"]["dead"] is None
     assert not (stand.directory / "missing.db").exists()
-    assert stores["outbox"]["waiting"] == 1
+    assert stores["outbox"]["waiting"] == 1 and "[hidden]" in stores["outbox"]["headline"]
     assert "4111" not in str([stores, own.get(f"messages/{ids[0]}"), own.get("overview")])
 
     late = Api(f"{stand.url}stores/missing/", **login)
@@ -145,11 +148,11 @@ def test_access_rules_and_hiding_cover_every_store_of_a_changing_set(stand: Stan
     stand.run("migrate", "--store", "missing")
     assert late.get("audit")["entries"] == []
     control(stand, "update tenant set name = 'new' where name = 'missing'")
-    wait_for(lambda: set(listed(api)) == {"copy", "new", "outbox"})
+    wait_for(lambda: set(listed(api)) == {"acme", "copy", "new", "outbox"})
     late.get("audit", 404)
     control(stand, "alter table tenant rename column name to other")
     assert "name" in wait_for(lambda: api.get("stores")["problems"])[0]
-    assert len(listed(api)) == 3
+    assert len(listed(api)) == 4
 
 
 @pytest.mark.parametrize("stand", ["postgres"], indirect=True)

@@ -26,7 +26,14 @@ const latest = { at: 0 };
 export function stores(page) {
   page.show(() => {
     const { list, at } = latest;
-    const top = heading("Stores", "Worst first. Open a store to inspect and repair it.");
+    const top = heading(
+      "Stores",
+      list?.unread
+        ? `Worst first. ${count(list.unread, "store")} not read yet.`
+        : list?.counts.checking
+          ? "Worst first. Every store was read, and the slow checks are running."
+          : "Worst first. Open a store to inspect and repair it.",
+    );
     if (!list) return [top, page.problems(), loading(page)];
     const isOld = page.problems().length > 0 || Date.now() - at > AGE_MAX;
     return [
@@ -164,7 +171,7 @@ function row({ name, server, state, headline, waiting, dead, relays, read_at: at
     h("div.finding", badge(...STATES[state]), h("span", prose(capital(headline)))),
     h(waiting ? "span" : "span.muted", number(waiting)),
     h(dead ? "span.tally.error" : "span.muted", number(dead)),
-    relays.join(", ") || "–",
+    relays.length ? relays.map((relay) => h("div.clip", { title: relay }, relay)) : "–",
     h("span.muted", ago(at)),
   ];
 }
