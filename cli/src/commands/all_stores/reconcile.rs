@@ -119,14 +119,11 @@ fn name(one: &Settings) -> String {
 }
 
 fn check_options(args: &Reconcile) -> Result<(), Problem> {
-    // Each store's comparison reads the file again.
-    let is_stream = |path: &std::path::PathBuf| {
-        path.as_os_str() == "-" || path.metadata().is_ok_and(|file| !file.is_file())
-    };
     match args {
         _ if args.html.is_some() => Err(needs_one_store("--html")),
         _ if args.scheduled => Err(needs_one_store("--scheduled")),
-        _ if args.ids.iter().any(is_stream) => Err(needs_one_store("--ids with a pipe")),
+        // Each store would report the IDs of the others as unexpected.
+        _ if !args.ids.is_empty() => Err(needs_one_store("--ids")),
         _ => Ok(()),
     }
 }

@@ -141,7 +141,12 @@ impl Sweep<'_> {
             let why = format!("not tried, because {SLOW_FAILURES_MAX} attempts in a row failed");
             return Err(failure(unavailable(why)));
         }
-        let (began, limit) = (Instant::now(), CONNECT_TIMEOUT.min(self.timeout));
+        let limit = match is_server {
+            true => CONNECT_TIMEOUT.min(self.timeout),
+            // Opening a file can include its migration.
+            false => self.timeout,
+        };
+        let began = Instant::now();
         let opened = timeout(limit, open_unshared(store, self.missing)).await;
         let late = |_| Err(unavailable(format!("no response within {}", Span(limit))));
         let opened = opened.unwrap_or_else(late).map_err(failure);
