@@ -25,6 +25,7 @@ pub fn record(place: Place, facts: &mut Facts) {
     let mut relay = rig.start_relay(STORE, &format!("--listen {relay_http}"));
     let delivered = session.fill(&mut relay);
     session.inspect(&relay_http);
+    session.all_stores();
     session.routes("relay", &relay_http);
     session.routes("broker", &broker_http);
     relay.stop();
@@ -228,6 +229,23 @@ impl Session<'_> {
             "--dir log",
         );
         self.step("log verify, while it is served", "log verify --dir log");
+    }
+
+    /// Runs the commands that work on all stores, of which one does not exist.
+    fn all_stores(&mut self) {
+        if !self.supports("status --store-timeout 1m") {
+            return;
+        }
+        let path = self.rig.place.path().join(format!("{}.toml", STORE.name()));
+        let single = std::fs::read_to_string(&path).expect("the configuration");
+        let absent = self.rig.server.url_as("postgres", "absent");
+        let several = format!("stores.absent = {absent:?}\n{single}");
+        std::fs::write(&path, several).expect("written");
+        for command in ["migrate", "status", "doctor", "reconcile"] {
+            self.step(&format!("{command}, all stores"), command);
+        }
+        self.step("audit, all stores", "audit");
+        std::fs::write(&path, single).expect("written");
     }
 
     fn dead_ids(&mut self) -> Vec<String> {
