@@ -324,7 +324,7 @@ fn stores_tables(checked: &Checked) -> String {
                 .split_whitespace()
                 .collect::<Vec<_>>()
                 .join(" "),
-            discovery.store_url.masked_url(),
+            discovery.masked_template(),
         ));
     }
     text

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::StoreSettings;
 use super::limits::{DISCOVERY_INTERVAL_MAX, DISCOVERY_INTERVAL_MIN};
@@ -23,6 +23,7 @@ pub struct DiscoverySettings {
     /// Returns a name in the first column of each row.
     pub query: String,
     /// The URL of each store, with `{store}` for its name.
+    #[serde(serialize_with = "serialize_template")]
     pub store_url: Secret,
     /// The time between two queries.
     #[serde(default = "interval")]
@@ -33,7 +34,22 @@ fn interval() -> SpanWithin<DISCOVERY_INTERVAL_MIN, DISCOVERY_INTERVAL_MAX> {
     SpanWithin(Duration::from_secs(30))
 }
 
+/// Masking would hide a value in braces, because it looks like a key in JSON.
+fn masked(template: &Secret) -> String {
+    let url = Secret::new(template.expose().replace(PLACEHOLDER, PROBE));
+    url.masked_url().replace(PROBE, PLACEHOLDER)
+}
+
+fn serialize_template<S: Serializer>(template: &Secret, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.serialize_str(&masked(template))
+}
+
 impl DiscoverySettings {
+    /// Returns `store_url` without its secrets.
+    pub fn masked_template(&self) -> String {
+        masked(&self.store_url)
+    }
+
     /// Fetches its secrets, and checks them.
     pub(super) fn fetch(
         &mut self,

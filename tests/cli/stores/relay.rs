@@ -41,7 +41,7 @@ fn respond(mut stream: &TcpStream, posts: &Mutex<Vec<(String, String)>>) -> io::
     posts.lock().expect("intact").extend(post);
     let status = match path {
         Some("/hanging") => return reader.read_to_end(&mut body).map(drop),
-        Some("/failing") => 422,
+        Some("/failing") => 413,
         _ => 204,
     };
     write!(stream, "HTTP/1.1 {status} -\r\nconnection: close\r\n\r\n")
@@ -103,9 +103,10 @@ impl Rig {
     }
 
     fn send(&self, store: &str) {
-        self.place.write("one.jsonl", "{\"order\":1}\n");
-        let line =
-            format!("send --file one.jsonl --restart --topic orders --key order --store {store}");
+        self.place.write("one.jsonl", "{\"order\":\"A\"}\n");
+        let line = format!(
+            "send --file one.jsonl --restart --topic orders --key-field order --store {store}"
+        );
         self.run(&line).ended_with(0);
     }
 
