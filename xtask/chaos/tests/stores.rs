@@ -100,7 +100,7 @@ fn drop_excuses_only_the_end_of_a_key_in_that_database() {
     assert_eq!(found(&[0, 3]), NOTHING);
     assert_eq!(found(&[0, 2, 3]), LOST);
     assert_eq!(found(&[0, 1, 2]), LOST);
-    assert_eq!(found(&[0, 3, 4]), ["delivered, and never committed"]);
+    assert_eq!(found(&[0, 1, 2, 3, 4]), ["delivered, and never committed"]);
 }
 
 #[test]
