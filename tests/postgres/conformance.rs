@@ -3,21 +3,25 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use outbox_core::{Admin, Message, Store, StoreError};
+use outbox_core::{Admin, Message, Store, StoreError, Visitable};
 use outbox_postgres::{Outbox, PostgresStore};
 use outbox_tests::conformance::tampering::Tamper;
+use outbox_tests::conformance::visiting::{Schema, Visits};
 use outbox_tests::conformance::{Fixture, Open};
 use outbox_tests::postgres::TestDb;
 use sqlx::{AssertSqlSafe, ConnectOptions, Postgres, Transaction};
 use uuid::Uuid;
 
 use crate::stage::{connect, migrated};
+use crate::visits::visitor;
 
 /// A store in a database of its own.
 struct PostgresFixture {
     database: TestDb,
     store: PostgresStore,
     outbox: Outbox,
+    /// One for all visits, because it reuses what it has found.
+    visitor: Arc<dyn Visitable>,
 }
 
 async fn fixture() -> PostgresFixture {
@@ -28,6 +32,7 @@ impl PostgresFixture {
     async fn on(database: TestDb) -> Self {
         Self {
             store: connect(database.url(), "outbox").await,
+            visitor: visitor(database.url(), "outbox"),
             database,
             outbox: Outbox::default(),
         }
@@ -131,6 +136,35 @@ impl Tamper for PostgresFixture {
     }
 }
 
+#[async_trait]
+impl Visits for PostgresFixture {
+    fn visitor(&self) -> Arc<dyn Visitable> {
+        self.visitor.clone()
+    }
+
+    fn visitor_of_missing_store(&self) -> Arc<dyn Visitable> {
+        let (url, name) = (self.database.url(), self.database.name());
+        visitor(&url.replace(name, "missing"), "outbox")
+    }
+
+    async fn visit_records(&self) -> i64 {
+        let count = sqlx::query_scalar("select count(*) from outbox.visitor");
+        count.fetch_one(self.database.pool()).await.expect("count")
+    }
+
+    async fn set_schema(&self, schema: Schema) {
+        let change = match schema {
+            Schema::Older => {
+                "delete from outbox._additive_migrations where version = outbox.schema_version()"
+            }
+            Schema::Newer => "insert into outbox._migrations values (99, '', now(), true, '', 0)",
+            Schema::Missing => "drop table outbox._migrations, outbox.visitor",
+        };
+        let changed = sqlx::query(change).execute(self.database.pool());
+        changed.await.expect("change the schema");
+    }
+}
+
 /// Fills `to` with a copy of `from`.
 pub async fn copy_database(from: &TestDb, to: &TestDb) {
     let options = from
@@ -165,4 +199,5 @@ pub async fn copy_database(from: &TestDb, to: &TestDb) {
 
 outbox_tests::store_conformance!(fixture);
 outbox_tests::tampering_conformance!(fixture);
+outbox_tests::visiting_conformance!(fixture);
 outbox_tests::late_commit_conformance!(fixture);

@@ -39,5 +39,6 @@ mod strangers;
 mod unreadable;
 mod upgrading;
 mod upkeep;
+mod visits;
 
 use outbox_tests::postgres::switch;

@@ -45,8 +45,11 @@ async fn nothing_is_read(database: &TestDb, owner: &str) {
     assert_eq!(schema.severity, Severity::Error);
     let letters = DeadLetterFilter::default();
     let letters = store.inbox().dead_letters(&letters).await;
+    let visitor = crate::visits::visitor(database.url(), "outbox");
+    let visit = visitor.visit("relay", std::time::Duration::MAX).await;
     for said in [
         schema.cure.clone(),
+        visit.expect_err("visit").to_string(),
         store.check().await.expect_err("check").to_string(),
         store.status().await.expect_err("status").to_string(),
         store
