@@ -3,8 +3,6 @@
 //! Each file's header says who calls it, what it locks and which index it uses. A test prepares
 //! every file against a migrated database.
 
-use std::sync::OnceLock;
-
 use sqlx::postgres::PgArguments;
 use sqlx::query::Query;
 use sqlx::{AssertSqlSafe, Postgres, SqlSafeStr, SqlStr};
@@ -191,8 +189,6 @@ pub(crate) struct Statements {
     texts: Vec<SqlStr>,
     /// Connections may not keep them prepared.
     stateless: Stateless,
-    /// The checksums that each migration may have. Writers never need them.
-    checksums: OnceLock<Vec<(i64, Vec<u8>)>>,
 }
 
 impl Statements {
@@ -204,15 +200,7 @@ impl Statements {
                 .map(|(_, text)| in_schema(text, schema))
                 .collect(),
             stateless: Stateless::default(),
-            checksums: OnceLock::new(),
         }
-    }
-
-    /// Returns each version with the checksums that its migration may have in `schema`, which
-    /// must be the one that was passed to [`Statements::new`].
-    pub(crate) fn checksums(&self, schema: &str) -> &[(i64, Vec<u8>)] {
-        self.checksums
-            .get_or_init(|| outbox_migrations::postgres_checksums(schema))
     }
 
     /// For a transaction-mode pooler: nothing is left on a server connection, for the next

@@ -1,5 +1,8 @@
 //! Reads the migrations that a schema has recorded, and rejects a newer or corrupt schema.
 
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
 use outbox_core::StoreError;
 use outbox_migrations::{Compatibility, History, POSTGRES_VERSION};
 use sqlx::postgres::PgRow;
@@ -11,6 +14,9 @@ use crate::sql::{ADMIN_MIGRATIONS, ADMIN_MIGRATIONS_ADDITIVE};
 
 const CONTEXT: &str = "read the schema's version";
 const RESTORE: &str = "restore the schema from a backup, or create a new schema";
+
+/// Each version with a checksum that its migration may have.
+type Checksums = Arc<[(i64, Vec<u8>)]>;
 
 /// One row of `_migrations` or `_additive_migrations`.
 struct Recorded {
@@ -51,6 +57,7 @@ fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Resul
     let (schema, found) = (desk.schema, history.version());
     let corrupt = |what: String, cure: &str| corrupt(schema, found, &what, cure);
     check_compatible(schema, &history)?;
+    let checksums = checksums(schema);
     for row in breaking.iter().chain(additive) {
         let version = row.version;
         if !row.success {
@@ -60,7 +67,7 @@ fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Resul
             ));
         }
         let matches = |(known, sum): &(i64, Vec<u8>)| *known == version && *sum == row.checksum;
-        if version <= POSTGRES_VERSION && !desk.statements.checksums(schema).iter().any(matches) {
+        if version <= POSTGRES_VERSION && !checksums.iter().any(matches) {
             let what = format!(
                 "checksum mismatch in migration {version}: it was applied from different SQL than \
                  this binary contains"
@@ -70,6 +77,19 @@ fn judge(desk: &Desk<'_>, breaking: &[Recorded], additive: &[Recorded]) -> Resul
         }
     }
     Ok(found)
+}
+
+/// Returns the checksums of `schema`. They are computed once for the process, because that hashes
+/// every migration, and a relay of many stores opens one for each burst of messages.
+fn checksums(schema: &str) -> Checksums {
+    static KNOWN: Mutex<BTreeMap<String, Checksums>> = Mutex::new(BTreeMap::new());
+    let known = || KNOWN.lock().unwrap_or_else(PoisonError::into_inner);
+    let found = known().get(schema).cloned();
+    found.unwrap_or_else(|| {
+        let computed = Checksums::from(outbox_migrations::postgres_checksums(schema));
+        known().insert(schema.to_owned(), computed.clone());
+        computed
+    })
 }
 
 /// Rejects a schema that is newer than this binary, or that lacks one of its earlier migrations.

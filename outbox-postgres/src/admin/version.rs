@@ -11,13 +11,18 @@ use crate::sql::{self, ADMIN_HAS_VERSION, STRANGERS, TRUST};
 /// Checks, inside the caller's transaction, that this binary can use the schema. Returns the
 /// schema's version, which is higher than the binary's after additive migrations.
 pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64, StoreError> {
-    trust(desk.schema, tx, None).await?;
     let context = "read the schema's version";
     let found = desk
         .query(ADMIN_HAS_VERSION)
         .fetch_optional(&mut *tx)
         .await
         .or_store(context)?;
+    // The checks for a superuser find nothing for another login, but take milliseconds to plan.
+    let is_superuser = found.as_ref().map_or(Ok(true), |found| found.try_get(2));
+    let may_be_superuser = is_superuser.or_store(context)?;
+    if may_be_superuser {
+        trust(desk.schema, tx, None).await?;
+    }
     let Some(found) = found else {
         return Err(missing(desk.schema));
     };
@@ -34,7 +39,9 @@ pub(crate) async fn check(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<i64,
         return Err(missing(desk.schema));
     }
     // From here on the schema itself is read, and until here only the server's catalogues were.
-    refuse_strangers(desk.schema, &mut *tx).await?;
+    if may_be_superuser {
+        refuse_strangers(desk.schema, &mut *tx).await?;
+    }
     let version = history::version(desk, tx).await?;
     check_current(desk.schema, version).map(|()| version)
 }
