@@ -24,8 +24,7 @@ const READY_POLL: Duration = Duration::from_millis(20);
 
 /// Settings of every server of ours. Everything that a crash test relies on stays at its durable
 /// default.
-const SETTINGS: [&str; 7] = [
-    "fsync=on",
+const SETTINGS: [&str; 6] = [
     "unix_socket_directories=",
     "max_connections=300",
     "max_prepared_transactions=20",

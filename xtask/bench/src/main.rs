@@ -29,6 +29,7 @@ mod reconcile;
 mod relay_process;
 mod rig;
 mod stats;
+mod stores;
 mod ui;
 mod warm;
 mod write_cost;
@@ -37,17 +38,17 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 const NAMES: &str = "debezium delivery destinations drain latency write-cost held-xmin gaps idle \
-     flights reconcile consume adapters broker failing-keys backlog ui mysql";
+     flights reconcile consume adapters broker failing-keys backlog ui mysql stores";
 
 /// The allocator of `outbox`, for the relays and baselines that run in this process.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Benchmarks that parse their own flags.
-const WITH_FLAGS: [&str; 2] = ["debezium", "delivery"];
+const WITH_FLAGS: [&str; 3] = ["debezium", "delivery", "stores"];
 
 /// Benchmarks that take the names of rows.
-const WITH_ROWS: [&str; 8] = [
+const WITH_ROWS: [&str; 9] = [
     "adapters",
     "broker",
     "consume",
@@ -56,6 +57,7 @@ const WITH_ROWS: [&str; 8] = [
     "destinations",
     "mysql",
     "null-broker",
+    "stores",
 ];
 
 /// How a benchmark is run.
@@ -147,6 +149,7 @@ async fn main() -> anyhow::Result<()> {
         "delivery" => delivery::run(run, rows).await?,
         "destinations" => destinations::run(run, rows).await?,
         "mysql" => mysql::run(run, rows).await?,
+        "stores" => stores::run(run, rows).await?,
         "drain" => drain::run(run).await?,
         "latency" => latency::run(run).await?,
         "write-cost" => write_cost::run(run).await?,
