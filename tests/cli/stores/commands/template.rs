@@ -78,7 +78,7 @@ async fn clones_of_a_template_deliver_the_same_seq_as_different_messages() {
 }
 
 #[tokio::test]
-async fn clones_of_a_template_that_a_relay_opened_deliver_after_adopt() {
+async fn long_clones_of_a_template_that_a_relay_opened_deliver_after_adopt() {
     let mut tenants = Tenants::new().await;
     let template = tenants.template.url().to_owned();
     tenants.place.write("outbox.toml", DESTINATION);
