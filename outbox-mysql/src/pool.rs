@@ -56,6 +56,14 @@ struct Open {
     since: Instant,
 }
 
+impl Open {
+    /// Ending TLS waits for the server, which may be silent. An error means that the connection is
+    /// closed already.
+    async fn close(self) {
+        let _ = tokio::time::timeout(WATCH_INTERVAL, self.connection.close()).await;
+    }
+}
+
 fn general_slots(connector: &Connector) -> u32 {
     connector.settings.connections_max.max(4) - 3
 }
@@ -149,8 +157,7 @@ impl Pool {
             state.idle.extract_if(.., is_stale).collect()
         };
         for open in stale {
-            // It only writes a few bytes. An error means that the connection is closed already.
-            let _ = tokio::time::timeout(WATCH_INTERVAL, open.connection.close()).await;
+            open.close().await;
         }
     }
 

@@ -11,8 +11,8 @@ use outbox_core::{Seq, StoreError, Visit, Visitable, Visited, Visitor, age};
 use crate::admin::migrate;
 use crate::connect::{ConnectionSettings, Connector};
 use crate::error::{LOCK_WAIT_TIMEOUT, number, other};
-use crate::head::waiting;
-use crate::integrity::{self, Survey};
+use crate::head::{Head, waiting};
+use crate::integrity;
 use crate::limits::{VISIT_DEAD_MAX, VISIT_LOCK_SECONDS};
 use crate::opening::config;
 use crate::pool::{Db, Lane, Pool};
@@ -133,7 +133,9 @@ pub(crate) async fn prune(db: &mut Db) -> Result<(), StoreError> {
 
 /// An open gap is not work here: its rows are found as soon as they are committed.
 async fn destinations(db: &mut Db) -> Result<Vec<Visited>, StoreError> {
-    let Survey { head, damage, .. } = integrity::survey(db).await?;
+    let head = Head::read(db).await?;
+    let is_sound = head.is_anchored && head.torn_from.is_none();
+    let is_damaged = !is_sound && integrity::survey(db).await?.damage.is_some();
     let unsequenced: Option<i64> = db.optional(waiting(&head.unsequenced, "n", 1)).await?;
     let declared = sql!(
         "select d.config, d.paused, l.owner, p.cursor_seq \
@@ -149,12 +151,12 @@ async fn destinations(db: &mut Db) -> Result<Vec<Visited>, StoreError> {
             db.one(records(&one.destination.name)).await?;
         (one.paused, one.owner, one.has_waiting, one.dead) = (paused, owner, has_waiting, dead);
         one.due_in = due.map(|due| age(head.now, due));
-        one.has_work = damage.is_some()
+        one.has_work = is_damaged
             || unsequenced.is_some()
             || cursor != Some(head.last_seq)
             || one.due_in == Some(Duration::ZERO)
             || is_asked
-            || db.one(has_free_key(&one.destination.name)).await?;
+            || one.has_waiting && db.one(has_free_key(&one.destination.name)).await?;
         all.push(one);
     }
     Ok(all)

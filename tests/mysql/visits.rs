@@ -97,12 +97,12 @@ async fn relay_role_visits_and_leads_with_four_connections_and_leaves_none(flavo
     let store = store.expect("connect");
     let mut session = lead(&store, "d", "r").await;
     let policy = keep_nothing();
-    let (_, (), backlogs) = tokio::join!(
+    let (_, (), findings) = tokio::join!(
         read(&mut *session, 1),
         maintain(&store, &policy),
-        store.backlogs()
+        store.doctor()
     );
-    backlogs.expect("backlogs");
+    findings.expect("doctor");
     // Its rollback is still on its way when the store closes.
     store.backlogs().await.expect("backlogs");
     Store::close(&store).await;

@@ -1,5 +1,8 @@
 //! Creates the schema, and checks it before use.
 
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
 use outbox_core::StoreError;
 use outbox_migrations::{Compatibility, History, MYSQL_SETUP, MYSQL_VERSION, mysql};
 
@@ -14,6 +17,10 @@ const CONTEXT: &str = "migrate";
 /// Calls a procedure that returns at once for this version.
 const PROBE: Sql =
     Sql::fixed("call outbox_advance(-1, 0, '[]', '[]', null, 0, 0, null, null, '[]', '[]')");
+
+/// The checksum of each version. Every visit and every session compares them.
+static CHECKSUMS: LazyLock<HashMap<i64, String>> =
+    LazyLock::new(|| mysql().iter().map(|m| (m.version, m.checksum())).collect());
 
 /// Runs the migrations unless the schema is complete. Two processes take turns.
 ///
@@ -123,10 +130,7 @@ async fn version(db: &mut Db) -> Result<i64, StoreError> {
     let mut history = History::default();
     let recorded = sql!("select version, additive, checksum from outbox_migrations");
     for (version, additive, checksum) in db.all::<(i64, bool, String)>(recorded).await? {
-        if mysql()
-            .iter()
-            .any(|m| m.version == version && m.checksum() != checksum)
-        {
+        if CHECKSUMS.get(&version).is_some_and(|own| *own != checksum) {
             return Err(schema(
                 format!(
                     "checksum mismatch in migration {version}: it was applied from different SQL \

@@ -152,8 +152,11 @@ impl Db {
             true => drop(suspect),
             false => std::mem::forget(suspect),
         }
-        if let Ok(Some(_)) = done {
-            self.open = Some(open);
+        match &done {
+            Ok(Some(_)) => self.open = Some(open),
+            // MariaDB logs a warning for each connection that is only dropped.
+            Err(error @ sqlx::Error::Database(_)) if !is_outage(error) => open.close().await,
+            _ => {}
         }
         done.map(Option::unwrap_or_default)
     }
@@ -270,9 +273,7 @@ impl Db {
     /// Closes the connection, whose session has state that others must not inherit.
     pub(crate) async fn close(mut self) {
         if let Some(open) = self.open.take() {
-            // Ending TLS waits for the server, which may be silent.
-            let close = sqlx::Connection::close(open.connection);
-            let _ = tokio::time::timeout(WATCH_INTERVAL, close).await;
+            open.close().await;
         }
     }
 }
