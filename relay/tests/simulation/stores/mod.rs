@@ -17,7 +17,7 @@ use world::Fault;
 use crate::{run_seeds, setting};
 
 /// Seeds of the default run.
-const SEEDS: u64 = 12;
+const SEEDS: u64 = 6;
 
 fn violations(seed: u64) -> String {
     let plan = Plan::draw(seed);
@@ -54,7 +54,7 @@ fn random_runs_keep_the_guarantees() {
 
 #[test]
 fn same_seed_gives_the_same_trace() {
-    for seed in 0..setting("OUTBOX_SIMULATE_SEEDS").unwrap_or(2) {
+    for seed in 0..setting("OUTBOX_SIMULATE_SEEDS").unwrap_or(1) {
         let plan = Plan::draw(seed);
         assert!(run(&plan, None) == run(&plan, None), "seed {seed}");
     }

@@ -28,6 +28,8 @@ pub struct Plan {
     /// Stores that may be awake, and visits that may be in progress, for each relay and server.
     pub slots: usize,
     pub visits: usize,
+    /// Each store is visited more often, up to one visit a second for all stores.
+    pub is_paced: bool,
     /// In the order in which they begin. A message's payload is its index.
     pub messages: Vec<Planned>,
     pub incidents: Vec<Incident>,
@@ -169,6 +171,7 @@ impl Plan {
             servers: vec![0; 6],
             slots: 1,
             visits: 2,
+            is_paced: false,
             messages,
             incidents: vec![Incident { from, until, kind }],
         }
@@ -184,6 +187,7 @@ impl Plan {
             servers: (0..stores).map(|_| rng.random_range(0..servers)).collect(),
             slots: pick(rng, &[1, 2, 4]),
             visits: pick(rng, &[2, 4]),
+            is_paced: seed % 3 == 2,
             messages: Vec::new(),
             incidents: Vec::new(),
         };

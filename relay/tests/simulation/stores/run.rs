@@ -216,7 +216,7 @@ impl Run {
         limits.idle_after = unless(Fault::NeverSleeps, IDLE_AFTER);
         limits.time_slice = unless(Fault::NeverYields, TIME_SLICE);
         limits.awake_per_server = self.world.plan.slots;
-        limits.visits_per_second = 0;
+        limits.visits_per_second = self.world.plan.is_paced.into();
         limits.visits_per_server = self.world.plan.visits;
         limits
     }

@@ -49,8 +49,12 @@ impl Judge<'_> {
             let (visits, wakes) = &mut counts[connection.store];
             *if connection.is_visit { visits } else { wakes } += 1;
         }
+        let own = match self.plan.is_paced {
+            true => intervals.max((END - QUIET) as usize / 1_000 / counts.len()),
+            false => intervals,
+        };
         // One wake may be for maintenance, and a visit follows it.
-        let often = counts.iter().filter(|c| c.0 > intervals + backups + 2);
+        let often = counts.iter().filter(|c| c.0 > own + backups + 2);
         let text = || format!("visits and wakes of the idle stores: {counts:?}");
         self.require(often.count() <= ANCHORS, Rule::TooManyVisits, text);
         self.require(counts.iter().all(|c| c.1 <= 1), Rule::IdleConnection, text);
