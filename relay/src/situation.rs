@@ -46,6 +46,11 @@ impl Activity {
         (reached.phase, reached.stopped) = (Phase::Idle, Some(cause));
     }
 
+    /// Records that what was due at the start is done, although newer messages are in flight.
+    pub fn pass_start(&self) {
+        self.lock().has_caught_up = true;
+    }
+
     pub fn add_sent(&self, count: u64) {
         self.lock().sent += count;
     }

@@ -3,7 +3,8 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use outbox_core::Session;
+use chrono::{DateTime, Utc};
+use outbox_core::{Seq, Session};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tracing::Instrument;
@@ -31,6 +32,10 @@ pub(crate) struct Driver {
     /// The time that is reserved for the next settle.
     settle_slot: Option<Instant>,
     reported: Option<(BrokerCondition, Instant)>,
+    /// By the store's clock.
+    began: DateTime<Utc>,
+    /// The end of the first page after which only messages follow that are newer than this driver.
+    start: Option<Seq>,
 }
 
 /// The state machine of a lead that has ended while messages waited for the broker. It keeps the
@@ -75,6 +80,8 @@ impl Driver {
             settled_at: None,
             settle_slot: None,
             reported: None,
+            began: context.clock.now(),
+            start: None,
             context,
         }
     }
@@ -130,8 +137,7 @@ impl Driver {
             ending = self.asked_to_end(version).map(|ended| (ended, since));
             self.machine.is_halted = ending.is_some();
             self.advance(now, None)?;
-            let is_failing = self.machine.waits_for_broker() || context.is_failing();
-            (context.activity).set(self.machine.is_caught_up(now), is_failing);
+            self.report_activity(now);
             // Independent calls can continue into the next session, so a slow one delays no request.
             let carries_on = |(ended, since): &(Ended, Instant)| {
                 matches!(ended, Ended::Changed)
@@ -234,6 +240,13 @@ impl Driver {
                 let found = !page.messages.is_empty() || page.through > self.machine.read_through;
                 self.paging.get_or_insert_with(|| context.budget.paging());
                 self.pace.paged(read, page.through, found);
+                let is_new = page
+                    .messages
+                    .last()
+                    .is_some_and(|m| m.created_at > self.began);
+                if !page.more || (is_new && page.through >= self.machine.unsure) {
+                    self.start.get_or_insert(page.through);
+                }
                 context.saw(page);
                 if !found {
                     context.got_through();
@@ -278,6 +291,17 @@ impl Driver {
         self.machine.ledger.close();
         self.report(now);
         Ok(())
+    }
+
+    fn report_activity(&self, now: Now) {
+        let (machine, activity) = (&self.machine, &self.context.activity);
+        let is_failing = machine.waits_for_broker() || self.context.is_failing();
+        let has_due = machine.has_due_records(now);
+        activity.set(machine.is_idle() && !has_due, is_failing);
+        // Under steady traffic there is always a page in flight.
+        if !has_due && self.start.is_some_and(|start| machine.cursor >= start) {
+            activity.pass_start();
+        }
     }
 
     fn report(&mut self, now: Now) {

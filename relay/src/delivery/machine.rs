@@ -343,12 +343,12 @@ impl Delivery {
         self.jobs.rows == 0 && !self.more
     }
 
-    /// Returns whether nothing is to be done before a new message arrives or one becomes due.
-    pub fn is_caught_up(&self, now: Now) -> bool {
-        self.is_idle()
-            && self.next_due.is_none_or(|due| due > now.wall)
-            && self.requests_at.is_none()
-            && !self.keys.has_ready()
+    /// Returns whether a delivery record or a request calls for work now.
+    pub fn has_due_records(&self, now: Now) -> bool {
+        self.pinned > 0
+            || self.next_due.is_some_and(|due| due <= now.wall)
+            || self.requests_at.is_some()
+            || self.keys.has_ready()
     }
 
     pub fn waits_for_broker(&self) -> bool {
