@@ -12,7 +12,7 @@ use crate::lead::bounded_by;
 use crate::limits;
 use crate::options::{MaintenanceOptions, RelayOptions};
 use crate::quiet::Quiet;
-use crate::scope::Scope;
+use crate::scope::{Scope, routine};
 use crate::telemetry;
 
 /// One relay's rounds. Every relay does them: a round is safe anywhere, and finds nothing to do
@@ -148,7 +148,8 @@ impl Housekeeper {
 
     fn report(&self, done: &Maintained) {
         if *done != Maintained::default() {
-            tracing::info!(
+            routine!(
+                self.scope.is_one_of_many && done.partitions_emptied == 0,
                 attached = done.partitions_attached,
                 emptied = done.partitions_emptied,
                 dropped = done.partitions_dropped,

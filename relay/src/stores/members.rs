@@ -97,7 +97,8 @@ impl Anchors {
                     live.extend(recent.map(|visitor| visitor.instance));
                     anchors.push(store);
                 }
-                Err(_) => {
+                Err(error) => {
+                    tracing::debug!(store = &*store.name, %error, "failed to visit an anchor");
                     store.nudge.notify_one();
                     let until = Instant::now() + ttl * 3;
                     self.resting.insert(store.name.clone(), until);
