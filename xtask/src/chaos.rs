@@ -56,14 +56,24 @@ const SHORT: [&str; 9] = [
     "4",
 ];
 
-/// The short run, with the programs that were built for the tests.
+/// A short run with many stores.
+const SHORT_STORES: [&str; 6] = ["--stores", "12", "--seconds", "6", "--destinations", "2"];
+
+/// The short runs, with the programs that were built for the tests.
 ///
 /// # Errors
 /// When the witness cannot be started; `false` when a promise was broken.
 pub fn run_short(built: &Built) -> Result<bool> {
-    let mut command = Command::new(built.program("outbox-chaos")?);
-    isolate(&mut command).args(SHORT).current_dir(root());
-    Ok(run_tests("chaos", &mut command, Show::Live)?.code == Some(0))
+    let mut passed = true;
+    for (name, arguments) in [
+        ("chaos", &SHORT[..]),
+        ("chaos with many stores", &SHORT_STORES),
+    ] {
+        let mut command = Command::new(built.program("outbox-chaos")?);
+        isolate(&mut command).args(arguments).current_dir(root());
+        passed &= run_tests(name, &mut command, Show::Live)?.code == Some(0);
+    }
+    Ok(passed)
 }
 
 /// A short random run on MySQL, with a failover and a crash. It takes about a minute.
