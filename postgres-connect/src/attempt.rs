@@ -135,16 +135,38 @@ impl Attempt<'_> {
 
     async fn open(&self, mode: SslMode) -> Result<Connected, Failure> {
         let options = self.options(mode, false)?;
-        match options.connect().await {
+        match self.connect(&options).await {
             // The tunnel accepts more certificates than sqlx does, and explains the others.
             Err(error)
                 if options.get_socket().is_none() && is_about_certificate(&error.to_string()) =>
             {
                 let options = self.options(mode, true)?;
-                Ok((options.connect().await?, options))
+                Ok((self.connect(&options).await?, options))
             }
             result => Ok((result?, options)),
         }
+    }
+
+    /// sqlx yields 820 times while it salts a SCRAM password, and on a busy runtime each yield waits
+    /// for other tasks. So a login with a password runs on a blocking thread, where a yield is free.
+    async fn connect(&self, options: &PgConnectOptions) -> sqlx::Result<PgConnection> {
+        if self.password.is_empty() {
+            return options.connect().await;
+        }
+        let (mut sender, receiver) = tokio::sync::oneshot::channel();
+        let (runtime, options) = (tokio::runtime::Handle::current(), options.clone());
+        tokio::task::spawn_blocking(move || {
+            let connected = runtime.block_on(async {
+                tokio::select! {
+                    connected = options.connect() => Some(connected),
+                    () = sender.closed() => None,
+                }
+            });
+            if let Some(connected) = connected {
+                sender.send(connected).ok();
+            }
+        });
+        receiver.await.unwrap_or(Err(sqlx::Error::WorkerCrashed))
     }
 
     fn options(&self, mode: SslMode, needs_tunnel: bool) -> Result<PgConnectOptions, Failure> {
@@ -229,4 +251,18 @@ async fn mismatch(
         Target::Standby if !is_standby => Some("the server is not a standby"),
         _ => None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pgbouncer_messages_about_a_missing_database_are_recognized() {
+        assert!(is_about_missing_database("no such database: shop"));
+        assert!(is_about_missing_database(
+            "database \"shop\" does not exist"
+        ));
+        assert!(!is_about_missing_database("query_wait_timeout"));
+    }
 }
