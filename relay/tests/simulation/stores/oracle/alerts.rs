@@ -13,6 +13,8 @@ use crate::stores::world::Notice;
 
 /// A failure that lasts this long is alerted.
 const NOTICED: Millis = 6 * VISIT_INTERVAL;
+/// A shorter failure is not alerted.
+const OUTAGE_AFTER: Millis = 5_000;
 /// An alert may come this long after the end of its cause.
 const LATE: Millis = 2 * VISIT_INTERVAL;
 
@@ -71,6 +73,20 @@ impl<'a> Judge<'a> {
         publishes.any(|p| p.store == store && (from..from + LATE).contains(&p.from))
     }
 
+    /// Returns whether the notice's broker has rejected a message of `store` for long enough.
+    fn is_rejected(&self, store: usize, notice: &Notice) -> bool {
+        let mut rejected = BTreeMap::new();
+        for publish in self.trace.publishes.iter().filter(|p| p.store == store) {
+            if publish.from < notice.at && notice.subject == Some(route_name(publish.route)) {
+                rejected.retain(|index, _| !publish.stored.contains(index));
+                for index in &publish.failed {
+                    rejected.entry(*index).or_insert(publish.from);
+                }
+            }
+        }
+        rejected.values().any(|at| at + OUTAGE_AFTER <= notice.at)
+    }
+
     /// `count`: how often its relay has sent it.
     fn has_cause(&self, notice: &Notice, count: usize) -> bool {
         let (plan, relay) = (self.plan, notice.process.relay);
@@ -88,7 +104,8 @@ impl<'a> Judge<'a> {
             let is_shared = |i: &Incident| {
                 plan.hinders(i.kind, relay, store) && !matches!(i.kind, Kind::Broker(_))
             };
-            return recent().any(|i| is_own(i) || (was_alone && is_shared(i)));
+            return recent().any(|i| is_own(i) || (was_alone && is_shared(i)))
+                || self.is_rejected(store, notice);
         }
         let mut servers = plan.servers.iter();
         if let Some(server) = servers.find(|s| notice.text.contains(&server_name(**s))) {
