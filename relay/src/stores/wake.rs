@@ -118,15 +118,22 @@ impl Wake<'_> {
         let (is_working, must_end) = (AtomicBool::new(true), AtomicBool::new(false));
         let is_once = matches!(purpose, Purpose::Once(_));
         let mut ending = Ending::new(self, slots, woke_at, purpose);
+        let started = CancellationToken::new();
         let mut is_over = |situation: &Situation| {
             let is_over = ending.is_over(situation, is_working.load(Ordering::Relaxed))
                 || must_end.load(Ordering::Relaxed);
+            if ending.slice_until.is_some() {
+                started.cancel();
+            }
             slots.iter().filter(|_| is_over).for_each(Slot::leave);
             is_over
         };
         let beside = async {
             let clock = &*relay.options.clock;
+            // The store has few connections, and its sessions open first.
+            let started = started.cancelled();
             if is_once {
+                started.await;
                 upkeep.maintain(opened, clock).await;
                 is_working.store(false, Ordering::Relaxed);
             } else {
@@ -134,7 +141,11 @@ impl Wake<'_> {
                     self.until_unwanted(woke_at).await;
                     must_end.store(true, Ordering::Relaxed);
                 };
-                tokio::join!(biased; upkeep.run(opened, clock, &is_working), watch);
+                let upkeep = async {
+                    started.await;
+                    upkeep.run(opened, clock, &is_working).await;
+                };
+                tokio::join!(biased; upkeep, watch);
             }
             std::future::pending().await
         };

@@ -161,8 +161,11 @@ impl Source {
 }
 
 fn limited(store: &StoreSettings) -> StoreSettings {
+    // PostgreSQL reserves one for a listener, which these stores never open. Without it, the
+    // sessions would share their only connection with maintenance.
+    let listener = u32::from(Kind::of(store.url.expose()) == Ok(Kind::Postgres));
     StoreSettings {
-        connections_max: Within(AWAKE_CONNECTIONS),
+        connections_max: Within(AWAKE_CONNECTIONS + listener),
         ..store.clone()
     }
 }
