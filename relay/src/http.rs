@@ -169,11 +169,16 @@ async fn readyz(State(monitored): State<Arc<dyn Monitored>>) -> impl IntoRespons
 async fn ring(State(monitored): State<Arc<dyn Monitored>>, RawQuery(query): RawQuery) -> Response {
     // A valid name of a store needs no decoding.
     let mut pairs = query.as_deref().unwrap_or_default().split('&');
-    let is_heard = match pairs.find_map(|pair| pair.strip_prefix("store=")) {
-        Some(store) => monitored.ring_store(store),
-        None => monitored.ring(),
+    let (is_heard, text) = match pairs.find_map(|pair| pair.strip_prefix("store=")) {
+        Some(store) => (
+            monitored.ring_store(store),
+            "unknown store. Hint: a new database is known after the next discovery\n",
+        ),
+        None => (
+            monitored.ring(),
+            "nothing to wake. Hint: for a relay with several stores, pass ?store=NAME\n",
+        ),
     };
-    let text = "nothing to wake. Hint: for a relay with several stores, pass ?store=NAME\n";
     match is_heard {
         true => StatusCode::NO_CONTENT.into_response(),
         false => (StatusCode::NOT_FOUND, text).into_response(),

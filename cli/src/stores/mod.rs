@@ -17,6 +17,8 @@ use discovery::Discovery;
 /// An error lists at most this many names.
 const NAMES_SHOWN: usize = 5;
 
+const NO_STORES: &str = "no stores were found. Hint: check [stores] and the discovery query";
+
 /// The stores at one moment.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Listing {
@@ -65,7 +67,20 @@ impl Listing {
                 listing.report(discovery, Exit::Config, &text);
             }
         }
+        // A mistyped query must not look like a healthy system.
+        if listing.stores.is_empty() && listing.problems.is_empty() {
+            listing.problems.push(NO_STORES.to_owned());
+            listing.exit = Some(Exit::NotFound);
+        }
         listing
+    }
+
+    /// Returns this listing without the problem that it has no store.
+    pub fn allow_empty(self) -> Self {
+        match self.problems == [NO_STORES] {
+            true => Self::default(),
+            false => self,
+        }
     }
 
     fn report(&mut self, discovery: &Discovery, exit: Exit, text: &str) {

@@ -42,7 +42,7 @@ impl Event {
             _ => self.text.clone(),
         };
         match &self.store {
-            Some(store) if text.contains("`outbox ") => {
+            Some(store) if text.contains("`outbox ") && !text.contains("--store") => {
                 format!("store {store:?}: {text} (pass --store {store})")
             }
             Some(store) => format!("store {store:?}: {text}"),

@@ -111,6 +111,13 @@ impl Alerts {
         self.firing.count.load(Ordering::Relaxed) > 0 || self.store.as_ref().is_some_and(waits)
     }
 
+    /// Takes this store out of the outages of brokers.
+    pub(crate) fn leave_brokers(&self) {
+        for destination in self.outages.destinations() {
+            self.leave(AlertKind::Outage, Some(&destination));
+        }
+    }
+
     /// Ends every alert of this store: resolves it with `text`, or leaves it to another relay.
     pub(crate) fn end_all(&self, text: Option<&str>) {
         let mut all: Vec<_> = self.firing.lock().keys().cloned().collect();
@@ -143,6 +150,15 @@ impl Alerts {
             set.insert(key, text);
             self.firing.count.store(set.len(), Ordering::Relaxed);
         }
+    }
+
+    /// Like [`Alerts::fire`], and again whenever the text changes.
+    pub(crate) fn fire_changed(&self, kind: AlertKind, destination: Option<&str>, text: String) {
+        let key = (kind, destination.map(str::to_owned));
+        self.firing
+            .lock()
+            .retain(|k, old| *k != key || *old == text);
+        self.fire(kind, destination, || text);
     }
 
     /// A state ended, if it had begun.

@@ -132,10 +132,8 @@ impl Monitored for Monitor {
             let is_failing = store.shown().is_failing;
             !is_failing && store.server.is_up()
         };
-        let ready = match stores.is_empty() {
-            true => self.stores.problem().is_none(),
-            false => stores.iter().any(responds),
-        };
+        // The first deployment has no tenant yet.
+        let ready = stores.is_empty() || stores.iter().any(responds);
         let failing = stores.iter().filter(|s| state(&s.shown()) == "failing");
         let failing: Vec<&str> = failing.map(|s| &*s.name).take(NAMED_MAX).collect();
         let counts = counts(&stores);

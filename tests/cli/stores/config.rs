@@ -246,6 +246,20 @@ async fn discovery_only_reads_on_every_kind_of_database() {
 }
 
 #[test]
+fn discovery_without_any_store_fails_every_command_but_migrate() {
+    let place = Place::new();
+    place.write("empty.db", "");
+    let file = discovery("sqlite:empty.db", "select 'a' where false");
+    place.write("outbox.toml", &file);
+    for command in [&["relay", "--once"][..], &["doctor"], &["status"]] {
+        let ran = place.run(command);
+        let text = &ran.ended_with(NOT_FOUND).stdout;
+        assert!(text.contains("no stores were found"), "{command:?}: {text}");
+    }
+    place.run(&["migrate"]).ended_with(0);
+}
+
+#[test]
 fn endless_result_is_a_failure() {
     let query = "with recursive n (i) as (select 1 union all select i from n) select i from n";
     let ran = check(

@@ -29,7 +29,8 @@ impl Judged for Migrated {
 }
 
 pub async fn run(args: &Migrate, settings: &Settings, output: Output) -> Result<Exit, Problem> {
-    let listing = crate::stores::list(settings).await;
+    // The first deployment migrates before it has a tenant.
+    let listing = crate::stores::list(settings).await.allow_empty();
     let sweep = Sweep {
         settings,
         output,

@@ -167,10 +167,10 @@ impl<T: Judged> Report<T> {
         let counts = counts.map(|(count, what)| format!("{} {what}", thousands(*count as u64)));
         let counts = counts.collect::<Vec<_>>().join(", ");
         let mut text = match self.stores.len() {
-            0 => "no stores were found. Hint: check [stores] and the discovery query\n".to_owned(),
+            0 => "0 stores\n".to_owned(),
             all => format!("{}: {counts}\n", stores(all)),
         };
-        if self.discovery_exit.is_some() {
+        if self.discovery_exit.is_some() && !self.stores.is_empty() {
             text.push_str("discovery had errors, so stores may be missing from this report\n");
         }
         if let Some(Entry { store, .. }) = self.failed().next() {
