@@ -88,8 +88,10 @@ fn status(condition: &Condition, now: Instant, after: Duration, store_responds: 
         _ => None,
     };
     let lasting = |trouble: &Option<Trouble>| trouble.clone().filter(|t| lasts(t.since));
-    let mut alert = match (lasting(store), lasting(down), lasting(held)) {
-        (Some(Trouble { text, .. }), ..) if store_responds => Some(format!(
+    let stalled = lasting(store).filter(|_| store_responds);
+    let alert_is_for_broker = stalled.is_none() && lasting(down).is_some();
+    let mut alert = match (stalled, lasting(down), lasting(held)) {
+        (Some(Trouble { text, .. }), ..) => Some(format!(
             " is stalled: {text}. The store responds to other calls; its log output may show the \
              cause. The cursor does not advance; no messages are lost and no retry attempts are used"
         )),
@@ -116,7 +118,7 @@ fn status(condition: &Condition, now: Instant, after: Duration, store_responds: 
         },
         is_broker_outage: down.is_some() || rejecting.is_some(),
         alert,
-        alert_is_for_broker: store.is_none() && lasting(down).is_some(),
+        alert_is_for_broker,
     }
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use outbox_core::AlertKind;
 use tokio::task::{Id, JoinError, JoinSet};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
@@ -29,6 +29,9 @@ const EXPORT_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The wait before a tender that has panicked starts again.
 const PANIC_PAUSE: Duration = Duration::from_secs(5);
+
+/// How long a stopping relay withdraws the records of its visits. The others expire.
+const WITHDRAW_TIMEOUT: Duration = Duration::from_secs(1);
 
 struct Running {
     store: Arc<Tended>,
@@ -91,9 +94,22 @@ impl Daemon<'_> {
         }
         tracing::info!("stopping: finishing in-flight messages");
         while self.tasks.join_next().await.is_some() {}
+        timeout(WITHDRAW_TIMEOUT, self.withdraw()).await.ok();
         for name in self.running.keys() {
             shared.stores.show(name, None);
         }
+    }
+
+    /// Withdraws this relay's records, so that `outbox status` no longer counts on it.
+    async fn withdraw(&self) {
+        let mut visits = JoinSet::new();
+        for Running { store, .. } in self.running.values() {
+            let (shared, store) = (self.shared.clone(), store.clone());
+            if !store.shown().is_failing {
+                visits.spawn(async move { shared.visit(&store, Duration::ZERO).await.ok() });
+            }
+        }
+        visits.join_all().await;
     }
 
     /// Stops the tenders of changed and removed stores, and starts those of new ones.
@@ -128,7 +144,7 @@ impl Daemon<'_> {
         let problem = self.shared.stores.problem();
         metrics::gauge!(telemetry::DISCOVERY_FAILING).set(f64::from(problem.is_some()));
         match problem {
-            Some(problem) => alerts.fire(AlertKind::Stopped, subject, || problem),
+            Some(problem) => alerts.fire_changed(AlertKind::Stopped, subject, problem),
             None => alerts.resolve(AlertKind::Stopped, subject, || {
                 "the discovery of stores works again".to_owned()
             }),

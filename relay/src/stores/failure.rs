@@ -72,7 +72,7 @@ impl Failure {
             StoreError::Outage(_) => (AlertKind::Outage, AlertKind::Stopped),
             _ => (AlertKind::Stopped, AlertKind::Outage),
         };
-        if self.since.elapsed() < after || (kind == AlertKind::Outage && !is_own) {
+        if !self.has_lasted(after) || (kind == AlertKind::Outage && !is_own) {
             return;
         }
         let subject = subject(store);
@@ -94,6 +94,10 @@ impl Failure {
         for kind in [AlertKind::Outage, AlertKind::Stopped] {
             alerts.resolve(kind, Some(&subject(store)), || "it works again".to_owned());
         }
+    }
+
+    pub fn has_lasted(&self, time: Duration) -> bool {
+        self.since.elapsed() >= time
     }
 
     pub fn delay(&self, max: Duration) -> Duration {

@@ -17,7 +17,7 @@ use super::wake::{Purpose, Wake, Woken};
 use crate::options::Backoff;
 use crate::scope::Scope;
 use crate::situation::Phase;
-use crate::telemetry;
+use crate::{limits, telemetry};
 
 /// A store is visited again after this part of the time that it has been idle.
 const IDLE_DIVISOR: u32 = 4;
@@ -174,7 +174,7 @@ impl Tender {
             Ok(woken) => self.woke(&woken),
             Err(error) => {
                 self.is_unwell = true;
-                self.back_off(STOPPED_INTERVALS);
+                self.back_off(true);
                 return Some(self.failed(Step::Wake, &error, is_own));
             }
         }
@@ -243,7 +243,8 @@ impl Tender {
             self.fruitless = (0, Instant::now());
         }
         // A ring is news only for a store that works.
-        if Instant::now() < self.fruitless.1 && (!is_rung || self.is_unwell) {
+        let is_broken = self.failure.is_some() || self.store.shown().is_stopped;
+        if Instant::now() < self.fruitless.1 && (!is_rung || is_broken) {
             return None;
         }
         if has_work {
@@ -265,17 +266,19 @@ impl Tender {
         self.is_unwell = !situation.stopped.is_empty() || situation.phase == Phase::Failing;
         if sent_at.is_some() || situation.phase == Phase::Busy {
             self.fruitless = (0, Instant::now());
-        } else if situation.stopped.len() == situation.destinations.len() {
-            self.back_off(STOPPED_INTERVALS);
         } else {
-            self.back_off(1);
+            self.back_off(situation.stopped.len() == situation.destinations.len());
         }
     }
 
     /// Delays the next wake after one that sent nothing. Otherwise stores with an open gap or an
     /// unavailable broker would wake in a loop. The first one delays nothing.
-    fn back_off(&mut self, intervals: u32) {
-        let (initial, max) = (WAIT_MIN, self.shared.many.visit_interval * intervals);
+    fn back_off(&mut self, needs_operator: bool) {
+        let (initial, interval) = (WAIT_MIN, self.shared.interval());
+        let max = match needs_operator {
+            true => limits::STOPPED_RETRY.max(interval * STOPPED_INTERVALS),
+            false => interval,
+        };
         let wait = match self.fruitless.0 {
             0 => Duration::ZERO,
             count => Backoff { initial, max }.delay(count),
@@ -288,8 +291,13 @@ impl Tender {
         self.scope.histories.clear_store_failures();
         let period = self.period();
         let failure = Failure::add(&mut self.failure, step, &self.store, error);
+        let after = self.shared.options.alerts.outage_after;
+        if failure.has_lasted(after) {
+            // Without the store, nothing shows when a broker recovers.
+            self.scope.histories.lock().clear();
+            self.scope.alerts.leave_brokers();
+        }
         if self.serves {
-            let after = self.shared.options.alerts.outage_after;
             failure.alert((&self.scope.alerts, &self.store), error, after, is_own);
         }
         // Also where another relay serves it: a store that is failing cannot be an anchor.
