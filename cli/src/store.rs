@@ -160,6 +160,11 @@ pub trait Backend: Send + Sync {
     /// Returns the port for visits.
     fn visitable(&self) -> Result<Arc<dyn Visitable>, Problem>;
 
+    /// Returns the same port, if it can tell without a visit that the store is unchanged.
+    fn counting_visitor(&self) -> Result<Option<outbox_postgres::PostgresVisitor>, Problem> {
+        Ok(None)
+    }
+
     /// Runs a discovery query read-only, on a connection of its own. `None` stands for NULL.
     async fn names(&self, query: NameQuery<'_>) -> Result<Vec<Option<String>>, Problem>;
 

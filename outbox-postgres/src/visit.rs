@@ -6,8 +6,10 @@
 //!
 //! - `state`: the tables that every visit reads.
 //! - `progress`: cursors and delivery records, which are read only after they may have changed.
+//! - `counters`: the statistics that show without a visit whether anything has changed.
 //! - `records`: the relays' records of their visits.
 
+mod counters;
 mod progress;
 pub(crate) mod records;
 mod state;
@@ -29,6 +31,7 @@ use crate::lease::check_instance;
 use crate::pool::read_only;
 use crate::role::{RELAY, Takes};
 use crate::store::{PostgresOptions, check_schema_name};
+use counters::Counter;
 use progress::Progress;
 use state::State;
 
@@ -61,6 +64,8 @@ struct Known {
     /// No other role has put code into the schema that a superuser would run.
     is_trusted: bool,
     progress: Option<Arc<Progress>>,
+    /// As of the beginning of the last visit, with the row that it inserted.
+    counter: Counter,
 }
 
 impl PostgresVisitor {
@@ -76,6 +81,17 @@ impl PostgresVisitor {
             schema: options.schema,
             known: Mutex::default(),
         })
+    }
+
+    /// Returns whether the server's statistics show that no row was inserted into this database
+    /// since the last visit. They can lag by 14 s. All visitors of a server share one short
+    /// connection for this, at most every 4 s.
+    pub async fn is_unchanged(&self) -> bool {
+        let counter = self.known().as_ref().map(|known| known.counter.clone());
+        match counter {
+            Some(counter) => counter.is_current(&self.connector).await,
+            None => false,
+        }
     }
 
     async fn visit_on(
@@ -95,7 +111,9 @@ impl PostgresVisitor {
             None => Arc::new(Progress::read(connection, schema, &state).await?),
         };
         let mut visit = Visit::default();
-        visit.visitors = records::commit(connection, schema, instance, valid_for).await?;
+        let (visitors, is_new) = records::commit(connection, schema, instance, valid_for).await?;
+        known.counter.inserted += i64::from(is_new);
+        visit.visitors = visitors;
         visit.destinations = progress.apply_to(state);
         known.progress = Some(progress);
         *self.known() = Some(known);
@@ -106,8 +124,10 @@ impl PostgresVisitor {
     async fn begin(&self, connection: &mut PgConnection) -> Result<Known, StoreError> {
         let sql = format!(
             "{BEGIN}; select to_regnamespace({})::oid, current_setting('transaction_read_only'), \
-             current_setting('is_superuser'), current_setting('role')",
-            quote_literal(&quote_identifier(&self.schema))
+             current_setting('is_superuser'), current_setting('role'), {} \
+             from pg_database d where d.datname = current_database()",
+            quote_literal(&quote_identifier(&self.schema)),
+            counters::COLUMNS
         );
         let row = connection.fetch_all(AssertSqlSafe(sql)).await;
         let row = row.and_then(|mut rows| rows.pop().ok_or(sqlx::Error::RowNotFound));
@@ -118,6 +138,7 @@ impl PostgresVisitor {
         }
         let namespace: Option<Oid> = row.try_get(0).or_store(DOING)?;
         let namespace = namespace.ok_or_else(|| version::missing(&self.schema))?;
+        let counter = Counter::of(&row, 4).or_store(DOING)?;
         let is_recent = |known: &Known| known.since.elapsed() < REUSE_MAX;
         let known = self.known().clone().filter(is_recent);
         let known = known.filter(|known| known.namespace == namespace);
@@ -126,7 +147,9 @@ impl PostgresVisitor {
             since: Instant::now(),
             is_trusted: false,
             progress: None,
+            counter: counter.clone(),
         });
+        known.counter = counter;
         // A superuser that has set another role can reset it.
         let may_be_superuser = setting(2)? != "off" || setting(3)? != "none";
         if may_be_superuser && !known.is_trusted {

@@ -295,3 +295,35 @@ async fn assert_closed_cleanly(stage: &Stage) {
     let lost = "select sessions_abandoned from pg_stat_database where datname = current_database()";
     assert_eq!(stage.number(lost).await, 0);
 }
+
+#[tokio::test]
+async fn statistics_show_inserts_and_open_transactions_without_a_visit() {
+    let stage = declared().await;
+    let url = stage.database.login("outbox_relay").await.expect("login");
+    let visitor = PostgresVisitor::new(options(&url, "outbox"), ConnectionSettings::default());
+    let visitor = visitor.expect("a valid URL");
+    assert!(!visitor.is_unchanged().await, "it was never visited");
+    // The connections that set the store up add their rows to the count within 10 s.
+    let settle = async || {
+        let is_quiet = async || {
+            found(&visitor).await;
+            Ok(visitor.is_unchanged().await)
+        };
+        let settled = until("the count is steady", TIMEOUT, is_quiet).await;
+        settled.expect("unchanged");
+    };
+    let changes = async || {
+        let has_changed = async || Ok(!visitor.is_unchanged().await);
+        let changed = until("the count differs", TIMEOUT, has_changed).await;
+        changed.expect("changed");
+    };
+    let writer = stage.database.login("outbox_writer").await.expect("login");
+    let mut writer = PgConnection::connect(&writer).await.expect("connect");
+    settle().await;
+    run(&mut writer, "begin".to_owned()).await;
+    changes().await;
+    run(&mut writer, "rollback".to_owned()).await;
+    settle().await;
+    run(&mut writer, "select outbox.enqueue('t', '{}')".to_owned()).await;
+    changes().await;
+}

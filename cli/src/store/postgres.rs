@@ -84,6 +84,11 @@ impl Backend for Postgres {
         Ok(Arc::new(visitor?))
     }
 
+    fn counting_visitor(&self) -> Result<Option<PostgresVisitor>, Problem> {
+        let visitor = PostgresVisitor::new(self.options.clone(), self.connection.clone());
+        Ok(Some(visitor?))
+    }
+
     async fn names(&self, query: NameQuery<'_>) -> Result<Vec<Option<String>>, Problem> {
         let mut db = self.plain_connection().await?;
         let millis = query.timeout.as_millis();

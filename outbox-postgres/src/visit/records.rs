@@ -12,25 +12,30 @@ use crate::admin::Desk;
 use crate::error::OrStoreError;
 use crate::sql::{self, VISITORS};
 
-/// Records a visit, commits it, and returns the valid records. This is one message, so that a client
-/// that hangs cannot keep its row locked.
+/// Records a visit, commits it, and returns the valid records and whether its row is new. This is
+/// one message, so that a client that hangs cannot keep its row locked.
 pub(super) async fn commit(
     connection: &mut PgConnection,
     schema: &str,
     instance: &str,
     valid_for: Duration,
-) -> Result<Vec<Visitor>, StoreError> {
+) -> Result<(Vec<Visitor>, bool), StoreError> {
     let sql = format!(
         "insert into {}.visitor (instance, visited_at, valid_seconds) \
          values ({}, clock_timestamp(), '{}') on conflict (instance) do update \
-         set visited_at = excluded.visited_at, valid_seconds = excluded.valid_seconds; {}; commit",
+         set visited_at = excluded.visited_at, valid_seconds = excluded.valid_seconds \
+         returning xmax = 0; {}; commit",
         quote_identifier(schema),
         quote_literal(instance),
         valid_for.as_secs_f64(),
         sql::text(VISITORS, schema).as_str(),
     );
     let rows = connection.fetch_all(AssertSqlSafe(sql)).await;
-    rows.and_then(|rows| valid(&rows)).or_store(DOING)
+    let read = |rows: Vec<PgRow>| {
+        let (own, all) = rows.split_first().ok_or(sqlx::Error::RowNotFound)?;
+        Ok((valid(all)?, own.try_get(0)?))
+    };
+    rows.and_then(read).or_store(DOING)
 }
 
 /// Returns the valid records. A standby cannot read an unlogged table, and returns none.

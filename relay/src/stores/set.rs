@@ -117,6 +117,8 @@ pub(super) struct Tended {
     pub server: Arc<Server>,
     pub gauges: Gauges,
     pub sent: AtomicU64,
+    /// Visits that have begun, including those as an anchor.
+    pub visits: AtomicU64,
     /// Wakes its leads.
     pub bell: Bell,
     /// Asks for a visit now.
@@ -138,6 +140,7 @@ impl Tended {
             server,
             gauges,
             sent: AtomicU64::new(0),
+            visits: AtomicU64::new(0),
             bell: Bell::default(),
             nudge: Notify::new(),
             is_rung: AtomicBool::new(false),

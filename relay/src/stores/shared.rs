@@ -1,6 +1,7 @@
 //! What the tenders of all stores share.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
@@ -19,6 +20,9 @@ use crate::telemetry;
 
 /// A visit's record is valid for this many intervals. After that, another relay serves the store.
 const VALID_INTERVALS: u32 = 3;
+
+/// An unchanged store is still visited once in this many intervals. Its record is valid for as long.
+const SKIPPED_MAX: u32 = 10;
 
 /// However few the stores are, each regular visit costs a connection.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -72,10 +76,29 @@ impl Shared {
 
     /// Returns the time between an owner's regular visits of a store.
     pub fn interval(&self) -> Duration {
-        let stores = u32::try_from(self.stores.sources().len()).unwrap_or(u32::MAX);
-        let interval = Duration::from_secs(stores.into()).checked_div(self.many.visits_per_second);
-        let interval = interval.unwrap_or(Duration::MAX).max(INTERVAL_MIN);
+        let interval = self.round().unwrap_or(Duration::MAX).max(INTERVAL_MIN);
         interval.min(self.many.visit_interval)
+    }
+
+    /// Returns how long visiting every store takes at `visits_per_second`.
+    fn round(&self) -> Option<Duration> {
+        let stores = u64::try_from(self.stores.sources().len()).unwrap_or(u64::MAX);
+        Duration::from_secs(stores).checked_div(self.many.visits_per_second)
+    }
+
+    /// Returns the longest time between two visits of `store` while it is unchanged, if visits are
+    /// skipped. Few stores do not need that, and their records expire sooner without it.
+    pub fn skipping(&self, store: &Tended) -> Option<Duration> {
+        let interval = self.many.visit_interval;
+        let round = self.round().filter(|_| store.source.has_change_counter())?;
+        (round >= interval * 2).then(|| round.min(interval * SKIPPED_MAX))
+    }
+
+    /// Asks the store's server whether a visit can be skipped.
+    pub async fn is_unchanged(&self, store: &Tended) -> bool {
+        let _permits = store.server.admit(false).await;
+        let asked = tokio::time::timeout(VISIT_TIMEOUT, store.source.is_unchanged());
+        asked.await.unwrap_or(false)
     }
 
     /// Returns how long the record of an ordinary visit is valid.
@@ -96,6 +119,7 @@ impl Shared {
         valid_for: Duration,
         timeout: Duration,
     ) -> Result<Visit, StoreError> {
+        store.visits.fetch_add(1, Ordering::SeqCst);
         let visit = store.source.visit(&self.options.instance, valid_for);
         let visit = bounded_by(timeout, "visit", visit).await;
         let result = if visit.is_ok() { "ok" } else { "failed" };

@@ -28,6 +28,18 @@ pub trait StoreSource: Send + Sync {
     /// As there.
     async fn visit(&self, instance: &str, valid_for: Duration) -> Result<Visit, StoreError>;
 
+    /// Returns whether [`StoreSource::is_unchanged`] can ever be true.
+    fn has_change_counter(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a visit would find what the last one found, as far as its server can tell
+    /// without a connection to this store. It may lag by half of `visit_interval`, and may use one
+    /// short connection.
+    async fn is_unchanged(&self) -> bool {
+        false
+    }
+
     /// Connects, runs [`Store::check`], and declares the destinations if they differ. The relay
     /// calls it for each wake, and ends the wake with [`Store::close`].
     ///
@@ -66,7 +78,8 @@ pub struct MultiStoreOptions {
     /// message. Default 28 s.
     pub visit_interval: Duration,
     /// Few stores are visited more often than that: this many times a second together, and each at
-    /// most once a second. Default 4. With 0, only `visit_interval` applies.
+    /// most once a second. Of many stores, visits beyond this rate are skipped while a store
+    /// [is unchanged](StoreSource::is_unchanged). Default 4. With 0, only `visit_interval` applies.
     pub visits_per_second: u32,
     /// A store becomes dormant after this long without a message. Default 10 s.
     pub idle_after: Duration,

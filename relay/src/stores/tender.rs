@@ -1,6 +1,7 @@
 //! Serves one store: visits it, and wakes it when it has work.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use outbox_core::{StoreError, Visit, Visited};
@@ -50,6 +51,15 @@ pub(super) struct Tender {
     fruitless: (u32, Instant),
     /// Only a wake can show whether its alerts are over.
     is_unwell: bool,
+    skipping: Option<Skipping>,
+}
+
+/// After a visit that found no work, regular visits are skipped while the store is unchanged.
+struct Skipping {
+    /// The number of that visit. The store's counter refers to the last one, whoever made it.
+    visit: u64,
+    until: Instant,
+    has_begun: bool,
 }
 
 /// Returns the destinations of `source` that are not paused.
@@ -79,6 +89,7 @@ impl Tender {
             upkeep,
             failure: None,
             rank: 0,
+            skipping: None,
             serves: false,
             active_at: None,
             fruitless: (0, Instant::now()),
@@ -96,8 +107,8 @@ impl Tender {
             return;
         }
         let mut next = match self.update_rank() {
-            true => Instant::now(),
-            false => self.periodic(),
+            true => Some(Instant::now()),
+            false => None,
         };
         if self.rank > 0 {
             self.stand_down();
@@ -119,8 +130,8 @@ impl Tender {
         is_new
     }
 
-    /// Resolves at `next`, or when there is another reason for a visit.
-    async fn wait(&mut self, mut next: Instant) {
+    /// Resolves at `next`, at a regular visit, or when there is another reason for one.
+    async fn wait(&mut self, next: Option<Instant>) {
         let (shared, store) = (self.shared.clone(), self.store.clone());
         let (earliest, recoveries) = (
             Instant::now() + VISIT_SPACING,
@@ -131,13 +142,16 @@ impl Tender {
             if self.update_rank() {
                 return;
             }
-            next = next.min(self.periodic());
+            let regular = self.periodic();
+            let at = next.map_or(regular, |next| next.min(regular));
             let is_failing = self.failure.is_some();
             // Every arm is cancel-safe.
             tokio::select! {
                 biased;
-                () = sleep_until(next) => return,
-                () = store.nudge.notified() => return sleep_until(earliest.min(next)).await,
+                () = sleep_until(at) => if next == Some(at) || !self.skips().await {
+                    return;
+                },
+                () = store.nudge.notified() => return sleep_until(earliest.min(at)).await,
                 () = store.server.witness.notified(), if !is_failing => return,
                 _ = store.server.recovered.after(recoveries), if is_failing => return,
                 _ = shared.members.changed.after(changes) => {}
@@ -145,22 +159,43 @@ impl Tender {
         }
     }
 
-    /// Visits the store, and wakes it if necessary. Returns the time of the next visit, or `None`
-    /// after a stop.
-    async fn turn(&mut self, stop: &CancellationToken) -> Option<Instant> {
+    /// Returns whether the regular visit that is due now can be skipped.
+    async fn skips(&mut self) -> bool {
+        let visits = || self.store.visits.load(Ordering::SeqCst);
+        let Some(skipping) = &mut self.skipping else {
+            return false;
+        };
+        skipping.has_begun = Instant::now() < skipping.until
+            && self.shared.is_unchanged(&self.store).await
+            && visits() == skipping.visit;
+        skipping.has_begun
+    }
+
+    /// Visits the store, and wakes it if necessary. Returns the time of a visit that is due before
+    /// the regular one, or `None` after a stop.
+    async fn turn(&mut self, stop: &CancellationToken) -> Option<Option<Instant>> {
         let (shared, store) = (self.shared.clone(), self.store.clone());
         let is_rung = store.take_ring();
         if is_rung {
             self.active_at = Some(Instant::now());
         }
         let is_own = self.failure.as_ref().is_some_and(|f| f.is_own(&store));
-        let visit = shared.visit(&store, shared.validity());
+        self.skipping = None;
+        let (began, number) = (Instant::now(), store.visits.load(Ordering::SeqCst) + 1);
+        let skip_for = shared.skipping(&store).filter(|_| self.rank == 0);
+        let visit = shared.visit(&store, shared.validity() + skip_for.unwrap_or_default());
         let visit = match stop.run_until_cancelled(visit).await? {
             Ok(visit) => visit,
-            Err(error) => return Some(self.failed(Step::Visit, &error, is_own)),
+            Err(error) => return Some(Some(self.failed(Step::Visit, &error, is_own))),
         };
         self.visited(&visit);
         let Some(purpose) = self.purpose(&visit, is_rung) else {
+            let is_calm = !self.is_unwell && !has_work(&visit, &*store.source);
+            self.skipping = skip_for.filter(|_| is_calm).map(|period| Skipping {
+                visit: number,
+                until: self.in_phase(period).min(began + period),
+                has_begun: false,
+            });
             return Some(self.next_visit(&visit));
         };
         let wake = Wake {
@@ -175,11 +210,11 @@ impl Tender {
             Err(error) => {
                 self.is_unwell = true;
                 self.back_off(true);
-                return Some(self.failed(Step::Wake, &error, is_own));
+                return Some(Some(self.failed(Step::Wake, &error, is_own)));
             }
         }
         // A relay that was rung while this one held the leases relies on this visit.
-        Some(Instant::now())
+        Some(Some(Instant::now()))
     }
 
     fn visited(&mut self, visit: &Visit) {
@@ -304,10 +339,10 @@ impl Tender {
         Instant::now() + failure.delay(period)
     }
 
-    fn next_visit(&self, visit: &Visit) -> Instant {
-        let (now, periodic) = (Instant::now(), self.periodic());
+    fn next_visit(&self, visit: &Visit) -> Option<Instant> {
+        let now = Instant::now();
         if !self.serves {
-            return periodic;
+            return None;
         }
         let after_traffic = self
             .active_at
@@ -321,21 +356,30 @@ impl Tender {
             true => [Some(self.fruitless.1), None],
             false => [after_traffic, due],
         };
-        times.into_iter().flatten().fold(periodic, Instant::min)
+        times.into_iter().flatten().min()
     }
 
     fn period(&self) -> Duration {
         let rank = u32::try_from(self.rank.clamp(1, 1_000)).unwrap_or(1);
         match self.serves {
+            // The other half is for the counter's lag.
+            true if self.skipping.as_ref().is_some_and(|s| s.has_begun) => {
+                self.shared.interval() / 2
+            }
             true => self.shared.interval(),
             false => self.shared.many.visit_interval * BACKUP_INTERVALS * rank,
         }
     }
 
-    /// Returns the store's next regular visit. Each store has its own phase, so that the visits
-    /// spread evenly.
+    /// Returns the time of the store's next regular visit.
     fn periodic(&self) -> Instant {
-        let period = u64::try_from(self.period().as_millis()).unwrap_or(u64::MAX);
+        self.in_phase(self.period())
+    }
+
+    /// Returns the next of the times that are `period` apart. Each store has its own phase, so that
+    /// the visits spread evenly.
+    fn in_phase(&self, period: Duration) -> Instant {
+        let period = u64::try_from(period.as_millis()).unwrap_or(u64::MAX);
         // Another hash than the one that ranks the relays, which is high at the owner.
         let phase = weight(&self.shared.options.instance, &self.store.name) % period;
         let elapsed = u64::try_from(self.shared.began.elapsed().as_millis()).unwrap_or(0);

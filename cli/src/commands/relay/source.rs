@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_core::{Admin, Destination, StoreError, Visit, Visitable};
+use outbox_postgres::PostgresVisitor;
 use outbox_relay::{OpenedStore, SharedBroker, StoreSource};
 use tokio::sync::{OnceCell, watch};
 
@@ -52,6 +53,8 @@ pub struct Source {
     server: String,
     common: Arc<Common>,
     visitor: OnceCell<Arc<dyn Visitable>>,
+    /// Also `visitor`, if the store is PostgreSQL.
+    counting: Option<Arc<PostgresVisitor>>,
     /// Set when the store has passed the checks that a relay makes at its start.
     accepted: OnceCell<()>,
     kept: Mutex<Kept>,
@@ -60,12 +63,16 @@ pub struct Source {
 impl Source {
     /// Opens nothing.
     pub fn new(name: &str, store: &StoreSettings, common: &Arc<Common>) -> Self {
+        // The first visit reports invalid settings.
+        let counting = store::backend(store).and_then(|backend| backend.counting_visitor());
+        let counting = counting.ok().flatten().map(Arc::new);
         Self {
             name: name.to_owned(),
             store: limited(store),
             server: store::server(store),
             common: common.clone(),
-            visitor: OnceCell::new(),
+            visitor: OnceCell::new_with(counting.clone().map(|visitor| visitor as _)),
+            counting,
             accepted: OnceCell::new(),
             kept: Mutex::default(),
         }
@@ -189,6 +196,17 @@ impl StoreSource for Source {
         let kept = Kept::visited(&visit, self.destinations());
         *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = kept;
         Ok(visit)
+    }
+
+    fn has_change_counter(&self) -> bool {
+        self.counting.is_some()
+    }
+
+    async fn is_unchanged(&self) -> bool {
+        match &self.counting {
+            Some(visitor) => visitor.is_unchanged().await,
+            None => false,
+        }
     }
 
     async fn open(&self) -> Result<OpenedStore, StoreError> {

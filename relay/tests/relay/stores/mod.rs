@@ -2,6 +2,7 @@
 
 mod http;
 mod once;
+mod skipping;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
