@@ -7,7 +7,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use outbox_core::{Admin, Destination, StoreError, Visit, Visitable};
 use outbox_postgres::PostgresVisitor;
-use outbox_relay::{OpenedStore, SharedBroker, StoreSource};
+use outbox_relay::{MultiStoreOptions, OpenedStore, SharedBroker, StoreSource};
 use tokio::sync::{OnceCell, watch};
 
 use super::declare::{check_max_size, declare, destinations};
@@ -199,7 +199,9 @@ impl StoreSource for Source {
     }
 
     fn has_change_counter(&self) -> bool {
-        self.counting.is_some()
+        // PostgreSQL's statistics lag by up to half of the default interval.
+        let interval = self.common.settings.relay.visit_interval.0;
+        self.counting.is_some() && interval >= MultiStoreOptions::default().visit_interval
     }
 
     async fn is_unchanged(&self) -> bool {
