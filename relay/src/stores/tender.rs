@@ -56,7 +56,7 @@ pub(super) struct Tender {
 
 /// After a visit that found no work, regular visits are skipped while the store is unchanged.
 struct Skipping {
-    /// The number of that visit. The store's counter refers to the last one, whoever made it.
+    /// The number of that visit. The store's counter refers to the last one, also as an anchor.
     visit: u64,
     until: Instant,
     has_begun: bool,
