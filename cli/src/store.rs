@@ -102,7 +102,7 @@ pub fn is_mysql(store: &StoreSettings) -> bool {
 pub struct OpenStore {
     /// For the relay.
     pub store: Arc<dyn Store>,
-    /// For everybody else.
+    /// For the other commands.
     pub admin: Arc<dyn Admin>,
 }
 
@@ -121,7 +121,7 @@ impl OpenStore {
 pub struct UnsharedStore {
     /// For the relay.
     pub store: Arc<dyn Store>,
-    /// For everybody else.
+    /// For the other commands.
     pub admin: Arc<dyn Admin>,
     /// The inbox in the same database.
     pub inbox: Arc<dyn InboxAdmin>,

@@ -77,7 +77,7 @@ impl Dispatcher {
         loop {
             let next = self.groups.next().into_iter().chain(self.crowd.next());
             let next = next.min().map(|at| self.began + at);
-            // Cancel-safe: `recv` loses nothing, `notified` is told again, and the timer is set anew each round.
+            // Cancel-safe: `recv` and `notified` lose nothing, and each round sets a new timer.
             tokio::select! {
                 biased;
                 event = self.events.recv() => match event {

@@ -62,7 +62,7 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Tells no more of destinations that are not this relay's any more: whoever leads one tells how it does.
+    /// Drops the alerts of destinations that this relay no longer leads. Their leader reports them.
     pub(super) fn fall_silent(&mut self, board: &Board, now: Duration) {
         let ours = |lease: &&LeaseRow| !lease.paused && !self.observer.runs_elsewhere(lease, now);
         let ours = board.leases.iter().filter(ours);
