@@ -116,6 +116,37 @@ pub trait Admin: Operate + CommitLedger {
         Ok(None)
     }
 
+    /// Returns the size of the largest payload that the store accepts, in bytes.
+    async fn payload_limit(&self) -> Result<usize, StoreError> {
+        Ok(crate::limits::PAYLOAD_BYTES_MAX)
+    }
+
+    /// Sets that size, for every writer. Messages that are already stored are still delivered.
+    ///
+    /// # Errors
+    /// [`StoreError::Refused`] if `bytes` is not between 1 MiB and 16 MiB.
+    async fn set_payload_limit(&self, bytes: usize) -> Result<(), StoreError> {
+        Err(StoreError::Refused {
+            problem: format!("it cannot have a payload limit of {bytes} bytes"),
+            cure: "keep the default".to_owned(),
+        })
+    }
+
+    /// Returns the port for timers, if this store has one.
+    fn timers(&self) -> Option<&dyn crate::TimerAdmin> {
+        None
+    }
+
+    /// Returns the port for dedup keys, if this store has one.
+    fn dedup(&self) -> Option<&dyn crate::DedupAdmin> {
+        None
+    }
+
+    /// Returns the port for erasure, if this store has one.
+    fn erasure(&self) -> Option<&dyn crate::Erase> {
+        None
+    }
+
     /// Returns the port for searches and history, if this store has one.
     fn inspect(&self) -> Option<&dyn crate::Inspect> {
         None

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 
-use crate::{Headers, InvalidMessage, Message, Seq};
+use crate::{Headers, InvalidMessage, Message, Seq, limits};
 
 /// What a destination is to be sent in place of a message's own payload and headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,9 +22,17 @@ impl Edit {
     /// # Errors
     /// What is out of bounds, with its size and the limit.
     pub fn validate(&self) -> Result<(), InvalidMessage> {
+        self.validate_within(limits::PAYLOAD_BYTES_MAX)
+    }
+
+    /// Like [`Edit::validate`], for a store whose payload limit is `payload_max` bytes.
+    ///
+    /// # Errors
+    /// What is out of bounds, with its size and the limit.
+    pub fn validate_within(&self, payload_max: usize) -> Result<(), InvalidMessage> {
         let mut message = Message::bytes("t", self.payload.clone());
         message.headers = self.headers.clone();
-        message.validate()
+        message.validate_within(payload_max)
     }
 }
 

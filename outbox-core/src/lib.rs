@@ -3,6 +3,7 @@
 //! A tour, in reading order:
 //!
 //! - [`Message`]: what a service enqueues, validated against [`limits`].
+//! - [`Timer`], [`Schedule`], [`Dedup`]: enqueue later, repeatedly, or only once.
 //! - [`TraceContext`]: the enqueuing span, for the message's headers.
 //! - [`TopicPattern`], [`Destination`], [`RetryPolicy`]: where messages go and how hard we try.
 //! - [`Rate`], [`Pacer`]: and how fast at most.
@@ -10,6 +11,7 @@
 //! - [`Store`] and [`Session`]: the contract of a store, as the relay sees it.
 //! - [`Admin`] and [`Operate`]: the contract of a store, as the operator sees it.
 //! - [`Inspect`]: searches and history, for the dashboard.
+//! - [`Erase`]: removes a subject's data.
 //! - [`store_rules`]: the rules that every store applies, for store implementers.
 //! - [`RelayReport`], [`delivery_findings`]: how relays do, and what waits all the same.
 //! - [`Visitable`]: an idle store, as a relay for many stores sees it.
@@ -35,11 +37,13 @@ mod consume;
 mod consumer_health;
 mod contract;
 mod conventions;
+mod dedup;
 mod delivery;
 mod deprecated;
 mod destination;
 mod disk;
 mod edit;
+mod erase;
 mod error;
 mod inbox_admin;
 mod inspect;
@@ -50,9 +54,11 @@ mod prepared;
 mod rate;
 mod report;
 mod retry;
+mod schedule;
 mod standstill;
 mod store;
 mod target;
+mod timer;
 mod topic;
 mod trace;
 mod visit;
@@ -75,12 +81,14 @@ pub use contract::{
 pub use conventions::{
     KEY_ENCODING_HEADER, KEY_TYPE_HEADER, STORE_HEADER, TOMBSTONE_HEADER, decode_key, encode_key,
 };
+pub use dedup::{Dedup, DedupAdmin, DedupHolder};
 pub use delivery::{DeliveryState, Exception, KeyRef, Pending, Seq};
 #[allow(deprecated)]
 pub use deprecated::{FormerStatusFields, PublishError, Receipt};
 pub use destination::{Destination, DestinationName, OnDead, Order, Start};
 pub use disk::{DiskSlice, DiskUse};
 pub use edit::{Edit, Edited};
+pub use erase::*;
 pub use error::{Class, Failure, StoreError, another_log, two_logs};
 pub use inbox_admin::{InboxAdmin, InboxAdminError};
 pub use inspect::{DeliveryEvent, Inspect, Scan, Scanned, StoredMessage};
@@ -94,9 +102,14 @@ pub use report::{
     Sample, consumers_of, empty_in, lead_of,
 };
 pub use retry::RetryPolicy;
+pub use schedule::{InvalidSchedule, Schedule, Zone};
 pub use standstill::{delivery_findings, relays_finding, standstill_finding};
 pub use store::*;
 pub use target::{Attempt, Response, Targets};
+pub use timer::{
+    FiredTimers, OCCURRENCE_HEADER, StoredTimer, Timer, TimerAdmin, TimerQuery, TimerSummary, When,
+    check_timer_name,
+};
 pub use topic::{InvalidPattern, TopicPattern};
 pub use trace::TraceContext;
 pub use visit::{Visit, Visitable, Visited, Visitor, check_store_name};

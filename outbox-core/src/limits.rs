@@ -2,6 +2,8 @@
 //!
 //! The SQL functions and the SQLite store enforce the same numbers; a test holds them together.
 
+use crate::StoreError;
+
 /// Longest topic, in bytes. Kafka's own limit, so that a topic can always become a Kafka topic.
 pub const TOPIC_BYTES_MAX: usize = 249;
 
@@ -9,9 +11,26 @@ pub const TOPIC_BYTES_MAX: usize = 249;
 /// it is blocked.
 pub const KEY_BYTES_MAX: usize = 512;
 
-/// Largest payload, in bytes (1 MiB). A relay holds at most [`PAGE_BYTES_MAX`] of payload for each
-/// page. Larger payloads belong in object storage, with the reference in the message.
+/// Largest payload unless the store's limit was raised, in bytes (1 MiB).
 pub const PAYLOAD_BYTES_MAX: usize = 1024 * 1024;
+
+/// The highest payload limit that a store can have, in bytes (16 MiB). Larger payloads belong in
+/// object storage, with the reference in the message.
+pub const PAYLOAD_BYTES_CEILING: usize = 16 * 1024 * 1024;
+
+/// Checks that a store can have a payload limit of `bytes`.
+///
+/// # Errors
+/// [`StoreError::Refused`] if it is below [`PAYLOAD_BYTES_MAX`] or above [`PAYLOAD_BYTES_CEILING`].
+pub fn check_payload_limit(bytes: usize) -> Result<(), StoreError> {
+    if (PAYLOAD_BYTES_MAX..=PAYLOAD_BYTES_CEILING).contains(&bytes) {
+        return Ok(());
+    }
+    Err(StoreError::Refused {
+        problem: format!("a payload limit of {bytes} bytes is out of range"),
+        cure: format!("give {PAYLOAD_BYTES_MAX} (1 MiB) to {PAYLOAD_BYTES_CEILING} (16 MiB)"),
+    })
+}
 
 /// Longest content type, in bytes.
 pub const CONTENT_TYPE_BYTES_MAX: usize = 127;
@@ -36,7 +55,8 @@ pub const PATTERNS_MAX: usize = 64;
 pub const PAGE_ROWS: usize = 8_192;
 
 /// Default size of a page's payloads, in bytes (8 MiB): the relay's memory for each destination
-/// is at most three such pages (one read ahead, one in flight, one being settled).
+/// is at most three such pages (one read ahead, one in flight, one being settled). A larger
+/// message is a page by itself.
 pub const PAGE_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Most messages of a page that may be configured: bounds [`UNSETTLED_MAX`].
@@ -65,6 +85,6 @@ pub const EXCEPTIONS_MAX: usize = 2_000;
 
 const _: () = assert!(
     PAYLOAD_BYTES_MAX <= PAGE_BYTES_MAX,
-    "a page must hold any one message"
+    "a page must hold any message of the default limit"
 );
 const _: () = assert!(HEADERS_BYTES_MAX < PAYLOAD_BYTES_MAX);

@@ -47,7 +47,7 @@ pub struct Message {
     pub topic: String,
     /// Messages of one topic with one key keep their order. `None`: no order.
     pub key: Option<String>,
-    /// The body, opaque to us: at most 1 MiB.
+    /// The body, opaque to us: at most 1 MiB, unless the store's limit was raised.
     pub payload: Bytes,
     /// Media type of the payload; `application/json` unless set.
     pub content_type: String,
@@ -138,11 +138,19 @@ impl Message {
     /// # Errors
     /// The first field that is out of bounds, with its size and the limit.
     pub fn validate(&self) -> Result<(), InvalidMessage> {
+        self.validate_within(limits::PAYLOAD_BYTES_MAX)
+    }
+
+    /// Like [`Message::validate`], for a store whose payload limit is `payload_max` bytes.
+    ///
+    /// # Errors
+    /// The first field that is out of bounds, with its size and the limit.
+    pub fn validate_within(&self, payload_max: usize) -> Result<(), InvalidMessage> {
         check_topic(&self.topic)?;
         if let Some(key) = &self.key {
             text("key", key, limits::KEY_BYTES_MAX)?;
         }
-        size("payload", self.payload.len(), limits::PAYLOAD_BYTES_MAX)?;
+        size("payload", self.payload.len(), payload_max)?;
         text(
             "content_type",
             &self.content_type,
@@ -199,7 +207,22 @@ fn check_headers(headers: &Headers) -> Result<(), InvalidMessage> {
     size("headers", total, limits::HEADERS_BYTES_MAX)
 }
 
-fn text(field: &'static str, value: &str, limit: usize) -> Result<(), InvalidMessage> {
+/// Checks that `span` is between `least` and `days_max` days.
+pub(crate) fn check_span(
+    field: &'static str,
+    span: Duration,
+    least: Duration,
+    days_max: u64,
+) -> Result<(), InvalidMessage> {
+    if (least..=Duration::from_hours(24 * days_max)).contains(&span) {
+        return Ok(());
+    }
+    let (seconds, least) = (span.as_secs_f64(), least.as_millis());
+    let problem = format!("is {seconds} s: give {least} ms to {days_max} days");
+    Err(InvalidMessage::argument(field, problem))
+}
+
+pub(crate) fn text(field: &'static str, value: &str, limit: usize) -> Result<(), InvalidMessage> {
     if value.is_empty() {
         return Err(InvalidMessage::Empty { field });
     }
@@ -305,6 +328,21 @@ pub enum InvalidMessage {
     /// The body could not be serialised.
     #[error("payload cannot be serialised as JSON: {0}")]
     Json(String),
+    /// An argument of a timer, a dedup key or an erasure is invalid.
+    #[error("{field} {problem}")]
+    Argument {
+        /// Name of the argument.
+        field: &'static str,
+        /// What is wrong with it, as the rest of the sentence.
+        problem: String,
+    },
+}
+
+impl InvalidMessage {
+    pub(crate) fn argument(field: &'static str, problem: impl Into<String>) -> Self {
+        let problem = problem.into();
+        Self::Argument { field, problem }
+    }
 }
 
 #[cfg(test)]

@@ -115,6 +115,16 @@ pub trait Store: Send + Sync {
         })
     }
 
+    /// Moves a batch of due [timers](crate::Timer) into the message table, earliest first, in one
+    /// transaction. Any number of relays may call it at once, without a lease. It skips timers
+    /// that other transactions hold. With none due, it is one read that writes nothing.
+    ///
+    /// # Cancellation
+    /// The batch is fired as a whole or not at all.
+    async fn fire_timers(&self) -> Result<crate::FiredTimers, StoreError> {
+        Ok(crate::FiredTimers::default())
+    }
+
     /// Closes the connections of this store and its clones, and returns when they are closed. Later
     /// calls may fail. The caller bounds it in time.
     async fn close(&self) {}

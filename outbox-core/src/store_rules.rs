@@ -21,6 +21,7 @@
 //! | Resend, discard, unblock | [`selected`], [`RequestPlan`] |
 //! | List delivery records | [`exception_limit`], [`exception_page`] |
 //! | Record a destination's broker log | [`check_log`] |
+//! | Fire a recurring timer | [`recur`], [`timers_finding`] |
 //! | Import | [`import_position`], [`import_conflict`] |
 
 mod declare;
@@ -36,6 +37,7 @@ mod page;
 mod report;
 mod request;
 mod route;
+mod timer;
 
 pub use declare::{Declaration, check_destination};
 pub use delivery::{blocked_keys, error_text, is_attempt, message_status};
@@ -52,3 +54,4 @@ pub use page::PageFill;
 pub use report::StoredReport;
 pub use request::{RequestPlan, selected};
 pub use route::Route;
+pub use timer::{Recurrence, recur, timers_finding};

@@ -33,7 +33,8 @@ impl TraceContext {
         let context = current();
         if !context.is_empty() {
             message.headers.extend(context);
-            message.validate()?;
+            // The payload's limit is the store's, which the caller checks.
+            message.validate_within(usize::MAX)?;
         }
         Ok(message)
     }

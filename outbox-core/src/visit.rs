@@ -33,6 +33,8 @@ pub struct Visit {
     pub destinations: Vec<Visited>,
     /// The relays whose last visit is still valid, including this one.
     pub visitors: Vec<Visitor>,
+    /// The time until the earliest timer is due. Zero if it is already due.
+    pub timer_in: Option<Duration>,
 }
 
 /// One destination, as a visit has found it.

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use outbox_core::{AlertSink, Clock, PageLimit, limits};
 
+use crate::Schedule;
 use crate::clock::BootClock;
 use crate::consumers::Watching;
 use crate::error::RelayError;
 use crate::prepared::PreparedOptions;
 use crate::reconciling::Reconciling;
-use crate::schedule::Schedule;
 
 /// Options of a [`crate::Relay`]. The defaults are meant for production.
 #[derive(Clone)]

@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use outbox_core::{AlertKind, Clock, Reconciled};
 use tokio_util::sync::CancellationToken;
 
+use crate::Schedule;
 use crate::alerts::Alerts;
 use crate::health::Health;
-use crate::schedule::Schedule;
 use crate::telemetry;
 
 /// How often the clock is looked at: it may be set, or have stood still with the machine.

@@ -15,6 +15,8 @@ pub struct StoredReport {
     /// The alerts that were firing.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub alerts: Vec<FiringAlert>,
+    /// Whether the relay bounds its memory with payloads above 1 MiB. Releases before 1.0 omit it.
+    pub large_payloads: bool,
 }
 
 impl StoredReport {
@@ -23,6 +25,7 @@ impl StoredReport {
         Self {
             report: report.clone(),
             alerts: alerts.to_vec(),
+            large_payloads: true,
         }
     }
 

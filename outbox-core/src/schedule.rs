@@ -9,20 +9,30 @@ use std::str::FromStr;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use jiff::Timestamp;
-use jiff::tz::{Offset, TimeZone};
+use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
+
+/// The most that clocks skip for daylight saving time.
+const SKIP_MAX: TimeDelta = TimeDelta::hours(2);
 
 const DAYS: [&str; 7] = ["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"];
 
-/// Five fields: minute, hour, day of month, month, day of week. In UTC, or the zone that was named.
+/// Five fields: minute, hour, day of month, month, day of week; or `@hourly`, `@daily`, `@weekly`,
+/// `@monthly` or `@yearly`. In UTC, or the zone that was named.
+///
+/// When the clocks change, an expression whose hour begins with `*` follows them: it occurs in both
+/// copies of a repeated hour, and not in a skipped one. Any other occurs once: in the first copy,
+/// or as much later as the clocks have skipped.
 #[derive(Clone, Debug)]
 pub struct Schedule {
     text: String,
     /// One, or two when either day field is enough.
     any: Vec<cron::Schedule>,
+    follows_clock: bool,
     zone: Zone,
 }
 
-/// A time zone by its name in the system's database, as `Europe/Berlin`. Default UTC.
+/// A time zone by its IANA name, such as `Europe/Berlin`. Default UTC. The system's database is
+/// preferred, because it is updated. A built-in copy serves the names that it lacks.
 #[derive(Clone, Debug)]
 pub struct Zone(TimeZone);
 
@@ -40,6 +50,12 @@ impl Zone {
         time.checked_add_signed(ahead)
     }
 
+    /// When its UTC offset next changes.
+    fn next_change(&self, time: DateTime<Utc>) -> Option<DateTime<Utc>> {
+        let at = Timestamp::from_second(time.timestamp()).ok()?;
+        DateTime::from_timestamp(self.0.following(at).next()?.timestamp().as_second(), 0)
+    }
+
     /// When its clocks show that. What they leave out in spring comes an hour later, what they show twice in autumn counts
     /// the first time.
     fn when(&self, shown: DateTime<Utc>) -> Option<DateTime<Utc>> {
@@ -53,10 +69,11 @@ impl FromStr for Zone {
     type Err = String;
 
     fn from_str(name: &str) -> Result<Self, String> {
-        TimeZone::get(name).map(Self).map_err(|error| {
+        let zone = TimeZone::get(name).or_else(|_| TimeZoneDatabase::bundled().get(name));
+        let zone = zone.ok().filter(|zone| !zone.is_unknown());
+        zone.map(Self).ok_or_else(|| {
             format!(
-                "{name:?} is not a time zone on this machine ({error}). Hint: use a name such as \
-                 Europe/Berlin and install tzdata, or omit the zone and write the time in UTC"
+                "{name:?} is not a time zone. Hint: use an IANA name such as Europe/Berlin or UTC"
             )
         })
     }
@@ -76,17 +93,48 @@ pub struct InvalidSchedule {
     problem: String,
 }
 
+impl InvalidSchedule {
+    pub(crate) fn problem(&self) -> &str {
+        &self.problem
+    }
+}
+
 impl Schedule {
     /// The first time after `time`; `None` when there is none (30 February).
     pub fn next_after(&self, time: DateTime<Utc>) -> Option<DateTime<Utc>> {
-        let mut shown = self.zone.shown(time)?;
+        if self.follows_clock {
+            return self.next_on_clock(time);
+        }
+        // A time that the clocks have skipped shortly before `time` may still be to come.
+        let earlier = time.checked_sub_signed(SKIP_MAX)?;
+        let mut shown = self
+            .zone
+            .shown(time)?
+            .min(self.zone.shown(earlier)? + SKIP_MAX);
         loop {
-            let next = self.any.iter().filter_map(|s| s.after(&shown).next());
-            shown = next.min()?;
-            // What clocks show for the second time has been.
+            shown = self.next_shown(shown)?;
             let at = self.zone.when(shown)?;
             if at > time {
                 return Some(at);
+            }
+        }
+    }
+
+    fn next_shown(&self, shown: DateTime<Utc>) -> Option<DateTime<Utc>> {
+        self.any.iter().filter_map(|s| s.after(&shown).next()).min()
+    }
+
+    /// Searches each period of constant UTC offset in turn.
+    fn next_on_clock(&self, time: DateTime<Utc>) -> Option<DateTime<Utc>> {
+        let (mut after, mut period) = (time, time);
+        loop {
+            let offset = self.zone.shown(period)? - period;
+            let at = self.next_shown(after + offset)? - offset;
+            match self.zone.next_change(period) {
+                Some(change) if change <= at => {
+                    (after, period) = (change - TimeDelta::seconds(1), change)
+                }
+                _ => return Some(at),
             }
         }
     }
@@ -115,7 +163,15 @@ impl FromStr for Schedule {
 }
 
 fn parse(text: &str) -> Result<Schedule, String> {
-    let fields: Vec<&str> = text.split_whitespace().collect();
+    let fields = match text.trim() {
+        "@hourly" => "0 * * * *",
+        "@daily" => "0 0 * * *",
+        "@weekly" => "0 0 * * 0",
+        "@monthly" => "0 0 1 * *",
+        "@yearly" => "0 0 1 1 *",
+        fields => fields,
+    };
+    let fields: Vec<&str> = fields.split_whitespace().collect();
     let [minute, hour, day, month, weekday] = fields[..] else {
         let count = fields.len();
         return Err(format!(
@@ -136,6 +192,7 @@ fn parse(text: &str) -> Result<Schedule, String> {
     Ok(Schedule {
         text: text.to_owned(),
         any,
+        follows_clock: hour.starts_with('*'),
         zone: Zone::default(),
     })
 }
@@ -285,6 +342,11 @@ mod tests {
                 "2024-10-25T12:00:00Z",
                 ["10-26 00:30", "10-27 00:30", "10-28 01:30"],
             ),
+            // The skipped half past two has not come yet.
+            (
+                "2024-03-31T01:10:00Z",
+                ["03-31 01:30", "04-01 00:30", "04-02 00:30"],
+            ),
             // The second half past two has not come yet.
             (
                 "2024-10-27T01:10:00Z",
@@ -302,6 +364,19 @@ mod tests {
             unknown.contains("\"Europe/Atlantis\" is not a time zone"),
             "{unknown}"
         );
+    }
+
+    #[test]
+    fn every_hour_occurs_while_the_clocks_change() {
+        let schedule: Schedule = "*/20 * * * *".parse().expect("valid");
+        let schedule = schedule.in_zone("Europe/Berlin".parse().expect("a zone"));
+        for start in ["2024-03-30T22:00:00Z", "2024-10-26T22:00:00Z"] {
+            let mut at: DateTime<Utc> = start.parse().expect("a time");
+            for _ in 0..20 {
+                assert_eq!(schedule.next_after(at), Some(at + TimeDelta::minutes(20)));
+                at += TimeDelta::minutes(20);
+            }
+        }
     }
 
     #[test]
