@@ -18,6 +18,7 @@
 //! - [`Checks`] are run from time to time, and those that fail raise alerts.
 //! - [`Reconciling`] has ledgers compared on a schedule.
 //! - `prepared` takes messages of services whose data is elsewhere, and asks what became of them.
+//! - `timers` has the store enqueue the timers that are due.
 //! - `maintenance` keeps the store's house; [`Schedule`] is a cron expression as usually written.
 //!
 //! The relay knows neither which store nor which broker it drives: both are ports of
@@ -53,7 +54,6 @@ mod quiet;
 mod reconciling;
 mod relay;
 mod report;
-mod schedule;
 mod scope;
 mod services;
 mod shared_broker;
@@ -64,6 +64,7 @@ mod stores;
 mod supervisor;
 mod survey;
 mod telemetry;
+mod timers;
 mod triage;
 mod undeclared;
 mod watchdog;
@@ -80,11 +81,11 @@ pub use error::{HttpError, RelayError};
 pub use http::{HttpServer, Monitored, install_recorder};
 pub use once::Drained;
 pub use options::{AlertOptions, Backoff, HttpOptions, MaintenanceOptions, RelayOptions};
+pub use outbox_core::{InvalidSchedule, Schedule, Zone};
 pub use paced::Paced;
 pub use prepared::{InvalidPreparedClient, PreparedClient, PreparedOptions};
 pub use reconciling::{Reconciler, Reconciling};
 pub use relay::Relay;
-pub use schedule::{InvalidSchedule, Schedule, Zone};
 pub use shared_broker::*;
 pub use stores::{MultiStoreOptions, MultiStoreRelay, OpenedStore, StoreSet, StoreSource};
 pub use telemetry::{METRICS, Metric};

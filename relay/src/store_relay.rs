@@ -25,6 +25,7 @@ use crate::services::Services;
 use crate::situation::Situation;
 use crate::supervisor::Supervisor;
 use crate::survey::survey;
+use crate::timers::Timers;
 use crate::{limits, telemetry};
 
 pub(crate) struct StoreRelay {
@@ -54,6 +55,14 @@ impl StoreRelay {
             poll_dormant: Duration::ZERO,
             checks: None,
             max_bytes: None,
+        }
+    }
+
+    pub fn timers(&self) -> Timers {
+        Timers {
+            store: self.store.clone(),
+            options: self.options.clone(),
+            bell: self.bell.clone(),
         }
     }
 
@@ -95,6 +104,10 @@ impl StoreRelay {
         if let Some(checks) = self.checks.clone() {
             services.spawn(Checker::new(scope).run(checks, quiet(), services.stop.clone()));
         }
+        let (timers, health, stop) = (self.timers(), health.clone(), shutdown.clone());
+        services.spawn(async move {
+            stop.run_until_cancelled(timers.run(&health)).await;
+        });
         let bell = self.bell.clone();
         let stop = services.stop.clone();
         services.spawn(bell.pass_on(self.store.clone(), self.options.poll_idle, stop));
@@ -116,6 +129,9 @@ impl StoreRelay {
             stop.run_until_cancelled(self.wait_for_store(&scope.health, once::OUTAGE_MAX));
         let late = || StoreError::Outage("no response before the run had to end".into());
         checked.await.ok_or_else(late)??;
+        stop.run_until_cancelled(self.timers().drain())
+            .await
+            .transpose()?;
         let mut finish = Finish::default();
         let mut is_over = |situation: &Situation| finish.is_reached(situation);
         let mut supervisor = Supervisor::new(self, scope, stop);

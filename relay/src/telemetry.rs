@@ -70,6 +70,7 @@ metrics_table! {
     UNAPPLIED = "outbox_relay_consumer_unapplied_seconds", "gauge", &["consumer"], "Consumer lag: age of the oldest unapplied message, or time since a silent consumer's last report; 0 if everything is applied.";
     WAITING = "outbox_relay_consumer_waiting", "gauge", &["consumer"], "Messages waiting for a consumer, if its source reports that number.";
     CHECK_STATE = "outbox_relay_check_state", "gauge", &["check"], "Result of a check of `outbox doctor`: 0 passed, 1 warning, 2 unknown, 3 error; one relay reports it for all.";
+    TIMERS_FIRED = "outbox_relay_timers_fired_total", "counter", &[], "Timers whose message this relay has enqueued.";
     BEATS = "outbox_relay_beats_total", "counter", &[], "Heartbeats written.";
     BEAT_FAILURES = "outbox_relay_beat_failures_total", "counter", &[], "Heartbeats that failed.";
     RELAYS = "outbox_relay_live_relays", "gauge", &[], "Live relays, as seen by this relay.";
@@ -116,7 +117,13 @@ pub(crate) fn register<'a>(destinations: impl Iterator<Item = &'a String>, gauge
     for name in destinations {
         Meters::new(name, gauges);
     }
-    for name in [BEATS, BEAT_FAILURES, ALERTS_DROPPED, ALERT_FAILURES] {
+    for name in [
+        TIMERS_FIRED,
+        BEATS,
+        BEAT_FAILURES,
+        ALERTS_DROPPED,
+        ALERT_FAILURES,
+    ] {
         metrics::counter!(name).increment(0);
     }
     for result in ["ok", "failed"] {

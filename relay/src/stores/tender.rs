@@ -72,14 +72,16 @@ pub(super) fn served<'a>(
     all.filter(move |found| !found.paused && is_ours(&found.destination.name))
 }
 
-/// Returns whether a wake would deliver, declare, or take over the leases of a dead relay.
+/// Returns whether a wake would deliver, fire a timer, declare, or take over the leases of a dead relay.
 pub(super) fn has_work(visit: &Visit, source: &dyn StoreSource) -> bool {
     let differs = source.destinations().iter().any(|wanted| {
         let mut stored = visit.destinations.iter().map(|found| &found.destination);
         let stored = stored.find(|stored| stored.name == wanted.name);
         stored.is_none_or(|stored| !wanted.changes(stored).is_empty())
     });
-    differs || served(visit, source).any(|found| found.has_work || found.owner.is_some())
+    differs
+        || visit.timer_in == Some(Duration::ZERO)
+        || served(visit, source).any(|found| found.has_work || found.owner.is_some())
 }
 
 impl Tender {
@@ -349,6 +351,7 @@ impl Tender {
             .map(|at| now + WAIT_MIN.max((now - at) / IDLE_DIVISOR));
         let due = served(visit, &*self.store.source).filter_map(|found| found.due_in);
         let due = due
+            .chain(visit.timer_in)
             .min()
             .and_then(|wait| now.checked_add(wait.max(VISIT_SPACING)));
         // Nothing can wake it before the end of its backoff.

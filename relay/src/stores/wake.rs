@@ -117,6 +117,13 @@ impl Wake<'_> {
         relay.bell = self.store.bell.clone();
         let (is_working, must_end) = (AtomicBool::new(true), AtomicBool::new(false));
         let is_once = matches!(purpose, Purpose::Once(_));
+        let timers = relay.timers();
+        if is_once {
+            self.stop
+                .run_until_cancelled(timers.drain())
+                .await
+                .transpose()?;
+        }
         let mut ending = Ending::new(self, slots, woke_at, purpose);
         let started = CancellationToken::new();
         let mut is_over = |situation: &Situation| {
@@ -145,12 +152,12 @@ impl Wake<'_> {
                     started.await;
                     upkeep.run(opened, clock, &is_working).await;
                 };
-                tokio::join!(biased; upkeep, watch);
+                tokio::join!(biased; timers.run(&self.scope.health), upkeep, watch);
             }
             std::future::pending().await
         };
         let mut supervisor = Supervisor::new(&relay, self.scope, self.stop);
-        // Dropping `beside` rolls a round of maintenance back. The rest only reads.
+        // Dropping `beside` rolls a round of maintenance or timers back. The rest only reads.
         let ended = tokio::select! {
             biased;
             ended = supervisor.supervise(self.stop, Some(&mut is_over)) => ended,

@@ -22,3 +22,4 @@ mod sinks;
 mod stores;
 mod support;
 mod telemetry;
+mod timers;

@@ -3,6 +3,7 @@
 mod http;
 mod once;
 mod skipping;
+mod timers;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

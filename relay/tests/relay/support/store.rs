@@ -7,9 +7,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    Backlog, Beat, Board, Clock, DeliveryState, Destination, Exception, KeyRef, Lease, LeaseRow,
-    Maintained, Maintenance, Message, Pending, RelayReport, Request, RequestAction, Requested, Seq,
-    Session, Store, StoreError,
+    Backlog, Beat, Board, Clock, DeliveryState, Destination, Exception, FiredTimers, KeyRef, Lease,
+    LeaseRow, Maintained, Maintenance, Message, Pending, RelayReport, Request, RequestAction,
+    Requested, Seq, Session, Store, StoreError,
 };
 use tokio::sync::watch;
 
@@ -92,6 +92,10 @@ pub struct Tables {
     pub reports: Vec<RelayReport>,
     /// Beats of these relays hang.
     pub silent: BTreeSet<String>,
+    timers: Vec<(DateTime<Utc>, Message)>,
+    /// An open transaction has locked all timers.
+    pub are_timers_held: bool,
+    pub timer_calls: u64,
 }
 
 #[derive(Clone)]
@@ -164,6 +168,11 @@ impl MemoryStore {
         let seq = self.begin(message);
         self.commit(seq);
         seq
+    }
+
+    pub fn set_timer(&self, delay: Duration, message: Message) {
+        let due = self.clock.now() + delay;
+        self.tables().timers.push((due, message));
     }
 
     /// As if somebody had written its row by hand, and wrongly.
@@ -249,6 +258,11 @@ fn pending(seq: Seq, message: Message, now: DateTime<Utc>) -> Pending {
 }
 
 impl Tables {
+    pub fn timer_in(&self, now: DateTime<Utc>) -> Option<Duration> {
+        let earliest = self.timers.iter().map(|timer| timer.0).min();
+        earliest.map(|due| outbox_core::age(now, due))
+    }
+
     pub fn committed(&self, seq: Seq) -> Option<&Pending> {
         match self.log.get(seq as usize - 1)? {
             Slot::Committed(message) => Some(message),
@@ -326,6 +340,23 @@ impl Store for MemoryStore {
             true => Err(StoreError::Outage("the store is down".into())),
             false => Ok(()),
         }
+    }
+
+    async fn fire_timers(&self) -> Result<FiredTimers, StoreError> {
+        self.check().await?;
+        let now = self.clock.now();
+        let (due, next_in) = {
+            let mut tables = self.tables();
+            tables.timer_calls += 1;
+            let batch = if tables.are_timers_held { 0 } else { 10 };
+            let due = tables.timers.extract_if(.., |timer| timer.0 <= now);
+            (due.take(batch).collect::<Vec<_>>(), tables.timer_in(now))
+        };
+        let count = due
+            .into_iter()
+            .map(|timer| self.enqueue(timer.1))
+            .fold(0, |n, _| n + 1);
+        Ok(FiredTimers::new(count, count, next_in))
     }
 
     async fn beat(&self, instance: &str) -> Result<Board, StoreError> {

@@ -18,6 +18,7 @@ impl Visitable for MemoryStore {
         }
         tables.visits.insert(instance.to_owned(), (now, valid_for));
         let mut visit = Visit::default();
+        visit.timer_in = tables.timer_in(now);
         let all = tables.destinations.values();
         visit.destinations = all.map(|rows| visited(&tables, rows, now)).collect();
         for (instance, &(at, valid_for)) in &tables.visits {
