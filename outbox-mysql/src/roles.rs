@@ -58,6 +58,8 @@ const TABLES: &[(Role, &str, &str)] = &[
     ),
     (Relay, "delete", "progress_history strict_key"),
     (Operator, "select, delete", "inbox_dead"),
+    (Operator, "delete", "timer dedup"),
+    (Operator, "insert", "time_zone"),
     (Operator, "update (routes_version)", "head"),
     (Operator, "insert", "lease progress request_message"),
     (
@@ -84,6 +86,9 @@ const PROCEDURES: &[(Role, &str)] = &[
     (Reader, "captures"),
     (Operator, "note_repair"),
     (Operator, "note_decision enqueue enqueue_bytes enqueue_many"),
+    (Writer, "set_timer cancel_timer enqueue_once"),
+    (Relay, "fire_timers prune_dedup"),
+    (Operator, "set_timer cancel_timer enqueue_once"),
 ];
 
 impl Role {
