@@ -159,6 +159,16 @@ pub(crate) fn recurring(expression: &str, time_zone: &str) -> Result<Schedule, I
     let invalid = |problem: &str| {
         InvalidMessage::argument("cron", format!("{expression:?} is invalid: {problem}"))
     };
+    // `Schedule` accepts more than the SQL functions do. Every store must accept the same.
+    let is_plain =
+        |c: char| c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || "*,-/@".contains(c);
+    if let Some(other) = expression.chars().find(|c| !is_plain(*c)) {
+        return Err(invalid(&format!("it contains {other:?}")));
+    }
+    let mut names = expression.split(|c: char| !c.is_ascii_alphabetic());
+    if !expression.contains('@') && names.any(|name| name.len() > 3) {
+        return Err(invalid("the names of months and days have three letters"));
+    }
     let schedule = expression.parse::<Schedule>();
     let schedule = schedule.map_err(|error| invalid(error.problem()))?;
     if schedule.next_after(DateTime::UNIX_EPOCH).is_none() {
