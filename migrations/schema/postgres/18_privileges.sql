@@ -155,6 +155,34 @@ begin
     perform {schema}.grant_if(r, 'select on {schema_in_text}.visitor')
        from unnest(array['outbox_operator', 'outbox_reader']) r;
     perform {schema}.grant_if('outbox_relay', 'select, insert, update, delete on {schema_in_text}.visitor');
+    perform {schema}.grant_if(r, 'select on {schema_in_text}.timer')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r;
+    perform {schema}.grant_if(r, 'execute on function {schema_in_text}.' || f)
+       from (values
+        ('outbox_writer', 'set_timer(text, text, jsonb, timestamptz, interval, text, text, interval, '
+            'text, jsonb, uuid)'),
+        ('outbox_writer', 'set_timer_bytes(text, text, bytea, text, timestamptz, interval, text, text, '
+            'interval, text, jsonb, uuid)'),
+        ('outbox_writer', 'cancel_timer(text)'),
+        ('outbox_operator', 'set_timer_audited(text, text, bytea, text, timestamptz, interval, text, '
+            'text, interval, text, jsonb, uuid)'),
+        ('outbox_operator', 'cancel_timer_audited(text)'),
+        ('outbox_relay', 'lock_timers()'),
+        ('outbox_relay', 'fire_timer(text, uuid, text, timestamptz, timestamptz, text)')) g(r, f);
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on {schema_in_text}.dedup',
+        'execute on function {schema_in_text}.dedup_hash(text, text)']) g;
+    perform {schema}.grant_if(r, 'execute on function {schema_in_text}.' || f)
+       from unnest(array['outbox_operator', 'outbox_writer']) r, unnest(array[
+        'enqueue_once(text, interval, text, jsonb, text, jsonb, timestamptz, timestamptz, uuid)',
+        'enqueue_once_bytes(text, interval, text, bytea, text, text, jsonb, timestamptz, '
+            'timestamptz, uuid)']) f;
+    perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.release_dedup(text, text)');
+    perform {schema}.grant_if('outbox_relay', 'execute on function {schema_in_text}.maintain_dedup(integer)');
+    perform {schema}.grant_if(r, 'execute on function {schema_in_text}.payload_limit()')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay', 'outbox_writer']) r;
+    perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.set_payload_limit(integer)');
     perform {schema}.give_rights();
 end
 $$;
