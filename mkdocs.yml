@@ -35,13 +35,19 @@ nav:
       - clients/rust.md
       - clients/ruby-php.md
   - Guides:
+      - guides/states.md
+      - guides/failures.md
       - guides/comparison.md
+      - guides/timers.md
+      - guides/saga.md
+      - guides/enqueue-once.md
+      - guides/message-formats.md
+      - guides/avro.md
+      - guides/large-payloads.md
+      - guides/erase.md
       - guides/postgres.md
       - guides/mysql.md
       - guides/many-databases.md
-      - guides/states.md
-      - guides/failures.md
-      - guides/message-formats.md
       - guides/capture.md
       - guides/from-debezium.md
       - guides/consumer.md
