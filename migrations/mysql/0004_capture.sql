@@ -47,6 +47,7 @@ create procedure if not exists outbox_capture_row(
 work: begin
     declare doc, every, valid longtext character set utf8mb4;
     declare cause varchar(512) character set utf8mb4;
+    declare most int;
     set p_payload = coalesce(p_payload, '');
     if coalesce(p_headers_from, p_headers) is not null then
         begin
@@ -65,8 +66,11 @@ work: begin
         end;
     end if;
     if length(p_payload) > 1048576 then
-        set problem = concat(coalesce(problem, 'payload is longer than 1048576 bytes'),
-                             '. Only the payload''s first MiB is kept');
+        call outbox_read_payload_limit(most);
+        if length(p_payload) > most then
+            set problem = coalesce(problem, concat('payload is longer than ', most, ' bytes'));
+        end if;
+        set problem = concat(problem, '. Only the payload''s first MiB is kept');
     end if;
     if problem is null then
         begin

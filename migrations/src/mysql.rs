@@ -47,7 +47,11 @@ const MYSQL: &[MySqlMigration] = &[
             include_str!("../mysql/0004_store.sql"),
             include_str!("../mysql/0004_capture.sql"),
             include_str!("../mysql/0004_audit.sql"),
-            include_str!("../mysql/0004_visits.sql")
+            include_str!("../mysql/0004_visits.sql"),
+            include_str!("../mysql/0004_payloads.sql"),
+            include_str!("../mysql/0004_timers.sql"),
+            include_str!("../mysql/0004_dedup.sql"),
+            include_str!("../mysql/0004_erase.sql"),
         ),
     },
 ];
@@ -157,6 +161,8 @@ mod tests {
             "create table if not exists outbox_",
             "create procedure if not exists outbox_",
             "insert ignore into outbox_",
+            "drop procedure if exists outbox_reject",
+            "set session lock_wait_timeout = ",
         ];
         for statement in MYSQL.iter().flat_map(MySqlMigration::statements) {
             let is_repeatable = repeatable.iter().any(|start| statement.starts_with(start));

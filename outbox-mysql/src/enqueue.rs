@@ -9,6 +9,7 @@ use uuid::Uuid;
 
 use crate::error::{DOES_NOT_EXIST, failed, number, refused};
 use crate::limits::PACKET_BYTES;
+use crate::payload_limit::payload_max;
 use crate::sql::{sql, time_text};
 
 /// Messages in one call of `outbox_enqueue_many`, which accepts 10,000.
@@ -21,7 +22,7 @@ const BATCH_MESSAGES: usize = 1_000;
 /// [`Role::Writer`]: crate::Role::Writer
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
-    trace_context: TraceContext,
+    pub(crate) trace_context: TraceContext,
 }
 
 impl Outbox {
@@ -61,9 +62,12 @@ impl Outbox {
         tx: &mut MySqlConnection,
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<Vec<Uuid>, StoreError> {
-        let mut all = Vec::new();
+        let messages: Vec<_> = messages.into_iter().collect();
+        let largest = messages.iter().map(|m| m.payload.len()).max();
+        let payload_max = payload_max(tx, largest.unwrap_or(0)).await?;
+        let mut all = Vec::with_capacity(messages.len());
         for message in messages {
-            message.validate()?;
+            message.validate_within(payload_max)?;
             all.push(self.trace_context.add_to(message)?);
         }
         check_transaction(tx).await?;
@@ -130,7 +134,7 @@ pub(crate) fn batches(messages: &[Message]) -> Vec<String> {
 
 /// The server decides, because sqlx's flag outlasts a deadlock, DDL and a `COMMIT` statement. Outside
 /// a transaction, a savepoint ends with its statement.
-async fn check_transaction(tx: &mut MySqlConnection) -> Result<(), StoreError> {
+pub(crate) async fn check_transaction(tx: &mut MySqlConnection) -> Result<(), StoreError> {
     let probe = sql!("savepoint outbox_enqueue; release savepoint outbox_enqueue");
     match tx.execute(probe.into_query()).await {
         Err(error) if number(&error) == Some(DOES_NOT_EXIST) => Err(refused(

@@ -23,9 +23,9 @@ const BATCH_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Cheap to clone. Needs only the rights of `outbox_writer`.
 #[derive(Clone)]
 pub struct Outbox {
-    statements: Arc<Statements>,
-    trace_context: TraceContext,
-    schema: Arc<str>,
+    pub(crate) statements: Arc<Statements>,
+    pub(crate) trace_context: TraceContext,
+    pub(crate) schema: Arc<str>,
 }
 
 impl Default for Outbox {
@@ -72,7 +72,7 @@ impl Outbox {
     /// first write.
     ///
     /// # Errors
-    /// [`StoreError::Invalid`] when the message breaks a limit: nothing was sent, and the
+    /// [`StoreError::Invalid`] when the message breaks a limit: nothing was written, and the
     /// transaction can go on. [`StoreError::Refused`] when there is no transaction. Any other error has
     /// aborted it.
     ///
@@ -83,7 +83,7 @@ impl Outbox {
         tx: &mut PgConnection,
         message: Message,
     ) -> Result<Uuid, StoreError> {
-        message.validate()?;
+        message.validate_within(self.payload_max(tx, message.payload.len()).await?)?;
         let message = self.trace_context.add_to(message)?;
         let is_open = self.check_connection(tx).await?;
         if !self.enqueue_one(tx, &message, is_open).await? {
@@ -97,15 +97,18 @@ impl Outbox {
     /// 10,000 messages or 16 MiB.
     ///
     /// # Errors
-    /// As [`Outbox::enqueue`]; [`StoreError::Invalid`] comes before anything was sent.
+    /// As [`Outbox::enqueue`]; [`StoreError::Invalid`] comes before anything was written.
     pub async fn enqueue_all(
         &self,
         tx: &mut PgConnection,
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<Vec<Uuid>, StoreError> {
-        let mut all = Vec::new();
+        let messages: Vec<_> = messages.into_iter().collect();
+        let largest = messages.iter().map(|m| m.payload.len()).max();
+        let payload_max = self.payload_max(tx, largest.unwrap_or(0)).await?;
+        let mut all = Vec::with_capacity(messages.len());
         for message in messages {
-            message.validate()?;
+            message.validate_within(payload_max)?;
             all.push(self.trace_context.add_to(message)?);
         }
         let mut is_open = self.check_connection(tx).await?;
@@ -140,7 +143,7 @@ impl Outbox {
 
     /// Returns whether the server has confirmed the transaction. sqlx's flag cannot: it misses a
     /// `BEGIN`, `COMMIT` or `ROLLBACK` that was sent as a statement.
-    async fn check_connection(&self, tx: &mut PgConnection) -> Result<bool, StoreError> {
+    pub(crate) async fn check_connection(&self, tx: &mut PgConnection) -> Result<bool, StoreError> {
         let in_doubt = !tx.is_in_transaction();
         if in_doubt {
             check_transaction(tx).await?;
@@ -212,7 +215,7 @@ impl Outbox {
 }
 
 /// Refuses a connection that is in no transaction, where the message would be committed at once.
-async fn check_transaction(tx: &mut PgConnection) -> Result<(), StoreError> {
+pub(crate) async fn check_transaction(tx: &mut PgConnection) -> Result<(), StoreError> {
     const POINT: &str = "savepoint outbox_enqueue; release savepoint outbox_enqueue";
     const NO_ACTIVE_SQL_TRANSACTION: &str = "25P01";
     match sqlx::raw_sql(POINT).execute(tx).await {
@@ -230,7 +233,7 @@ async fn check_transaction(tx: &mut PgConnection) -> Result<(), StoreError> {
 }
 
 /// `None` stands for no headers.
-fn headers(message: &Message) -> Option<&Headers> {
+pub(crate) fn headers(message: &Message) -> Option<&Headers> {
     (!message.headers.is_empty()).then_some(&message.headers)
 }
 

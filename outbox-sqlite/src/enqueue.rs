@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 use crate::error::{failed, is_busy, other};
 use crate::limits::INSERT_ROWS;
+use crate::payload_limit::payload_max;
 use crate::row::{now, to_micros};
 use crate::transaction::{TransactionCheck, not_a_writer};
 
@@ -32,8 +33,8 @@ static INSERT_MANY: LazyLock<String> =
 /// Cheap to clone; keep one for the process.
 #[derive(Clone, Debug, Default)]
 pub struct Outbox {
-    check: Arc<TransactionCheck>,
-    trace_context: TraceContext,
+    pub(crate) check: Arc<TransactionCheck>,
+    pub(crate) trace_context: TraceContext,
 }
 
 impl Outbox {
@@ -77,9 +78,12 @@ impl Outbox {
         tx: &mut SqliteConnection,
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<Vec<Uuid>, StoreError> {
-        let mut all = Vec::new();
+        let messages: Vec<_> = messages.into_iter().collect();
+        let largest = messages.iter().map(|m| m.payload.len()).max();
+        let payload_max = payload_max(tx, largest.unwrap_or(0)).await?;
+        let mut all = Vec::with_capacity(messages.len());
         for message in messages {
-            message.validate()?;
+            message.validate_within(payload_max)?;
             all.push(self.trace_context.add_to(message)?);
         }
         self.check.check(tx).await?;

@@ -86,8 +86,9 @@ begin
         return format('key is %s bytes long, the limit is 512', octet_length(key));
     elsif payload is null then
         return 'payload is null: give one (an empty one is allowed)';
-    elsif octet_length(payload) > 1048576 then
-        return format('payload is %s bytes long, the limit is 1048576', octet_length(payload));
+    elsif octet_length(payload) > 1048576 and octet_length(payload) > {schema}.payload_limit() then
+        return format('payload is %s bytes long, the limit is %s', octet_length(payload),
+                      {schema}.payload_limit());
     elsif content_type = '' then
         return 'content_type is empty: give at least one character, or leave it out';
     elsif octet_length(content_type) > 127 then

@@ -5,6 +5,7 @@ use outbox_core::{Edit, Edited, RequestAction, Selection, Seq, StoreError};
 use super::audit::Deciding;
 use super::{request, selection};
 use crate::error::corrupt;
+use crate::payload_limit::stored_max;
 use crate::pool::Db;
 use crate::row::get;
 use crate::sql::sql;
@@ -22,7 +23,7 @@ pub(super) async fn edit(
     let dead = selection::select(&mut tx, name, &seqs).await?;
     let mut edited = Vec::new();
     for edit in edits {
-        edit.validate()?;
+        edit.validate_within(stored_max(&mut tx, edit.payload.len()).await?)?;
         if dead.binary_search(&edit.seq).is_err() {
             continue;
         }

@@ -3,6 +3,7 @@
 use outbox_core::{Message, StoreError, store_rules};
 
 use crate::enqueue::batches;
+use crate::payload_limit::stored_max;
 use crate::pool::Db;
 use crate::sql::sql;
 use crate::store::MySqlStore;
@@ -15,11 +16,11 @@ pub(super) async fn import(
     to: u64,
     messages: &[Message],
 ) -> Result<(), StoreError> {
-    for message in messages {
-        message.validate()?;
-    }
     let to = store_rules::import_position(to)?;
     let mut db = store.db("import messages").await?;
+    for message in messages {
+        message.validate_within(stored_max(&mut db, message.payload.len()).await?)?;
+    }
     // The row is committed first: importers that wait for an insert that rolls back would deadlock.
     db.run(sql!(
         "insert ignore into outbox_import (source_hash, source, position) \

@@ -7,7 +7,7 @@
 use std::collections::HashSet;
 
 use outbox_core::capture::{Column, Error, Kind, Mapping, Options, invalid};
-use outbox_core::limits::PAYLOAD_BYTES_MAX;
+use outbox_core::limits::PAYLOAD_BYTES_CEILING;
 
 use super::dialect::as_characters;
 use super::link::Link;
@@ -76,11 +76,14 @@ impl Backfill {
         let warning =
             "the backfill copies the rows in the order of the primary key. Hint: pass --order-by";
         let literals: Vec<_> = key.iter().map(literal).collect();
-        // One byte more than the limit shows that a value exceeds it.
+        // One byte more than any limit shows that a value exceeds it.
         let argument = |(_, value): (_, Option<String>)| {
             let value = value.unwrap_or_else(|| "null".to_owned());
             let value = value.replace("NEW.`", "new.`");
-            format!("left(cast({value} as binary), {})", PAYLOAD_BYTES_MAX + 1)
+            format!(
+                "left(cast({value} as binary), {})",
+                PAYLOAD_BYTES_CEILING + 1
+            )
         };
         Ok(Self {
             rows: format!(

@@ -8,6 +8,7 @@ use sqlx::{PgConnection, Row};
 use super::Desk;
 use super::request::{known, leave};
 use crate::error::OrStoreError;
+use crate::payload_limit;
 use crate::sql::{ADMIN_EDIT, ADMIN_EDITS};
 
 /// Keeps `edits` of messages that are dead, and asks for those again, all in one transaction; answers how many.
@@ -21,7 +22,9 @@ pub(super) async fn edit(
     known(desk, &mut tx, destination).await?;
     let mut edited: Vec<Seq> = Vec::new();
     for edit in edits {
-        edit.validate()?;
+        edit.validate_within(
+            payload_limit::payload_max(&mut tx, desk.schema, edit.payload.len()).await?,
+        )?;
         let query = desk.query(ADMIN_EDIT).bind(destination).bind(edit.seq);
         let query = query.bind(edit.payload.to_vec()).bind(Json(&edit.headers));
         let row = query.fetch_one(&mut *tx).await.or_store(CONTEXT)?;

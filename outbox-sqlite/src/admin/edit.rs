@@ -7,6 +7,7 @@ use sqlx::sqlite::SqliteRow;
 
 use super::{audit, request};
 use crate::error::{corrupt, failed, other};
+use crate::payload_limit::payload_max;
 use crate::row::{from_micros, get, now};
 use crate::store::SqliteStore;
 
@@ -31,7 +32,7 @@ pub(crate) async fn edit(
     request::check_name(&mut tx, destination).await?;
     let mut edited: Vec<Seq> = Vec::new();
     for edit in edits {
-        edit.validate()?;
+        edit.validate_within(payload_max(&mut tx, edit.payload.len()).await?)?;
         let headers = serde_json::to_string(&edit.headers).map_err(|e| other(CONTEXT, e))?;
         let query = sqlx::query(EDIT)
             .bind(destination.to_owned())

@@ -5,6 +5,7 @@ use sqlx::SqliteConnection;
 
 use crate::enqueue;
 use crate::error::failed;
+use crate::payload_limit::payload_max;
 use crate::row::get;
 use crate::store::{SqliteStore, commit};
 
@@ -16,10 +17,10 @@ pub(super) async fn import(
     to: u64,
     messages: &[Message],
 ) -> Result<(), StoreError> {
-    for message in messages {
-        message.validate()?;
-    }
     let mut tx = store.write().await?;
+    for message in messages {
+        message.validate_within(payload_max(&mut tx, message.payload.len()).await?)?;
+    }
     let found = import_position(&mut tx, source).await?;
     if found != from {
         return Err(store_rules::import_conflict(source, from, found));
