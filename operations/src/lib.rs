@@ -13,6 +13,8 @@
 //! - [`letters`]: records that a consumer could not apply.
 //! - [`resend`], [`unrouted`]: deliver messages again, or for the first time.
 //! - [`destination`], [`adopt`]: change destinations and the store's identity.
+//! - [`timers`], [`dedup`]: named timers, and the keys of "enqueue once".
+//! - [`erase`]: remove a subject's data.
 //! - [`reconcile`]: compare what was committed with what has arrived.
 //!
 //! # Plan, confirm, execute
@@ -42,10 +44,12 @@
 pub mod adopt;
 pub mod audit;
 pub mod dead;
+pub mod dedup;
 pub mod destination;
 pub mod difference;
 pub mod disk;
 pub mod doctor;
+pub mod erase;
 pub mod history;
 pub mod letters;
 pub mod reconcile;
@@ -54,6 +58,7 @@ pub mod resend;
 pub mod search;
 pub mod status;
 pub mod text;
+pub mod timers;
 pub mod trace;
 pub mod unrouted;
 pub mod verdict;
@@ -75,4 +80,12 @@ pub use request::Requested;
 /// [`Error::NotInspectable`] if it has none.
 pub fn inspect(admin: &dyn outbox_core::Admin) -> Result<&dyn outbox_core::Inspect, Error> {
     admin.inspect().ok_or(Error::NotInspectable)
+}
+
+/// Returns the error for a store that lacks the port for `what`.
+fn unsupported(what: &str) -> Error {
+    Error::Store(outbox_core::StoreError::Refused {
+        problem: format!("it does not support {what}"),
+        cure: "use a PostgreSQL, MySQL or SQLite store".to_owned(),
+    })
 }

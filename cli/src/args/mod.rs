@@ -13,10 +13,13 @@ use crate::time::Moment;
 
 mod capture;
 mod dead;
+mod erase;
 mod help;
 mod init;
 mod operate;
+mod payload_limit;
 mod remote;
+mod timer;
 mod ui;
 
 pub use capture::{Capture, CapturePreset};
@@ -24,12 +27,15 @@ pub use dead::{
     Dead, DeadEdit, DeadFilter, DeadMessages, DeadResend, DeadSelection, LetterFilter,
     LetterSelection, Letters, LettersList, Redrive,
 };
+pub use erase::Erase;
 pub use init::{Destinations, Init};
 pub use operate::{AllStores, Audit, Consent, Destination, Reconcile, Resend, Unrouted};
+pub use payload_limit::PayloadLimit;
 pub use remote::{
     Group, GroupCommand, GroupDrain, GroupReset, Publisher, PublisherCommand, Remote, Topic,
     TopicAlter, TopicCommand, TopicCreate,
 };
+pub use timer::{Dedup, DedupKey, Timer, TimerSet};
 pub use ui::{Ui, UiAccount, UiCommand, UiRole, UiToken, UiUser};
 
 /// Transactional outbox: commit a message with your data, deliver it, apply it once.
@@ -92,6 +98,12 @@ pub enum Command {
     Capture(Box<Capture>),
     /// Enqueue messages from a JSON or CSV file; a repeated run resumes where it stopped
     Send(Send),
+    /// List, show, set or cancel named timers
+    #[command(subcommand)]
+    Timer(Timer),
+    /// Show or free a key of "enqueue once"
+    #[command(subcommand)]
+    Dedup(Dedup),
     /// Show the backlog, throughput and failures of each destination
     Status(AllStores),
     /// Serve the dashboard and its HTTP API until SIGTERM or SIGINT, or manage its users
@@ -110,6 +122,10 @@ pub enum Command {
     /// List, deliver or dismiss messages whose topic no destination covered
     #[command(subcommand)]
     Unrouted(Unrouted),
+    /// Remove a subject's payloads, keys and headers from the store
+    Erase(Erase),
+    /// Show or set the size of the largest payload that the store accepts
+    PayloadLimit(PayloadLimit),
     /// Show the audit log of resends, discards, pauses and other operator actions
     Audit(Audit),
     /// Make this copied or promoted store the authoritative one

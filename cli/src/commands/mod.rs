@@ -10,10 +10,12 @@ mod completions;
 mod config_check;
 mod configured;
 mod dead;
+mod dedup;
 mod default_destination;
 mod destination;
 mod doctor;
 mod drain;
+mod erase;
 mod group;
 mod groups;
 mod health;
@@ -22,12 +24,14 @@ mod init;
 mod letters;
 mod log;
 mod migrate;
+mod payload_limit;
 mod publisher;
 pub mod reconcile;
 mod relay;
 mod remote;
 mod resend;
 mod status;
+mod timer;
 mod topic;
 pub mod ui;
 mod unrouted;
@@ -88,6 +92,10 @@ async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Res
             destination::run(args, &*admin(settings).await?, settings, output).await
         }
         Command::Unrouted(args) => unrouted::run(args, &*admin(settings).await?, output).await,
+        Command::Erase(args) => erase::run(args, settings, output).await,
+        Command::PayloadLimit(args) => payload_limit::run(args, settings, output).await,
+        Command::Timer(args) => timer::run(args, &*admin(settings).await?, output).await,
+        Command::Dedup(args) => dedup::run(args, &*admin(settings).await?, output).await,
         Command::Audit(args) => audit::run(args, &*admin(settings).await?, output).await,
         Command::Adopt(args) => adopt::run(args, &*admin(settings).await?, output).await,
         Command::Log(command) => log::run(command, settings, output),

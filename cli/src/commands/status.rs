@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chrono::SecondsFormat;
 use outbox_core::{
     Admin, ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, LeadState,
-    UnroutedStatus,
+    TimerSummary, UnroutedStatus,
 };
 use outbox_operations::Brokers;
 use outbox_operations::status::{Overview, overview};
@@ -70,6 +70,8 @@ struct Waiting {
     /// The relay that serves this store among many, and leads it only while it has work.
     #[serde(skip_serializing_if = "Option::is_none")]
     visited_by: Option<String>,
+    /// Null if they cannot be read. The verdict then has the cause.
+    timers: Option<TimerSummary>,
 }
 
 /// Runs the command. Its exit status does not depend on the verdict; that of `doctor` does.
@@ -99,6 +101,10 @@ pub(super) async fn report(
     examined.extend(size_limit(admin, settings).await);
     let verdict = hints::in_verdict(judge(&observed, &examined), settings);
     let visited_by = observed.visitor().map(|visitor| visitor.instance.clone());
+    let timers = match admin.timers() {
+        Some(timers) => timers.summary().await.ok(),
+        None => None,
+    };
     let Observed {
         status, inboxes, ..
     } = observed;
@@ -113,6 +119,7 @@ pub(super) async fn report(
             retry_causes: observed.retrying,
             consumer_failures: inboxes.iter().flat_map(|i| i.failures.clone()).collect(),
             visited_by,
+            timers,
         },
         consumer_health: inboxes.iter().flat_map(|i| i.health.clone()).collect(),
         inbox_errors: inboxes.into_iter().filter_map(|i| i.error).collect(),
@@ -136,6 +143,9 @@ fn human(told: &Overview, waiting: &Waiting) -> String {
     if told.arrived_per_second >= 1.0 {
         let arrived = thousands(told.arrived_per_second as u64);
         last.push_str(&format!(", {arrived} new messages per second"));
+    }
+    if let Some(timers) = waiting.timers.as_ref().filter(|timers| timers.waiting > 0) {
+        last.push_str(&format!("\n{}", super::timer::summary(timers)));
     }
     if status.destinations.is_empty() {
         return format!(
