@@ -80,7 +80,12 @@ const SQLITE: &[Script] = &[
     Script {
         version: 12,
         description: "audit",
-        sql: include_str!("../sqlite/0012_audit.sql"),
+        sql: concat!(
+            include_str!("../sqlite/0012_audit.sql"),
+            include_str!("../sqlite/0012_payloads.sql"),
+            include_str!("../sqlite/0012_timers.sql"),
+            include_str!("../sqlite/0012_dedup.sql"),
+        ),
     },
 ];
 

@@ -249,6 +249,19 @@ pub enum Error {
     /// A repair selects no dead letter.
     #[error("select dead letters of consumer {consumer:?}: none matches")]
     NoLetters { consumer: String },
+
+    /// An erasure has no subject, or an invalid one.
+    #[error("erase: {problem}. Hint: {hint}")]
+    InvalidSubjects { problem: String, hint: String },
+    /// The store does not implement [`outbox_core::Erase`].
+    #[error("erase: this kind of store cannot erase")]
+    NotErasable,
+    /// An erasure failed at a consumer's inbox. `name` is the one that was passed to the plan.
+    #[error("erase in inbox {name}: failed to {source}. Hint: fix this, then repeat the erasure")]
+    InboxNotErased {
+        name: String,
+        source: InboxAdminError,
+    },
 }
 
 /// The class of an [`Error`], for mapping to an exit code or an HTTP status.
@@ -279,13 +292,14 @@ impl Error {
     pub fn kind(&self) -> ErrorKind {
         match self {
             Self::Store(error) | Self::NotResumed { source: error, .. } => of_store(error),
-            Self::Inbox(error) => of_inbox(error),
+            Self::Inbox(error) | Self::InboxNotErased { source: error, .. } => of_inbox(error),
             Self::Reconcile(error) => of_reconcile(error),
             Self::TrialStopped { cause, .. } => cause.kind(),
             Self::Broker(BrokerError::Misconfigured(_))
             | Self::EmptyWindow { .. }
             | Self::EmptySearch { .. }
             | Self::InvalidPatch(_)
+            | Self::InvalidSubjects { .. }
             | Self::AmbiguousDestination { .. } => ErrorKind::InvalidArgument,
             Self::Uneditable { .. } => ErrorKind::InvalidData,
             Self::Broker(BrokerError::Unavailable(_))
@@ -298,6 +312,7 @@ impl Error {
             Self::ResendsQueued { .. }
             | Self::Unredrivable { .. }
             | Self::NotInspectable
+            | Self::NotErasable
             | Self::RenameVisited { .. }
             | Self::WrongState { .. }
             | Self::RedriveRejected { .. }

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{
     ConsumerFailures, ConsumerHealth, ConsumerStatus, DeadLetter, DeadLetterContent,
-    DeadLetterFilter, Sighting,
+    DeadLetterFilter, Sighting, Subjects,
 };
 
 /// What operator tools do to an [`Inbox`](crate::Inbox). Every method is safe to call while
@@ -116,6 +116,15 @@ pub trait InboxAdmin: Send + Sync {
         let before = Uuid::from_u128(id.as_u128().saturating_sub(1));
         let next = self.applied(consumer, DateTime::UNIX_EPOCH, before, 1);
         Ok(next.await?.first().is_some_and(|next| next.id == id))
+    }
+
+    /// Deletes the dead letters and deferred messages of `subjects`, and returns their number. With
+    /// `dry_run` it only counts them. The default fails.
+    async fn erase(&self, subjects: &Subjects, dry_run: bool) -> Result<u64, InboxAdminError> {
+        let _ = (subjects, dry_run);
+        Err(InboxAdminError::Other(
+            "this kind of inbox cannot erase".into(),
+        ))
     }
 }
 

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
     ConsumerFailures, ConsumerHealth, ConsumerStatus, DeadLetter, DeadLetterContent,
-    DeadLetterFilter, InboxAdmin, InboxAdminError, Sighting, StoreError,
+    DeadLetterFilter, InboxAdmin, InboxAdminError, Sighting, StoreError, Subjects,
 };
 use sqlx::Executor;
 use sqlx::mysql::{MySqlPool, MySqlRow};
@@ -345,6 +345,10 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
             consumer
         ))
         .await
+    }
+
+    async fn erase(&self, subjects: &Subjects, dry_run: bool) -> Result<u64, InboxAdminError> {
+        crate::erase::inbox::erase(&self.pool, subjects, dry_run).await
     }
 }
 

@@ -14,6 +14,7 @@ use sqlx::mysql::MySqlRow;
 use uuid::Uuid;
 
 use crate::admin::migrate;
+use crate::erase::erased_among;
 use crate::error::{LEASE_LOST, failed, has_state, other, outage, refused, went_back};
 use crate::head::Origin;
 use crate::integrity::{self, ADOPT};
@@ -326,6 +327,12 @@ impl Session for MySqlSession {
             requests = Sql::numbers(&settlement.requests)
         )];
         let mut db = self.db("settle").await?;
+        let erased = erased_among(&mut db, &settlement.possibly_erased()).await?;
+        let discarding = settlement.discarding_erased(&erased);
+        let settlement = discarding.as_ref().unwrap_or(settlement);
+        if discarding.is_some() {
+            records = settle::statements(name, settlement);
+        }
         if self.held.has_markers() {
             let count = sql!(
                 "select count(*) from outbox_parked_key where destination = {name}",

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
     ConsumerFailures, ConsumerHealth, ConsumerStatus, DeadLetter, DeadLetterContent,
-    DeadLetterFilter, InboxAdmin, InboxAdminError, InboxError, Sighting,
+    DeadLetterFilter, InboxAdmin, InboxAdminError, InboxError, Sighting, Subjects,
 };
 use uuid::Uuid;
 
@@ -94,6 +94,12 @@ impl InboxAdmin for PostgresInbox {
 
     async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxAdminError> {
         Self::pruned_up_to(self, consumer).await.map_err(classify)
+    }
+
+    async fn erase(&self, subjects: &Subjects, dry_run: bool) -> Result<u64, InboxAdminError> {
+        crate::erase::inbox::erase(self, subjects, dry_run)
+            .await
+            .map_err(classify)
     }
 }
 

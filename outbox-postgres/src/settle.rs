@@ -7,6 +7,7 @@ use outbox_core::{Exception, Seq, Settlement, StoreError, Unrouted};
 use sqlx::Row;
 
 use crate::charset::Charset;
+use crate::erase::erased_among;
 use crate::error::{OrStoreError, damaged};
 use crate::gaps::EarlyFence;
 use crate::held;
@@ -37,6 +38,10 @@ pub(crate) async fn settle(
     }
     let restored = held::restore(session, settlement).await?;
     let settlement = restored.as_ref().unwrap_or(settlement);
+    let (schema, candidates) = (session.store.schema(), settlement.possibly_erased());
+    let erased = erased_among(&mut session.connection, schema, &candidates).await?;
+    let discarding = settlement.discarding_erased(&erased);
+    let settlement = discarding.as_ref().unwrap_or(settlement);
     session.due_floor.written(&settlement.upsert);
     let reading = session.reading.settle(cursor, &settlement.late);
     let began = Tick::now();

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
     ConsumerStatus, DeadLetter, DeadLetterContent, DeadLetterFilter, InboxAdmin, InboxAdminError,
-    InboxError, Sighting,
+    InboxError, Sighting, Subjects,
 };
 use uuid::Uuid;
 
@@ -77,6 +77,12 @@ impl InboxAdmin for SqliteInbox {
 
     async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxAdminError> {
         Self::pruned_up_to(self, consumer).await.map_err(classify)
+    }
+
+    async fn erase(&self, subjects: &Subjects, dry_run: bool) -> Result<u64, InboxAdminError> {
+        crate::erase::in_inbox(self, subjects, dry_run)
+            .await
+            .map_err(classify)
     }
 }
 

@@ -5,6 +5,7 @@ use outbox_core::{Exception, KeyRef, Lease, Seq, Settlement, StoreError};
 use serde_json::{Value, json};
 use sqlx::SqliteConnection;
 
+use crate::erase::erased_among;
 use crate::error::{failed, other};
 use crate::row::{get, now, to_micros};
 use crate::store::{holds, lost};
@@ -80,6 +81,9 @@ pub(crate) async fn write(
         );
         return Err(other("settle", text));
     }
+    let erased = erased_among(tx, &settlement.possibly_erased()).await?;
+    let discarding = settlement.discarding_erased(&erased);
+    let settlement = discarding.as_ref().unwrap_or(settlement);
     let destination = &lease.destination;
     check_asked(tx, destination, &settlement.requests).await?;
     move_cursor(tx, destination, settlement.through).await?;

@@ -7,6 +7,7 @@ use sqlx::mysql::MySqlRow;
 
 use super::audit::Deciding;
 use super::request::check_name;
+use crate::erase::IS_ERASED;
 use crate::error::{corrupt, other};
 use crate::pool::Db;
 use crate::provisional::Provisional;
@@ -78,6 +79,7 @@ impl CommitLedger for MySqlStore {
                  (select if(d.state in ('dead', 'expired', 'discarded'), d.state, 'waiting') \
                     from outbox_delivery d where d.destination = {name} and d.seq = {SEQ}), \
                  case when not {covered} then 'elsewhere' \
+                      when {IS_ERASED} then 'discarded' \
                       when {SEQ} > {cursor} or {SEQ} >= (select k.from_seq from outbox_parked_key k \
                             where k.destination = {name} and k.topic = m.topic \
                               and k.message_key = m.message_key) then 'waiting' \
@@ -88,6 +90,7 @@ impl CommitLedger for MySqlStore {
                 SEQ,
                 name,
                 covered = routes.condition(from),
+                IS_ERASED,
                 cursor,
                 sent,
                 sent_by,

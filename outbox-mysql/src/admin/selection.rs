@@ -5,6 +5,7 @@ use outbox_core::store_rules::selected;
 use outbox_core::{Selection, Seq, StoreError, TopicPattern};
 
 use super::request::check_name;
+use crate::erase::erased_among;
 use crate::limits::LIST_MAX;
 use crate::pool::Db;
 use crate::provisional::Provisional;
@@ -81,7 +82,7 @@ fn window(
     )
 }
 
-/// Returns the selected seqs, sorted.
+/// Returns the selected seqs, sorted. Erased messages are left out.
 pub(super) async fn select(
     db: &mut Db,
     name: &str,
@@ -168,5 +169,7 @@ pub(super) async fn select(
     for query in queries {
         seqs.extend(db.all::<Seq>(query).await?);
     }
+    let erased = erased_among(db, &seqs).await?;
+    seqs.retain(|seq| !erased.contains(seq));
     Ok(selected(seqs))
 }

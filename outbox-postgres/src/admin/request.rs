@@ -8,6 +8,7 @@ use sqlx::{PgConnection, Row};
 
 use super::declare::last_seq;
 use super::{Desk, look};
+use crate::erase::erased_among;
 use crate::error::OrStoreError;
 use crate::sql::{
     ADMIN_DESTINATIONS, ADMIN_REQUEST_ASKED, ADMIN_REQUEST_COVERED, ADMIN_REQUEST_DEAD,
@@ -112,14 +113,17 @@ pub(super) async fn names(
         .or_store(CONTEXT)
 }
 
-/// The seqs of what is selected, in order, each once.
+/// The seqs of what is selected, in order, each once. Erased messages are left out.
 async fn select(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
     destination: &str,
     selection: &Selection,
 ) -> Result<Vec<Seq>, StoreError> {
-    find(desk, tx, destination, selection).await.map(selected)
+    let mut seqs = selected(find(desk, tx, destination, selection).await?);
+    let erased = erased_among(tx, desk.schema, &seqs).await?;
+    seqs.retain(|seq| !erased.contains(seq));
+    Ok(seqs)
 }
 
 async fn find(

@@ -3,6 +3,7 @@
 -- $1 destination, $2 and $3 the stretch of the log, both ends included, $4 limit, $5 what was sent later is told apart.
 -- What was asked for again, has a row that waits, or is behind a marker is still to be sent; the cursor and the stored
 -- snapshots tell the rest, as in backlog.sql, and those of an earlier progress what was sent by then.
+-- An erased message counts as discarded even if it was sent, because nobody could send it again.
 -- The routes are read once, and not by their index for each message: that would take as long as all the rest.
 with routes as materialized (
     select from_seq, to_seq, like_pattern from {schema}.route where destination = $1),
@@ -27,6 +28,7 @@ select m.seq, m.id, m.topic, m.created_at,
                               where m.seq >= r.from_seq and (r.to_seq is null or m.seq <= r.to_seq)
                                 and m.topic like r.like_pattern)
             then 'elsewhere'
+            when m.content_type = 'application/x-outbox-erased' and m.expires_at = 'epoch' then 'discarded'
             when k.from_seq is not null or (m.seq <= p.cursor) is not true
                  or (p.gaps @> m.seq and pg_visible_in_snapshot(m.xid, p.snapshot) is not true
                      and (m.seq <= p.look_through and pg_visible_in_snapshot(m.xid, p.look)) is not true)
@@ -38,10 +40,10 @@ select m.seq, m.id, m.topic, m.created_at,
                                     where s.destination = $1 and s.sent_at > $5)
             then 'sent'
             else 'sent_lately' end
-  from ((select seq, id, topic, key, created_at, xid from {schema}.message
+  from ((select seq, id, topic, key, created_at, xid, content_type, expires_at from {schema}.message
           where seq between $2 and $3 order by seq limit $4)
         union all
-        (select seq, id, topic, key, created_at, xid from {schema}.kept
+        (select seq, id, topic, key, created_at, xid, content_type, expires_at from {schema}.kept
           where seq between $2 and $3 order by seq limit $4)
          order by seq limit $4) m
   left join {schema}.progress p on p.destination = $1

@@ -8,6 +8,7 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::request::check_name;
+use crate::erase::IS_ERASED;
 use crate::error::{corrupt, failed};
 use crate::routes::Routes;
 use crate::row::{from_micros, get, shown, to_micros, uuid};
@@ -62,6 +63,7 @@ impl CommitLedger for SqliteStore {
                  WHEN d.state IN ('dead', 'expired', 'discarded') THEN d.state \
                  WHEN d.state IS NOT NULL THEN 'waiting' \
                  WHEN NOT {covered} THEN 'elsewhere' \
+                 WHEN {IS_ERASED} THEN 'discarded' \
                  WHEN k.from_seq IS NOT NULL OR m.seq > coalesce(p.cursor, 0) THEN 'waiting' \
                  WHEN m.seq <= (SELECT cursor FROM ( \
                          SELECT cursor, settled_at FROM outbox_progress WHERE destination = ?1 UNION ALL \

@@ -7,6 +7,7 @@ use outbox_core::{RequestAction, Selection, Seq, StoreError};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::audit;
+use crate::erase::erased_among;
 use crate::error::{failed, other};
 use crate::routes::Routes;
 use crate::row::{get, now, to_micros};
@@ -179,13 +180,13 @@ async fn select(
                 .bind(json)
                 .bind(destination.to_owned())
                 .bind(open);
-            query.fetch_all(tx).await
+            query.fetch_all(&mut *tx).await
         }
         Selection::Seqs(seqs) => {
             const SEQS: &str = "SELECT m.seq FROM json_each(?) j \
                  JOIN outbox_message m ON m.seq = j.value ORDER BY m.seq";
             let json = serde_json::to_string(seqs).map_err(|e| other(CONTEXT, e))?;
-            sqlx::query(SEQS).bind(json).fetch_all(tx).await
+            sqlx::query(SEQS).bind(json).fetch_all(&mut *tx).await
         }
         Selection::Still(seqs) => {
             const STILL: &str = "SELECT d.seq FROM json_each(?2) j JOIN outbox_delivery d \
@@ -195,7 +196,7 @@ async fn select(
                  WHERE r.destination = ?1 AND r.action = 'discard') ORDER BY d.seq";
             let json = serde_json::to_string(seqs).map_err(|e| other(CONTEXT, e))?;
             let still = sqlx::query(STILL).bind(destination.to_owned());
-            still.bind(json).fetch_all(tx).await
+            still.bind(json).fetch_all(&mut *tx).await
         }
         Selection::Dead {
             since,
@@ -207,7 +208,7 @@ async fn select(
                 .bind(*expired)
                 .bind(since.map(to_micros))
                 .bind(until.map(to_micros));
-            query.fetch_all(tx).await
+            query.fetch_all(&mut *tx).await
         }
         Selection::Window {
             since,
@@ -226,11 +227,14 @@ async fn select(
                 .bind(until)
                 .bind(topic.as_ref().map(ToString::to_string))
                 .bind(key.clone())
-                .fetch_all(tx)
+                .fetch_all(&mut *tx)
                 .await
         }
     };
     let rows = rows.map_err(|e| failed(CONTEXT, e))?;
     let seqs: Result<_, _> = rows.iter().map(|row| get(row, 0)).collect();
-    seqs.map(selected)
+    let mut seqs = selected(seqs?);
+    let erased = erased_among(tx, &seqs).await?;
+    seqs.retain(|seq| !erased.contains(seq));
+    Ok(seqs)
 }
