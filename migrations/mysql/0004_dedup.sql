@@ -26,6 +26,7 @@ begin
             do get_lock(queue, @@innodb_lock_wait_timeout);
         end if;
     end if;
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
     insert into outbox_dedup (hash, id, window_end) values (p_hash, '', '1970-01-01')
         on duplicate key update hash = hash;
     do release_lock(queue);
@@ -52,6 +53,7 @@ begin
     set v_hash = unhex(sha2(concat(p_topic, ' ', p_dedup_key), 256));
     call outbox_begin(began);
     call outbox_lock_dedup(v_hash);
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
     select id, window_end into v_holder, v_window_end from outbox_dedup where hash = v_hash for update;
     set v_now = utc_timestamp(6);
     if v_window_end <= v_now then
@@ -59,6 +61,7 @@ begin
         call outbox_enqueue_bytes(p_topic, p_payload, p_content_type, p_key, p_headers,
                                   p_deliver_after, p_expires_at, p_id);
         set v_holder = p_id;
+        /*M!110402 set statement innodb_snapshot_isolation = off for */
         update outbox_dedup set id = p_id, window_end = v_now + interval v_window microsecond
          where hash = v_hash;
     end if;

@@ -303,6 +303,10 @@ work: begin
 end$$
 
 -- Sets or replaces a timer, and returns one row with its message's id.
+--
+-- With innodb_snapshot_isolation, the default from MariaDB 11.6 on, locking a row that is newer than
+-- the caller's snapshot rolls its transaction back. Here and below, a comment that only MariaDB runs
+-- turns that off for one statement.
 create procedure if not exists outbox_set_timer(
     p_name longblob, p_topic longblob, p_payload longblob, p_content_type longblob,
     p_fire_at longblob, p_delay_seconds longblob, p_cron longblob, p_time_zone longblob,
@@ -351,6 +355,7 @@ begin
     call outbox_default_id(p_id);
     set p_content_type = nullif(p_content_type, 'application/json');
     -- Each assignment sees those before it, so cron and time_zone come last.
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
     insert into outbox_timer
         (name, id, topic, message_key, content_type, fire_at, since, cron, time_zone, headers, payload)
     values
@@ -365,6 +370,7 @@ begin
         topic = p_topic, message_key = p_key, content_type = p_content_type, headers = p_headers,
         payload = p_payload, problem = null, cron = p_cron, time_zone = p_time_zone;
     if p_cron is not null then
+        /*M!110402 set statement innodb_snapshot_isolation = off for */
         select id into p_id from outbox_timer where name = p_name for update;
     end if;
     if began then
@@ -385,9 +391,12 @@ begin
     call outbox_check_writable();
     call outbox_check_name('name', p_name);
     call outbox_begin(began);
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
     insert into outbox_timer (name, id, topic, fire_at, since, payload)
     values (p_name, '', '', '9999-12-31', utc_timestamp(6), '') on duplicate key update name = name;
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
     select topic <> '' into cancelled from outbox_timer where name = p_name for update;
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
     delete from outbox_timer where name = p_name;
     if began then
         commit and no chain no release;

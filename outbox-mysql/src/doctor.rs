@@ -2,7 +2,7 @@
 
 use chrono::TimeDelta;
 use outbox_core::store_rules::{
-    dead_finding, destinations_finding, finding, unknown_finding, unrouted_finding,
+    dead_finding, destinations_finding, finding, timers_finding, unknown_finding, unrouted_finding,
 };
 use outbox_core::{Finding, Severity, StoreError, delivery_findings};
 
@@ -18,7 +18,7 @@ use crate::row::get;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 use crate::sweep::Window;
-use crate::{replication, runs};
+use crate::{replication, runs, timers};
 
 const CONTEXT: &str = "examine the store";
 
@@ -80,6 +80,7 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
     findings.push(engines(&mut db).await?);
     findings.push(orphans(&mut db).await?);
     findings.extend([dead_finding(dead), unrouted_finding(unrouted)]);
+    findings.push(timers_finding(&timers::summary(&mut db).await?));
     findings.push(destinations_finding(&served(&mut db).await?));
     findings.extend(delivery_findings(&status::status(&mut db).await?));
     Ok(findings)

@@ -11,7 +11,7 @@ use crate::recovery::{self, Caller};
 use crate::runs::{self, IN_ORDER, SEQ};
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
-use crate::{sweep, visit};
+use crate::{dedup, sweep, visit};
 
 const CONTEXT: &str = "run maintenance";
 
@@ -38,6 +38,10 @@ pub(crate) async fn round(
     let head = recovery::ensure(&mut db, Caller::Other { opening: None }).await?;
     sweep::sweep(&mut db, &head).await?;
     prune_strict_keys(&mut db, Instant::now() + RETENTION_ROUND / 4).await?;
+    let mut done = Maintained {
+        more: dedup::prune(&mut db, Instant::now() + RETENTION_ROUND / 4).await?,
+        ..Maintained::default()
+    };
     let gone = sql!(
         "select instance from outbox_relay where beat_at < utc_timestamp(6) - interval 7 day \
             and instance not in (select owner from outbox_lease where owner is not null)"
@@ -59,7 +63,6 @@ pub(crate) async fn round(
         prune_records(&mut db, before, deadline).await?;
     }
     drop(db);
-    let mut done = Maintained::default();
     if let Some(before) = before(messages) {
         retain(store, before, deadline, &mut done).await?;
     }

@@ -86,9 +86,13 @@ const PROCEDURES: &[(Role, &str)] = &[
     (Reader, "captures"),
     (Operator, "note_repair"),
     (Operator, "note_decision enqueue enqueue_bytes enqueue_many"),
-    (Writer, "set_timer cancel_timer enqueue_once"),
+    (Writer, "set_timer cancel_timer enqueue_once payload_limit"),
+    (Reader, "payload_limit"),
     (Relay, "fire_timers prune_dedup"),
-    (Operator, "set_timer cancel_timer enqueue_once"),
+    (
+        Operator,
+        "set_timer cancel_timer enqueue_once set_payload_limit erase",
+    ),
 ];
 
 impl Role {

@@ -18,6 +18,7 @@ use crate::opening::config;
 use crate::pool::{Db, Lane, Pool};
 use crate::runs;
 use crate::sql::{Sql, sql};
+use crate::timers;
 
 const CONTEXT: &str = "visit the store";
 
@@ -77,6 +78,7 @@ async fn visit(db: &mut Db, instance: &str, valid_for: Duration) -> Result<Visit
     migrate::check_version(db).await?;
     visit.destinations = destinations(db).await?;
     visit.visitors = visitors(db).await?;
+    visit.timer_in = timers::next_in(db).await?;
     db.commit().await?;
     visit.visitors.retain(|one| one.instance != instance);
     if !valid_for.is_zero() {

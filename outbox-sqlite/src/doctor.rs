@@ -1,6 +1,8 @@
 //! What is known to hurt, looked for.
 
-use outbox_core::store_rules::{dead_finding, destinations_finding, finding, unrouted_finding};
+use outbox_core::store_rules::{
+    dead_finding, destinations_finding, finding, timers_finding, unrouted_finding,
+};
 use outbox_core::{Finding, Seq, Severity, StoreError, delivery_findings};
 use sqlx::SqliteConnection;
 
@@ -13,7 +15,7 @@ use crate::opening::RESTORED;
 use crate::recovery::Survey;
 use crate::row::get;
 use crate::store::{Home, SqliteStore};
-use crate::{fitness, library};
+use crate::{fitness, library, timers};
 
 const CONTEXT: &str = "examine the store";
 
@@ -63,6 +65,7 @@ pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreEr
         orphans(count(&mut tx, ORPHANS).await?),
         dead_finding(count(&mut tx, DEAD).await?),
         unrouted_finding(count(&mut tx, UNROUTED).await?),
+        timers_finding(&timers::summary(&mut tx).await?),
         destinations_finding(&served(&mut tx).await?),
     ];
     findings.extend(delivery_findings(&status::status(&mut tx).await?));

@@ -15,7 +15,7 @@ use crate::limits::{
 use crate::recovery::recover;
 use crate::row::{get, now};
 use crate::store::SqliteStore;
-use crate::visit;
+use crate::{dedup, visit};
 
 /// The oldest message, and the seq that every destination has passed. Without a destination nothing
 /// has been passed: one may still be declared. One whose cursor was deleted has passed nothing.
@@ -91,6 +91,7 @@ pub(crate) async fn round(
     ] {
         forget(&mut connection, sql, before, &mut done).await?;
     }
+    dedup::prune(&mut connection, &mut done).await?;
     shorten_wal(store, &mut connection, &mut done).await?;
     connection
         .close()

@@ -14,6 +14,7 @@ use crate::error::{failed, is_busy};
 use crate::opening::config;
 use crate::recovery::Survey;
 use crate::row::{get, now};
+use crate::timers;
 
 const CONTEXT: &str = "visit the store";
 
@@ -86,6 +87,7 @@ async fn visit(
     migrate::check_version(&mut tx).await?;
     visit.destinations = destinations(&mut tx).await?;
     visit.visitors = visitors(&mut tx).await?;
+    visit.timer_in = timers::next_in(&mut tx).await?;
     tx.rollback().await.map_err(|e| failed(CONTEXT, e))?;
     visit.visitors.retain(|one| one.instance != instance);
     let record = if valid_for.is_zero() {

@@ -1,0 +1,120 @@
+//! Finds due timers without locks, and passes them to the procedure `outbox_fire_timers`.
+
+use std::fmt::Write;
+use std::time::Duration;
+
+use chrono::{DateTime, Utc};
+use outbox_core::limits::PAGE_BYTES_MAX;
+use outbox_core::store_rules::recur;
+use outbox_core::{FiredTimers, StoreError, StoredTimer, age};
+use serde_json::{Value, json};
+
+use super::{COLUMNS, stored};
+use crate::error::refused;
+use crate::identity::Identity;
+use crate::pool::Db;
+use crate::sql::{Sql, sql};
+use crate::store::MySqlStore;
+
+/// Timers in one transaction.
+const BATCH: u64 = 250;
+
+/// Fires one batch. If other transactions hold most of it, the following timers are tried too.
+pub(crate) async fn fire(store: &MySqlStore) -> Result<FiredTimers, StoreError> {
+    let mut db = store.db("fire timers").await?;
+    let (now, earliest) = earliest(&mut db).await?;
+    let mut done = FiredTimers::new(0, 0, earliest.map(|at| age(now, at)));
+    if done.next_in != Some(Duration::ZERO) {
+        return Ok(done);
+    }
+    db.check_writable()?;
+    let identity = Identity::read(&mut db, store.pool().place()).await?;
+    identity.resolve().map_err(|problem| {
+        let hint = "to make this store the authoritative one, run `outbox adopt`";
+        refused(format!("a copy fires no timers: {problem}"), hint)
+    })?;
+    let mut after = Sql::fixed("true");
+    loop {
+        let due = sql!(
+            "select {COLUMNS} from outbox_timer force index (fire_at) \
+              where fire_at <= {now} and {after} order by fire_at, name limit {BATCH}",
+            COLUMNS,
+            now,
+            after,
+            BATCH
+        );
+        let due = db.map(due, stored).await?;
+        let Some(last) = due.last() else { break };
+        let timers = due.iter().map(|timer| item(timer, store.database(), now));
+        let call = sql!(
+            "call outbox_fire_timers({timers}, {PAGE_BYTES_MAX})",
+            timers = timers.collect::<Value>().to_string(),
+            PAGE_BYTES_MAX
+        );
+        let (fired, handled, skipped): (u64, u64, u64) = db.one(call).await?;
+        done.fired += fired;
+        done.handled += handled;
+        if skipped <= BATCH / 2 {
+            break;
+        }
+        after = sql!(
+            "(fire_at > {at} or fire_at = {at} and name > {name})",
+            at = exact(last.fire_at),
+            name = last.name
+        );
+    }
+    done.next_in = next_in(&mut db).await?;
+    Ok(done)
+}
+
+/// Returns the time until the earliest timer is due.
+pub(crate) async fn next_in(db: &mut Db) -> Result<Option<Duration>, StoreError> {
+    let (now, earliest) = earliest(db).await?;
+    Ok(earliest.map(|at| age(now, at)))
+}
+
+/// Returns the server's time, and when the earliest timer is due.
+pub(super) async fn earliest(
+    db: &mut Db,
+) -> Result<(DateTime<Utc>, Option<DateTime<Utc>>), StoreError> {
+    db.one(sql!(
+        "select utc_timestamp(6), min(fire_at) from outbox_timer"
+    ))
+    .await
+}
+
+/// Returns a timer as it was read and, if it recurs, its next state.
+fn item(timer: &StoredTimer, database: &str, now: DateTime<Utc>) -> Value {
+    let mut item = json!({
+        "name": hex(&timer.name),
+        "id": timer.id.simple().to_string(),
+        "since": exact(timer.since),
+        "fire_at": exact(timer.fire_at),
+    });
+    if timer.cron.is_none() {
+        return item;
+    }
+    let next = recur(timer, database, now);
+    item["next_since"] = exact(next.since).into();
+    item["next_fire_at"] = exact(next.fire_at).into();
+    if let Some(problem) = next.problem {
+        item["problem"] = hex(&problem).into();
+    }
+    if let Some((id, occurrence)) = next.occurrence {
+        item["occurrence_id"] = id.simple().to_string().into();
+        item["occurrence"] = occurrence.into();
+    }
+    item
+}
+
+/// Formats a stored time. A time literal would change one before the year 1000.
+fn exact(time: DateTime<Utc>) -> String {
+    time.format("%F %T%.6f").to_string()
+}
+
+fn hex(text: &str) -> String {
+    text.bytes().fold(String::new(), |mut hex, byte| {
+        let _ = write!(hex, "{byte:02x}");
+        hex
+    })
+}
