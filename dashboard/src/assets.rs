@@ -50,7 +50,9 @@ const FILES: &[(&str, &str)] = &files![
     "styles/views.css",
     "views/activity.js",
     "views/audit.js",
+    "views/data.js",
     "views/destinations.js",
+    "views/erasure.js",
     "views/failure.js",
     "views/failures.js",
     "views/message.js",
@@ -60,6 +62,7 @@ const FILES: &[(&str, &str)] = &files![
     "views/report.js",
     "views/stores.js",
     "views/timeline.js",
+    "views/timers.js",
     "views/verdict.js",
 ];
 

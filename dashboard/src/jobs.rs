@@ -1,4 +1,4 @@
-//! Repairs and reconciliations run as jobs, so that they continue when a page is closed or reloaded.
+//! Repairs, reconciliations and erasures run as jobs, so that they continue when a page is closed.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -29,7 +29,10 @@ export function duration(seconds) {
 }
 
 /** @param {number} size */
-export const bytes = (size) => (size < 1024 ? `${size} B` : `${number(size / 1024)} KiB`);
+export function bytes(size) {
+  if (size < 1024) return `${size} B`;
+  return size < 2 ** 20 ? `${number(size / 1024)} KiB` : `${number(size / 2 ** 20)} MiB`;
+}
 
 /**
  * Returns the local date and time as `2026-01-31 12:00:00.000`.

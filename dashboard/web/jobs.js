@@ -121,7 +121,7 @@ export function followJobs(tray) {
   tray.load(async () => {
     const before = finished();
     const list = /** @type {Api.JobList} */ (await get("jobs"));
-    jobs = list.jobs.filter((job) => job.started_at && job.kind !== "reconcile");
+    jobs = list.jobs.filter((job) => job.started_at && !["reconcile", "erase"].includes(job.kind));
     if (isLoaded && finished() !== before) refresh();
     isLoaded = true;
   }, 1);

@@ -9,6 +9,7 @@ import { Page, navigate } from "./page.js";
 import { brand, environment, listPath, session, showLogin, store, storeName } from "./session.js";
 import { restoreTheme, toggleTheme } from "./theme.js";
 import { audit } from "./views/audit.js";
+import { data } from "./views/data.js";
 import { destinations } from "./views/destinations.js";
 import { failure } from "./views/failure.js";
 import { failures } from "./views/failures.js";
@@ -17,6 +18,7 @@ import { messages } from "./views/messages.js";
 import { overview } from "./views/overview.js";
 import { reconcile } from "./views/reconcile.js";
 import { stores } from "./views/stores.js";
+import { timer, timers } from "./views/timers.js";
 import { heading, iconButton, notice } from "./widgets.js";
 
 /** @typedef {(page: Page) => void} View */
@@ -26,8 +28,10 @@ const STORE_SECTIONS = [
   { path: "", name: "Overview", icon: "overview", list: overview },
   { path: "messages", name: "Messages", icon: "messages", list: messages, item: message },
   { path: "failures", name: "Failures", icon: "warning", list: failures, item: failure },
+  { path: "timers", name: "Timers", icon: "waiting", list: timers, item: timer },
   { path: "reconcile", name: "Reconcile", icon: "reconcile", list: reconcile },
   { path: "destinations", name: "Destinations", icon: "destinations", list: destinations },
+  { path: "data", name: "Data", icon: "hidden", list: data },
   { path: "audit", name: "Audit log", icon: "audit", list: audit },
 ];
 const IS_LIST = !!listPath && !storeName;

@@ -1,5 +1,6 @@
 // The elements that views are made of.
 
+import { reason } from "./api.js";
 import { h, render } from "./dom.js";
 import { label, number, prose } from "./format.js";
 import { icon } from "./icons.js";
@@ -217,4 +218,24 @@ export function dialog(onClose) {
       }
     },
   };
+}
+
+/**
+ * Asks before `act` runs. The dialog shows an error of `act`, and closes when it has succeeded.
+ * @param {string} title
+ * @param {string} text
+ * @param {string} verb
+ * @param {() => Promise<unknown>} act
+ */
+export function confirm(title, text, verb, act) {
+  const box = dialog();
+  const onclick = () => act().then(box.close, (error) => show(reason(error)));
+  const show = (problem = "") => {
+    const buttons = [
+      button("Cancel", null, { onclick: box.close }),
+      button(verb, null, { onclick, autofocus: true }, "primary"),
+    ];
+    box.show(title, problem && notice("error", problem), h("p", text), h("footer", buttons));
+  };
+  show();
 }

@@ -10,13 +10,14 @@ use serde::Serialize;
 use utoipa::ToSchema;
 use uuid::Uuid;
 
+use super::erasures::Erasure;
 use super::report::Report;
 use super::{Reply, Shared};
 use crate::access::User;
 use crate::error::ProblemKind;
 use crate::hiding::Payload;
 
-/// A repair or a reconciliation.
+/// A repair, a reconciliation or an erasure.
 #[derive(Clone, Serialize, ToSchema)]
 pub(crate) struct Job {
     pub id: Uuid,
@@ -40,6 +41,8 @@ pub(crate) struct Job {
     /// What a finished reconciliation found. Null in a list.
     #[schema(value_type = Option<Report>)]
     pub report: Option<Large<Report>>,
+    /// For an erasure that has been counted.
+    pub erasure: Option<Erasure>,
     /// Why it failed.
     pub error: Option<String>,
 }
@@ -67,6 +70,7 @@ pub(crate) enum JobKind {
     Discard,
     Reconcile,
     ResendMissing,
+    Erase,
 }
 
 /// A job goes through these states in order, and ends in one of the last three.
@@ -164,6 +168,7 @@ impl Job {
             progress: None,
             result: None,
             report: None,
+            erasure: None,
             error: None,
         }
     }
@@ -236,6 +241,9 @@ pub(super) async fn cancel(
     }
     if job.finished_at.is_some() {
         return Err(ProblemKind::Conflict.because("This job has already finished."));
+    }
+    if job.kind == JobKind::Erase && job.started_at.is_some() {
+        return Err(ProblemKind::Conflict.because("A confirmed erasure cannot be stopped."));
     }
     handle.stop.cancel();
     Ok(Json(job))

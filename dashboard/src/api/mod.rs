@@ -1,8 +1,10 @@
 //! The JSON API under `/api/v1`. Its types are a public interface: add fields, never remove one.
 
+mod admission;
 mod audit;
 mod destinations;
 mod doctor;
+mod erasures;
 mod failures;
 mod health;
 mod history;
@@ -18,6 +20,7 @@ mod report;
 mod selection;
 mod session;
 mod stores;
+mod timers;
 
 use std::sync::Arc;
 
@@ -80,5 +83,12 @@ fn store_routes() -> Router<Arc<Site>> {
         .route("/jobs/{id}/cancel", post(jobs::cancel))
         .route("/destinations/{name}/pause", post(destinations::pause))
         .route("/destinations/{name}/resume", post(destinations::resume))
+        .route("/timers", get(timers::list))
+        .route("/timers/detail", get(timers::show))
+        .route("/timers/cancel", post(timers::cancel))
+        .route("/dedup", get(admission::holder))
+        .route("/dedup/release", post(admission::release))
+        .route("/erasures", post(erasures::create))
+        .route("/limits", get(admission::limits))
         .route("/audit", get(audit::audit))
 }

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 use utoipa::OpenApi;
 
 use super::{
-    audit, destinations, doctor, failures, history, jobs, message, messages, overview,
-    reconciliations, repairs, session, stores,
+    admission, audit, destinations, doctor, erasures, failures, history, jobs, message, messages,
+    overview, reconciliations, repairs, session, stores, timers,
 };
 use crate::error::Problem;
 
@@ -32,6 +32,13 @@ use crate::error::Problem;
         jobs::cancel,
         destinations::pause,
         destinations::resume,
+        timers::list,
+        timers::show,
+        timers::cancel,
+        admission::holder,
+        admission::release,
+        admission::limits,
+        erasures::create,
         audit::audit,
         session::show,
         session::log_in,

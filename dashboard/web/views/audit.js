@@ -17,6 +17,9 @@ const ACTIONS = {
   redrive: ["waiting", "Resend to consumer"],
   edit_letters: ["waiting", "Edit for consumer"],
   forget: ["error", "Discard for consumer"],
+  erase: ["error", "Erase"],
+  payload_limit: ["none", "Set payload limit"],
+  release_dedup: ["none", "Free dedup key"],
   declare: ["none", "Configure"],
 };
 

@@ -1,6 +1,6 @@
 // The destinations, to pause and resume, and the relays that lead them.
 
-import { call, href, reason } from "../api.js";
+import { call, href } from "../api.js";
 import { h } from "../dom.js";
 import { count, duration, number, prose } from "../format.js";
 import { refresh } from "../page.js";
@@ -10,13 +10,12 @@ import {
   badge,
   button,
   card,
-  dialog,
+  confirm,
   empty,
   facts,
   heading,
   healthBadge,
   loading,
-  notice,
   table,
   tally,
 } from "../widgets.js";
@@ -82,27 +81,13 @@ function destination(d) {
 
 /** @param {Api.Destination} d */
 function confirmToggle({ name, paused, pending }) {
-  const [box, verb] = [dialog(), paused ? "Resume" : "Pause"];
+  const verb = paused ? "Resume" : "Pause";
   const text = paused
     ? `The relay continues where it stopped, with ${count(pending, "pending message")}.`
     : "The relay stops sending within a second. New messages wait, and none is lost.";
-  const onclick = () =>
-    call("POST", `destinations/${name}/${verb.toLowerCase()}`)
-      .then(box.close, (error) => show(reason(error)))
-      .then(refresh);
-  const show = (problem = "") => {
-    const buttons = [
-      button("Cancel", null, { onclick: box.close }),
-      button(`${verb} ${name}`, null, { onclick, autofocus: true }, "primary"),
-    ];
-    box.show(
-      `${verb} delivery to ${name}?`,
-      problem && notice("error", problem),
-      h("p", text),
-      h("footer", buttons),
-    );
-  };
-  show();
+  confirm(`${verb} delivery to ${name}?`, text, `${verb} ${name}`, () =>
+    call("POST", `destinations/${name}/${verb.toLowerCase()}`).finally(refresh),
+  );
 }
 
 /** @param {Api.Overview} state */
