@@ -1,5 +1,6 @@
 //! The real `outbox` binary, run on temporary folders as a person or a supervisor would.
 
+mod avro;
 mod bad_config;
 mod bad_store;
 mod blue_green;
@@ -16,6 +17,7 @@ mod demo;
 mod documents;
 mod drain;
 mod effect;
+mod erase;
 mod foreign_broker;
 mod harness;
 mod inputs;
@@ -28,6 +30,7 @@ mod mysql;
 mod older_file;
 mod operating;
 mod operator;
+mod payloads;
 mod prepared;
 mod reconcile;
 mod relay;
@@ -38,5 +41,6 @@ mod send;
 mod setup;
 mod showing;
 mod stores;
+mod timers;
 mod verdict;
 mod week;

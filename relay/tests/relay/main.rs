@@ -9,6 +9,7 @@ mod delivery;
 mod failing_keys;
 mod http;
 mod isolation;
+mod large;
 mod latency;
 mod leases;
 mod maintenance;

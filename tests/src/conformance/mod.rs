@@ -43,6 +43,11 @@ pub mod tampering;
 pub mod visiting;
 pub mod watching;
 
+pub mod dedup;
+pub mod erasing;
+pub mod payloads;
+pub mod timers;
+
 pub mod inbox_admin;
 pub mod late;
 pub mod model;
@@ -339,7 +344,11 @@ mod tests {
         let lists = concat!(
             include_str!("mod.rs"),
             include_str!("tampering.rs"),
-            include_str!("visiting.rs")
+            include_str!("visiting.rs"),
+            include_str!("dedup.rs"),
+            include_str!("erasing.rs"),
+            include_str!("payloads.rs"),
+            include_str!("timers.rs"),
         );
         let files = [
             include_str!("reading.rs"),
@@ -360,6 +369,10 @@ mod tests {
             include_str!("tampering.rs"),
             include_str!("visiting.rs"),
             include_str!("watching.rs"),
+            include_str!("dedup.rs"),
+            include_str!("erasing.rs"),
+            include_str!("payloads.rs"),
+            include_str!("timers.rs"),
             include_str!("late.rs"),
             include_str!("model.rs"),
         ];
