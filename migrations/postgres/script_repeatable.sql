@@ -29,8 +29,12 @@ begin
         -- A new schema has no writers that a long wait could block.
         perform set_config('lock_timeout', '60s', true);
     end if;
-    for step in select * from (values{steps}
-    ) s(version, statements) where s.version > installed order by s.version
+    -- A new schema gets step 0, which is the current schema. An existing one gets the migrations
+    -- that it lacks. `outbox migrate --print` prints only the former.
+    for step in select * from (values
+(0, $outbox_step${install}$outbox_step$),{steps}
+    ) s(version, statements)
+     where case installed when 0 then s.version = 0 else s.version > installed end order by s.version
     loop
         for attempt in 1..20 loop
             begin

@@ -1,13 +1,15 @@
 //! The SQL schema of the outbox, one folder for each store.
 //!
 //! This crate embeds the migrations and inserts the schema's name. The store crates run them.
-//! `schema/` holds the current tables and functions as readable files.
+//! `schema/` holds the current tables and functions as readable files. An empty PostgreSQL database
+//! gets those.
 
 mod history;
 mod mysql;
 #[cfg(test)]
 mod pinned;
 mod postgres;
+mod postgres_install;
 mod postgres_restore;
 mod postgres_script;
 mod sqlite;
@@ -18,6 +20,7 @@ pub use postgres::{
     MIGRATIONS_TABLE, POSTGRES_INBOX_LOCKS, POSTGRES_VERSION, PostgresMigration, postgres,
     postgres_checksums, postgres_prepare, postgres_step,
 };
+pub use postgres_install::postgres_install;
 pub use postgres_restore::postgres_restore;
 pub use postgres_script::{postgres_repeatable_script, postgres_script};
 pub use sqlite::{SQLITE_INBOX, SQLITE_INBOX_LETTERS, SQLITE_VERSION, Script, sqlite};

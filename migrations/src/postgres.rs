@@ -132,6 +132,10 @@ const POSTGRES: &[(i64, &str, &str)] = &[
             include_str!("../postgres/0028_capture.sql"),
             include_str!("../postgres/0028_audit.sql"),
             include_str!("../postgres/0028_visits.sql"),
+            include_str!("../postgres/0028_payloads.sql"),
+            include_str!("../postgres/0028_timers.sql"),
+            include_str!("../postgres/0028_dedup.sql"),
+            include_str!("../postgres/0028_erase.sql"),
             include_str!("../postgres/0028_consumers.sql")
         ),
     ),
@@ -211,7 +215,7 @@ impl PostgresMigration {
 }
 
 /// Returns the statement that adds a migration to the history.
-pub(crate) fn record(version: i64, description: &str, checksum: &[u8]) -> String {
+fn record(version: i64, description: &str, checksum: &[u8]) -> String {
     let table = match ADDITIVE.contains(&version) {
         true => ADDITIVE_MIGRATIONS_TABLE,
         false => MIGRATIONS_TABLE,
@@ -223,9 +227,17 @@ pub(crate) fn record(version: i64, description: &str, checksum: &[u8]) -> String
     )
 }
 
-/// Replaces the non-ASCII characters in the comments of released migrations. A server rejects a
-/// statement if the database's encoding lacks one of them.
-fn ascii(text: &str) -> String {
+/// Returns the statements that record the migrations of `schema` up to version `to`.
+pub(crate) fn history(schema: &str, to: i64) -> String {
+    let applied = postgres(schema).into_iter().filter(|m| m.version <= to);
+    applied
+        .map(|m| record(m.version, m.description, &m.checksum))
+        .collect()
+}
+
+/// Replaces the non-ASCII characters in comments. A server rejects a statement if the database's
+/// encoding lacks one of them.
+pub(crate) fn ascii(text: &str) -> String {
     text.replace('…', "...").replace('µ', "u")
 }
 
@@ -311,7 +323,7 @@ mod tests {
 
     #[test]
     fn script_is_valid_in_every_encoding() {
-        assert!(crate::postgres_script("outbox", 0, POSTGRES_VERSION, None).is_ascii());
+        assert!(crate::postgres_repeatable_script("outbox", None).is_ascii());
     }
 
     #[test]

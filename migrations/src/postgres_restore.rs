@@ -1,7 +1,7 @@
 //! Completes a PostgreSQL schema that was loaded from a schema-only dump.
 
 use crate::in_schema;
-use crate::postgres::{postgres, record};
+use crate::postgres::history;
 
 const ROWS: &str = include_str!("../postgres/restore.sql");
 
@@ -16,12 +16,6 @@ pub fn postgres_restore(schema: &str, version: i64) -> String {
     if version >= 22 {
         sql += "delete from {schema}._additive_migrations;\n";
     }
-    for migration in postgres(schema).iter().filter(|m| m.version <= version) {
-        sql += &record(
-            migration.version,
-            migration.description,
-            &migration.checksum,
-        );
-    }
+    sql += &history(schema, version);
     in_schema(&(sql + PRIVILEGES), schema)
 }

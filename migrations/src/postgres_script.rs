@@ -3,7 +3,7 @@
 use std::fmt::Write;
 
 use crate::postgres::{hex, postgres, postgres_checksums, postgres_prepare, with_early_fixes};
-use crate::{POSTGRES_VERSION, PostgresMigration, in_schema};
+use crate::{POSTGRES_VERSION, PostgresMigration, in_schema, postgres_install};
 
 /// Pins the search path, so that nothing on it can replace a built-in function or operator. The
 /// migrations also need backslashes in string literals to be ordinary characters.
@@ -33,7 +33,7 @@ const LOCKS: &str = include_str!("../postgres/script_locks.sql");
 const REPEATABLE: &str = include_str!("../postgres/script_repeatable.sql");
 
 /// Everything that brings `schema` from the version `from` (0: nothing is there) to `to`, as plain SQL for other
-/// tools, to be run in one transaction.
+/// tools, to be run in one transaction. From 0 to the current version, it is the current schema and no migration.
 pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) -> String {
     let opening = opening(schema, from).replace("{from}", &from.to_string());
     let mut script = format!(
@@ -43,6 +43,9 @@ pub fn postgres_script(schema: &str, from: i64, to: i64, trusted: Option<&str>) 
     script += BEGIN;
     script += &postgres_prepare(schema, trusted);
     script += &in_schema(&opening, schema);
+    if from == 0 && to == POSTGRES_VERSION {
+        return script + &postgres_install(schema) + "\n" + END;
+    }
     for migration in postgres(schema) {
         if migration.version > from && migration.version <= to {
             let _ = write!(
@@ -74,6 +77,7 @@ pub fn postgres_repeatable_script(schema: &str, trusted: Option<&str>) -> String
         .replace("{to}", &POSTGRES_VERSION.to_string())
         .replace("{end}", END)
         .replace("{steps}", &steps.join(","))
+        .replace("{install}", &postgres_install(schema))
         .replace("{opening}", &opening)
         .replace("{begin}", &begin)
 }

@@ -1,16 +1,6 @@
--- The schema and its migration history (migrations/README.md).
-
-create schema {schema};
-
--- Breaking migrations. A binary rejects the schema if it does not know one of them.
-create table {schema}._migrations (
-    version        bigint      not null constraint _migrations_pkey primary key,
-    description    text        not null,
-    installed_on   timestamptz not null default now(),
-    success        boolean     not null,
-    checksum       bytea       not null,
-    execution_time bigint      not null
-);
+-- The migration history (migrations/README.md). postgres/prepare.sql runs first, and creates the
+-- schema and _migrations. That table has the same columns as this one, and records the breaking
+-- migrations: a binary rejects the schema if it does not know one of them.
 
 -- Additive migrations. A binary ignores those that it does not know.
 create table {schema}._additive_migrations (

@@ -1,8 +1,8 @@
 -- The consumer's side (docs/guides/consumer.md). The inbox tables and their trigger can also be created
--- alone, in the consumer's own database.
+-- alone, in the consumer's own database, so they may already exist (16_inbox_upgrade.sql).
 
 -- The ids of the messages that each consumer has applied.
-create table {schema}.inbox (
+create table if not exists {schema}.inbox (
     consumer    text        collate "C" not null,
     message_id  uuid        not null,
     accepted_at timestamptz not null default clock_timestamp(),
@@ -10,7 +10,7 @@ create table {schema}.inbox (
 );
 
 -- The records that a consumer could not apply.
-create table {schema}.inbox_dead (
+create table if not exists {schema}.inbox_dead (
     id           bigint      not null generated always as identity constraint inbox_dead_pkey primary key,
     consumer     text        collate "C" not null,
     message_id   uuid,
@@ -31,7 +31,7 @@ create table {schema}.inbox_dead (
 -- How far the processes of each consumer are: they say so every few seconds, for `outbox status`
 -- and for relays that watch them. It lies beside the inbox, in the consumer's own database; so it
 -- can be created alone, before or after.
-create table {schema}.inbox_consumer (
+create table if not exists {schema}.inbox_consumer (
     consumer           text        collate "C" not null,
     instance           text        collate "C" not null,
     -- When the oldest message was enqueued that is there and not applied; null: nothing waits.
@@ -48,7 +48,7 @@ create table {schema}.inbox_consumer (
 
 -- Up to when ids of a consumer were forgotten: what is not newer and not there may have been
 -- applied.
-create table {schema}.inbox_pruned (
+create table if not exists {schema}.inbox_pruned (
     consumer text        collate "C" not null constraint inbox_pruned_pkey primary key,
     up_to    timestamptz not null
 );
@@ -56,7 +56,7 @@ create table {schema}.inbox_pruned (
 -- With an id goes the letter of its message: nobody could tell any more that this was applied
 -- since, and it would be put back. Whoever forgets ids needs no right but that, and may do it by a
 -- DELETE of his own.
-create function {schema}.inbox_forgotten() returns trigger
+create or replace function {schema}.inbox_forgotten() returns trigger
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
@@ -69,7 +69,7 @@ begin
     return null;
 end
 $$;
-create trigger inbox_forgotten after delete on {schema}.inbox
+create or replace trigger inbox_forgotten after delete on {schema}.inbox
     referencing old table as forgotten for each statement execute function {schema}.inbox_forgotten();
 
 -- Consumers that are one role's. Whoever may accept for a consumer can make it skip a message, and

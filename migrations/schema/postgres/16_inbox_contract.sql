@@ -5,7 +5,7 @@
 
 -- Messages that were acknowledged at the broker and are not applied yet. A lane holds the messages
 -- of one key in order. Only its first row can run.
-create table {schema}.inbox_deferred (
+create table if not exists {schema}.inbox_deferred (
     consumer    text        collate "C" not null,
     lane        uuid        not null,
     position    bigint      not null,
@@ -31,11 +31,11 @@ create table {schema}.inbox_deferred (
     constraint inbox_deferred_pkey primary key (consumer, lane, position),
     constraint inbox_deferred_message unique (consumer, message_id)
 );
-create index inbox_deferred_due on {schema}.inbox_deferred (consumer, due_at)
+create index if not exists inbox_deferred_due on {schema}.inbox_deferred (consumer, due_at)
     where due_at is not null;
 
 -- The copies that were dead-lettered. A row outlives its dead letter.
-create table {schema}.inbox_final (
+create table if not exists {schema}.inbox_final (
     consumer   text collate "C" not null,
     message_id uuid not null,
     copy       uuid not null,
@@ -43,7 +43,7 @@ create table {schema}.inbox_final (
 );
 
 -- Attempts that have begun. Consumers write here only after a crash.
-create table {schema}.inbox_started (
+create table if not exists {schema}.inbox_started (
     consumer    text        collate "C" not null,
     message_id  uuid        not null,
     run         uuid        not null,
@@ -55,7 +55,7 @@ create table {schema}.inbox_started (
 );
 
 -- The health of each consumer process.
-create table {schema}.inbox_process (
+create table if not exists {schema}.inbox_process (
     consumer   text        collate "C" not null,
     instance   text        collate "C" not null,
     running    boolean     not null default false,
@@ -71,7 +71,7 @@ create table {schema}.inbox_process (
 
 -- Rejects a caller that may not act for the consumer. Returns whether the consumer is registered.
 -- Only an outbox has the register.
-create function {schema}.inbox_authorize(p_consumer text) returns boolean
+create or replace function {schema}.inbox_authorize(p_consumer text) returns boolean
 language plpgsql stable
 set search_path = pg_catalog, pg_temp
 as $$
@@ -91,7 +91,7 @@ $$;
 
 -- Whether this login may read what `p_login` deferred for an unregistered consumer. Writers must
 -- not read each other's messages.
-create function {schema}.inbox_may_read(p_login text) returns boolean
+create or replace function {schema}.inbox_may_read(p_login text) returns boolean
 language sql stable
 set search_path = pg_catalog, pg_temp
 as $$
@@ -101,7 +101,7 @@ as $$
 $$;
 
 -- Fails unless the consumer could apply a message now. Returns a warning to log, or null.
-create function {schema}.inbox_check(p_consumer text) returns text
+create or replace function {schema}.inbox_check(p_consumer text) returns text
 language plpgsql volatile
 set search_path = pg_catalog, pg_temp
 as $$
@@ -128,7 +128,7 @@ end
 $$;
 
 -- Describes the deferred messages that this login cannot read, if there are any.
-create function {schema}.inbox_unreadable(p_consumer text) returns text
+create or replace function {schema}.inbox_unreadable(p_consumer text) returns text
 language plpgsql stable security definer
 set search_path = pg_catalog, pg_temp
 as $$
@@ -148,7 +148,7 @@ $$;
 -- Returns the id of a record that has none of its own. It is p_id, which comes from the record's
 -- position, unless an older record had that position. A record from the future never gets p_id,
 -- because it would later look newer than its own inbox row.
-create function {schema}.inbox_identify(p_consumer text, p_id uuid, p_created_ms bigint)
+create or replace function {schema}.inbox_identify(p_consumer text, p_id uuid, p_created_ms bigint)
 returns uuid
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -180,7 +180,7 @@ end
 $$;
 
 -- Records that attempts begin. Commit it before they do. A crash of the database may lose it.
-create function {schema}.inbox_start(
+create or replace function {schema}.inbox_start(
     p_consumer text, p_references text, p_run uuid, p_alone boolean
 ) returns void
 language plpgsql volatile security definer
@@ -202,7 +202,7 @@ end
 $$;
 
 -- The verdict of inbox_claim for one message.
-create function {schema}.inbox_claim_one(
+create or replace function {schema}.inbox_claim_one(
     p_consumer text, p_id uuid, p_copy uuid, p_lane uuid, p_attempts integer, p_started boolean,
     p_follows boolean
 ) returns text
@@ -278,7 +278,7 @@ $$;
 -- server cancels a statement a second after p_timeout_ms, when the runtime's own has fired. It also
 -- ends the transaction of a frozen process. A message that another transaction holds fails the call
 -- after 2 s, so that it keeps no worker waiting.
-create function {schema}.inbox_claim(
+create or replace function {schema}.inbox_claim(
     p_consumer text, p_references text, p_attempts integer, p_started boolean, p_timeout_ms bigint
 ) returns text
 language plpgsql volatile security definer
@@ -362,7 +362,7 @@ end
 $$;
 
 -- Fails with 2D000 unless this is still the transaction that inbox_claim gave the ticket.
-create function {schema}.inbox_verify(p_ticket text) returns void
+create or replace function {schema}.inbox_verify(p_ticket text) returns void
 language plpgsql volatile
 as $$
 begin
@@ -378,7 +378,7 @@ $$;
 --
 --   waiting  it is in inbox_deferred         done  it already had an outcome
 --   dead     it is a dead letter             full  too many messages are retrying: call again later
-create function {schema}.inbox_defer(
+create or replace function {schema}.inbox_defer(
     p_consumer text, p_reference text, p_topic text, p_partition integer, p_offset bigint,
     p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_envelope bytea,
     p_created_ms bigint, p_attempts integer, p_error text, p_retry_ms bigint, p_ticket text,
@@ -522,7 +522,7 @@ $$;
 -- Returns deferred messages whose turn has come, each lane in its order: at most 256, and about
 -- 16 MiB. It also releases the keys whose dead letters are gone or applied. An idle call writes
 -- nothing.
-create function {schema}.inbox_due(p_consumer text)
+create or replace function {schema}.inbox_due(p_consumer text)
 returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
                key bytea, payload bytea, envelope bytea)
 language plpgsql volatile security definer
@@ -605,7 +605,7 @@ $$;
 -- Records an event of a process: 'start', 'alive', 'progress' or 'stop'. p_lost is the number of
 -- records that the broker deleted unread since the last call. Returns whether a process of the
 -- consumer crashed lately, so that the caller must call inbox_start before each attempt.
-create function {schema}.inbox_heartbeat(
+create or replace function {schema}.inbox_heartbeat(
     p_consumer text, p_instance text, p_event text, p_lost bigint
 ) returns boolean
 language plpgsql volatile security definer

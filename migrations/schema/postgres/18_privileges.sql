@@ -183,6 +183,7 @@ begin
     perform {schema}.grant_if(r, 'execute on function {schema_in_text}.payload_limit()')
        from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay', 'outbox_writer']) r;
     perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.set_payload_limit(integer)');
+    perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.erase(jsonb, boolean)');
     perform {schema}.give_rights();
 end
 $$;

@@ -1,5 +1,7 @@
 //! Creates and upgrades the schema.
 //!
+//! An empty database gets the current schema in one transaction.
+//!
 //! Each migration is a transaction of its own, under a lock on the list of migrations (`prepare.sql`). So many may
 //! migrate at once, behind a transaction-mode pooler too, and one that breaks off leaves nothing behind.
 //!
@@ -9,14 +11,16 @@
 use std::time::Duration;
 
 use outbox_core::StoreError;
-use outbox_migrations::{PostgresMigration, postgres, postgres_prepare, postgres_step};
+use outbox_migrations::{
+    PostgresMigration, postgres, postgres_install, postgres_prepare, postgres_step,
+};
 use sqlx::postgres::PgDatabaseError;
 use sqlx::{AssertSqlSafe, PgConnection, Row};
 
 use super::{Desk, dump, history, version};
 use crate::error::store_error;
 use crate::lock_wait::{LockWait, is_lock_timeout};
-use crate::sql::{ADMIN_HAND_OVER, GIVE_RIGHTS};
+use crate::sql::{ADMIN_HAND_OVER, ADMIN_HAS_INBOX, GIVE_RIGHTS};
 
 /// How often a migration that lost a race for a row of the catalogues is run again. Roles belong to the
 /// cluster, and two databases may be migrated at once.
@@ -90,11 +94,11 @@ async fn step(
     let found = history::version(desk, &mut tx).await;
     let found = found.map_err(Failure::Schema)?;
     let next = migrations.iter().find(|m| m.version > found);
-    let restore = match found {
-        0 => (dump::restore_sql(desk, &mut tx).await).map_err(Failure::Schema)?,
+    let whole = match found {
+        0 => without_history(desk, &mut tx).await?,
         _ => None,
     };
-    let sql = match (restore, next) {
+    let sql = match (whole, next) {
         (Some(sql), _) => sql,
         (None, Some(migration)) => match hand_over(desk, &mut tx, found).await? {
             Some(sql) => sql,
@@ -110,6 +114,24 @@ async fn step(
     }
     tx.commit().await?;
     Ok(next.is_none().then_some(found))
+}
+
+/// For a schema without a migration history: returns the SQL that completes a schema-only dump or
+/// installs the current schema. Returns `None` if it has an inbox. Consumers may be running then, and
+/// the migrations lock one of their tables at a time.
+async fn without_history(
+    desk: &Desk<'_>,
+    tx: &mut PgConnection,
+) -> Result<Option<String>, Failure> {
+    if let Some(sql) = dump::restore_sql(desk, tx).await.map_err(Failure::Schema)? {
+        return Ok(Some(sql));
+    }
+    let has_inbox: bool = desk
+        .query(ADMIN_HAS_INBOX)
+        .fetch_one(tx)
+        .await?
+        .try_get(0)?;
+    Ok((!has_inbox).then(|| postgres_install(desk.schema)))
 }
 
 /// Returns the statement that changes the owner of one table ahead of migration [`ONE_OWNER`],

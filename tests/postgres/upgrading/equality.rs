@@ -1,9 +1,7 @@
-//! An upgraded schema, a new one and the files in `migrations/schema` are all the same.
-
-use std::path::Path;
+//! An upgraded schema equals a new one, which is installed from the files in `migrations/schema`.
 
 use outbox_core::{Admin, Inbox};
-use outbox_migrations::{POSTGRES_INBOX, in_schema};
+use outbox_migrations::{POSTGRES_CONSUMERS, POSTGRES_INBOX, in_schema};
 use outbox_postgres::PostgresInbox;
 use outbox_tests::postgres::{Server, ServerOptions, TestDb};
 use uuid::Uuid;
@@ -125,26 +123,59 @@ async fn store_in_schema_public_is_upgraded_unless_other_functions_would_be_revo
     }
 }
 
+/// The migrations drop columns, and the files do not. That shows which of them have run.
 #[tokio::test]
-async fn schema_files_equal_a_migrated_schema() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../migrations/schema/postgres");
-    let files = std::fs::read_dir(directory).expect("the directory");
-    let mut files: Vec<_> = files.map(|file| file.expect("a file").path()).collect();
-    files.sort();
-    // The files are ordered by topic, so a function may name a table of a later file.
-    let mut sql = "set local check_function_bodies = off;\n".to_owned();
-    sql.extend(
-        files
-            .iter()
-            .map(|f| std::fs::read_to_string(f).expect("read")),
+async fn empty_database_gets_the_schema_files_which_equal_the_migrations() {
+    let dropped = "select count(*) from pg_attribute where attisdropped";
+    let dropped = async |database: &TestDb| {
+        let count = sqlx::query_scalar::<_, i64>(dropped).fetch_one(database.pool());
+        count.await.expect("count")
+    };
+    let server = own_server().await;
+    let (upgraded, url) = database(&server, None).await;
+    script_of_974c535(&url, "outbox", 0).await;
+    upgrade(&url, "outbox", 21, By::Migrate).await;
+    assert!(dropped(&upgraded).await > 0);
+    let expected = catalogue(&upgraded, "outbox").await;
+    for by in [By::Migrate, By::Script, By::RepeatableScript] {
+        let (new, url) = database(&server, None).await;
+        upgrade(&url, "outbox", 0, by).await;
+        assert_eq!(dropped(&new).await, 0, "{by:?}");
+        let case = format!("by {by:?}: migrations/schema/postgres is outdated");
+        assert_same(&catalogue(&new, "outbox").await, &expected, &case);
+    }
+}
+
+#[tokio::test]
+async fn outbox_is_installed_beside_an_inbox_of_each_release() {
+    let expected = catalogue(&migrated().await, "outbox").await;
+    let (server, current) = (
+        own_server().await,
+        [POSTGRES_INBOX, POSTGRES_CONSUMERS].concat(),
     );
-    let (migrated, installed) = (migrated().await, TestDb::new().await);
-    let sql = in_schema(&sql, "outbox");
-    run(installed.url(), &sql).await.expect("install");
-    let mut expected = catalogue(&migrated, "outbox").await;
-    expected.retain(|thing| !thing.starts_with("migration "));
-    let found = catalogue(&installed, "outbox").await;
-    assert_same(&found, &expected, "migrations/schema/postgres is outdated");
+    for (tables, by) in [
+        (FIRST_INBOX, By::Script),
+        (&current, By::RepeatableScript),
+        (&current, By::Migrate),
+    ] {
+        let (database, url) = database(&server, None).await;
+        let inbox = format!(
+            "create schema outbox; {}
+             insert into outbox.inbox_dead (consumer, message_id, topic, partition, \"offset\", payload, attempts, error)
+             values ('c', gen_random_uuid(), 't', 0, 7, '', 1, 'no')",
+            in_schema(tables, "outbox")
+        );
+        run(&url, &inbox).await.expect("an inbox");
+        upgrade(&url, "outbox", 0, by).await;
+        assert_same(
+            &catalogue(&database, "outbox").await,
+            &expected,
+            &format!("{by:?}"),
+        );
+        let letters = "select count(*) from outbox.inbox_dead natural join outbox.inbox_final";
+        let letters = sqlx::query_scalar::<_, i64>(letters).fetch_one(database.pool());
+        assert_eq!(letters.await.expect("count"), 1, "{by:?}");
+    }
 }
 
 #[tokio::test]

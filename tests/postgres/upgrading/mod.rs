@@ -1,7 +1,10 @@
 //! Upgrades of the schemas that earlier releases created.
 
 use outbox_core::Admin;
-use outbox_migrations::{POSTGRES_VERSION, in_schema, postgres, postgres_script, quote_identifier};
+use outbox_migrations::{
+    POSTGRES_VERSION, in_schema, postgres, postgres_repeatable_script, postgres_script,
+    quote_identifier,
+};
 use sqlx::migrate::{Migration, MigrationType, Migrator};
 use sqlx::{AssertSqlSafe, Connection, PgConnection, SqlSafeStr};
 
@@ -68,11 +71,12 @@ async fn run(url: &str, sql: &str) -> sqlx::Result<()> {
     connection.close().await
 }
 
-/// The two ways to upgrade.
+/// The ways to upgrade.
 #[derive(Clone, Copy, Debug)]
 enum By {
     Migrate,
     Script,
+    RepeatableScript,
 }
 
 async fn upgrade(url: &str, schema: &str, from: i64, by: By) {
@@ -84,6 +88,10 @@ async fn upgrade(url: &str, schema: &str, from: i64, by: By) {
         By::Script => {
             let script = postgres_script(schema, from, POSTGRES_VERSION, None);
             run(url, &script).await.expect("the script");
+        }
+        By::RepeatableScript => {
+            let script = postgres_repeatable_script(schema, None);
+            run(url, &script).await.expect("the repeatable script");
         }
     }
 }

@@ -1,0 +1,39 @@
+-- The audit trail of operators' decisions (docs/operations/roles.md).
+
+-- Who decided what, when, and about how many messages. Triggers and functions of the schema write
+-- it, with the rights of its owner: whoever decides can neither leave it out nor say that it was
+-- somebody else (docs/operations/roles.md).
+create table {schema}.audit (
+    id       bigint      not null generated always as identity constraint audit_pkey primary key,
+    at       timestamptz not null default clock_timestamp(),
+    xid      xid8        not null default pg_current_xact_id(),
+    login    text        not null default session_user,
+    address  inet        default inet_client_addr(),
+    action   text        not null,
+    subject  text        not null,
+    messages bigint      not null default 0,
+    -- The start of the transaction. With xid, it finds the earlier parts of a decision.
+    begun_at timestamptz not null default now(),
+    -- The dashboard user for whom the login acted, as that login states it.
+    actor    text        default left(nullif(current_setting('outbox.actor', true), ''), 256),
+    -- The cause and the patch of a repair, as that login states them. operations/src/audit.rs
+    -- defines the JSON.
+    detail   text        default left(nullif(current_setting('outbox.detail', true), ''), 16384)
+);
+create index audit_transaction on {schema}.audit (begun_at, xid, id);
+
+-- Writes an audit row. Consecutive parts of one decision in one transaction share a row.
+create function {schema}.note_decision(action text, subject text, messages bigint) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    update {schema}.audit a set messages = a.messages + note_decision.messages, at = clock_timestamp()
+     where a.id = (select max(l.id) from {schema}.audit l where l.begun_at = now() and l.xid = pg_current_xact_id())
+       and a.action = note_decision.action and a.subject = note_decision.subject;
+    if not found then
+        insert into {schema}.audit (action, subject, messages)
+        values (note_decision.action, note_decision.subject, note_decision.messages);
+    end if;
+end
+$$;
