@@ -16,6 +16,7 @@ mod server;
 mod standbys;
 mod tampering;
 
+use outbox_core::store_rules::timers_finding;
 use outbox_core::{Finding, Severity, StoreError, delivery_findings};
 
 use crate::admin::{Desk, status, version};
@@ -58,6 +59,9 @@ pub(crate) async fn doctor(desk: &Desk<'_>) -> Result<Vec<Finding>, StoreError> 
     findings.extend(crate::capture::findings(desk, &mut tx).await?);
     findings.push(data::keys(desk, &mut tx).await?);
     findings.push(data::unrouted(desk, &mut tx).await?);
+    findings.push(timers_finding(
+        &crate::timers::summary(desk, &mut tx).await?,
+    ));
     findings.push(destinations::destinations(desk, &mut tx).await?);
     findings.push(data::progress(desk, &mut tx).await?);
     findings.push(tampering::records(desk, &mut tx).await?);

@@ -16,6 +16,8 @@
 //! - `recovery`: messages that were committed below a cursor. `charset`: foreign text.
 //! - `standbys`, `standby_wait`: a page waits for standbys; `wal`: which WAL functions work.
 //! - `prepared`: messages that are enqueued once a service elsewhere has committed.
+//! - `timers`, `dedup`: named timers and enqueue once. `in_transaction` makes a service's calls.
+//! - `payload_limit`: the store's limit for payloads. `erase`: removes a subject's data.
 //! - [`capture`]: a trigger that copies the inserts of an existing outbox table.
 //! - `sql`: every statement, one file each.
 //! - [`PostgresInbox`]: the consumer's side.
@@ -29,15 +31,18 @@ pub mod capture;
 mod charset;
 mod connect;
 mod dead_letters;
+mod dedup;
 mod disk;
 mod doctor;
 mod due_floor;
 mod enqueue;
+mod erase;
 mod error;
 mod fitness;
 mod gaps;
 mod held;
 mod identity;
+mod in_transaction;
 mod inbox;
 mod inbox_admin;
 mod inbox_contract;
@@ -51,6 +56,7 @@ mod page_log;
 mod page_rows;
 mod page_shared;
 mod page_statement;
+mod payload_limit;
 mod pool;
 mod pooler;
 mod prepared;
@@ -70,6 +76,7 @@ mod standby_wait;
 mod standbys;
 mod standing;
 mod store;
+mod timers;
 mod to_come;
 mod unrouted;
 mod unsettled;

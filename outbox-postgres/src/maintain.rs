@@ -19,8 +19,9 @@ use crate::fitness;
 use crate::identity::Identity;
 use crate::recovery::{self, Search};
 use crate::sql::{
-    MAINTAIN_ADVANCE, MAINTAIN_ATTACH, MAINTAIN_DECIDE, MAINTAIN_DECIDES, MAINTAIN_DEFAULT_ROWS,
-    MAINTAIN_DROP, MAINTAIN_EMPTY, MAINTAIN_KEYS, MAINTAIN_ROTATE, MAINTAIN_SWEEP, Statement,
+    MAINTAIN_ADVANCE, MAINTAIN_ATTACH, MAINTAIN_DECIDE, MAINTAIN_DECIDES, MAINTAIN_DEDUP,
+    MAINTAIN_DEFAULT_ROWS, MAINTAIN_DROP, MAINTAIN_EMPTY, MAINTAIN_KEYS, MAINTAIN_ROTATE,
+    MAINTAIN_SWEEP, Statement,
 };
 
 const CONTEXT: &str = "run maintenance";
@@ -36,6 +37,12 @@ const ATTACHED_MAX: u32 = 16;
 /// Most partitions emptied in a round. Each takes a millisecond, but for copying what must
 /// outlive it.
 const EMPTIED_MAX: u32 = 16;
+
+/// Expired dedup keys are deleted in transactions of this many rows. A caller that reuses one waits.
+const PRUNED_ROWS: i32 = 5_000;
+
+/// Most such transactions in a round.
+const PRUNED_BATCHES_MAX: u32 = 100;
 
 /// Longest retention (a thousand years), within what an interval can hold.
 const RETENTION_MAX: Duration = Duration::from_secs(1_000 * 366 * 86_400);
@@ -115,6 +122,7 @@ pub(crate) async fn maintain(
         step(desk, MAINTAIN_SWEEP, Some(forgotten), &mut done).await?;
     }
     step(desk, MAINTAIN_KEYS, None, &mut done).await?;
+    done.more |= !prune_dedup(desk, &mut done).await?;
     if let Some(row) = step(desk, MAINTAIN_DEFAULT_ROWS, None, &mut done).await? {
         done.default_rows = count(&row, 0)?;
     }
@@ -199,6 +207,18 @@ async fn empty_one(
         query(MAINTAIN_DECIDE, retention).execute(tx).await?;
     }
     Ok(emptied)
+}
+
+/// Deletes expired dedup keys, and returns whether none is left.
+async fn prune_dedup(desk: &Desk<'_>, done: &mut Maintained) -> Result<bool, StoreError> {
+    for _ in 0..PRUNED_BATCHES_MAX {
+        match run(desk, desk.query(MAINTAIN_DEDUP).bind(PRUNED_ROWS), done).await? {
+            Some(row) if number(&row, 0)? < Some(PRUNED_ROWS.into()) => return Ok(true),
+            Some(_) => {}
+            None => break,
+        }
+    }
+    Ok(false)
 }
 
 /// The store keeps messages for at least what an operator has said. A relay whose login is one says it here; any other

@@ -75,6 +75,12 @@ statements! {
     REQUESTED = "requested";
     ENQUEUE = "enqueue";
     ENQUEUE_MANY = "enqueue_many";
+    ENQUEUE_ONCE = "enqueue_once";
+    TIMER_CANCEL = "timer_cancel";
+    TIMER_FIRE = "timer_fire";
+    TIMER_LOCK = "timer_lock";
+    TIMER_NEXT = "timer_next";
+    TIMER_SET = "timer_set";
     ADMIN_ADOPT_IDENTITY = "admin_adopt_identity";
     ADMIN_ADOPT_PROGRESS = "admin_adopt_progress";
     ADMIN_CANCEL = "admin_cancel";
@@ -82,6 +88,8 @@ statements! {
     ADMIN_DECLARED = "admin_declared";
     ADMIN_DECLARED_NOW = "admin_declared_now";
     ADMIN_DECLARE_LOCK = "admin_declare_lock";
+    ADMIN_DEDUP = "admin_dedup";
+    ADMIN_DEDUP_RELEASE = "admin_dedup_release";
     ADMIN_DESTINATION = "admin_destination";
     ADMIN_DESTINATION_INSERT = "admin_destination_insert";
     ADMIN_DESTINATION_UPDATE = "admin_destination_update";
@@ -91,6 +99,7 @@ statements! {
     ADMIN_EXCEPTIONS = "admin_exceptions";
     ADMIN_EXTENT = "admin_extent";
     ADMIN_FORMER = "admin_former";
+    ADMIN_HAS_INBOX = "admin_has_inbox";
     ADMIN_HAS_VERSION = "admin_has_version";
     ADMIN_IMPORT_MOVE = "admin_import_move";
     ADMIN_IMPORT_POSITION = "admin_import_position";
@@ -144,6 +153,12 @@ statements! {
     ADMIN_SERVED = "admin_served";
     ADMIN_STATUS = "admin_status";
     ADMIN_TAKE_BACK = "admin_take_back";
+    ADMIN_TIMER = "admin_timer";
+    ADMIN_TIMER_CANCEL = "admin_timer_cancel";
+    ADMIN_TIMER_SET = "admin_timer_set";
+    ADMIN_TIMERS_EARLIEST = "admin_timers_earliest";
+    ADMIN_TIMERS_NAMED = "admin_timers_named";
+    ADMIN_TIMERS_SUMMARY = "admin_timers_summary";
     ADMIN_UNROUTED = "admin_unrouted";
     ADMIN_UNROUTED_COVERED = "admin_unrouted_covered";
     ADMIN_UNROUTED_FORGET = "admin_unrouted_forget";
@@ -168,6 +183,7 @@ statements! {
     MAINTAIN_ATTACH = "maintain_attach";
     MAINTAIN_DECIDE = "maintain_decide";
     MAINTAIN_DECIDES = "maintain_decides";
+    MAINTAIN_DEDUP = "maintain_dedup";
     MAINTAIN_DEFAULT_ROWS = "maintain_default_rows";
     MAINTAIN_DROP = "maintain_drop";
     MAINTAIN_EMPTY = "maintain_empty";

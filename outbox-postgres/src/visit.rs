@@ -114,6 +114,7 @@ impl PostgresVisitor {
         let (visitors, is_new) = records::commit(connection, schema, instance, valid_for).await?;
         known.counter.inserted += i64::from(is_new);
         visit.visitors = visitors;
+        visit.timer_in = state.timer_in;
         visit.destinations = progress.apply_to(state);
         known.progress = Some(progress);
         *self.known() = Some(known);

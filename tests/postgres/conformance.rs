@@ -1,5 +1,9 @@
 //! The store contract on PostgreSQL.
 
+mod with_erase;
+mod with_payloads;
+mod with_timers;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;

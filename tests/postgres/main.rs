@@ -36,6 +36,7 @@ mod sharing;
 mod stage;
 mod statements;
 mod strangers;
+mod timers;
 mod unreadable;
 mod upgrading;
 mod upkeep;

@@ -2,7 +2,7 @@
 
 use outbox_core::StoreError;
 use sqlx::Postgres;
-use sqlx::postgres::PgArguments;
+use sqlx::postgres::{PgArguments, PgRow};
 
 use super::version;
 use crate::PostgresStore;
@@ -50,6 +50,17 @@ impl Desk<'_> {
             named.await.or_store("name the user for the audit log")?;
         }
         Ok(tx)
+    }
+
+    /// Runs one statement in a transaction of its own, and commits it.
+    pub(crate) async fn fetch(
+        &self,
+        query: sqlx::query::Query<'_, Postgres, PgArguments>,
+        doing: &str,
+    ) -> Result<Vec<PgRow>, StoreError> {
+        let mut tx = self.begin().await?;
+        let rows = query.fetch_all(&mut *tx).await.or_store(doing);
+        tx.finish(rows).await
     }
 
     /// A transaction, whatever the schema is like.

@@ -7,7 +7,7 @@ with needed as (
       from pg_class c
      where c.relnamespace = '{schema_in_text}'::regnamespace
            and c.relname in ('message', 'outgoing', 'kept', 'delivery', 'parked_key', 'progress_0', 'progress_1',
-                             'destination', 'route', 'lease', 'request', 'identity', 'prepared')
+                             'destination', 'route', 'lease', 'request', 'identity', 'prepared', 'timer', 'dedup')
         or c.oid in (select i.inhrelid from pg_inherits i where i.inhparent = '{schema_in_text}.message'::regclass))
 select 'unlogged', n.name::text, format('alter table %s set logged', n.name)
   from needed n where n.relpersistence = 'u'

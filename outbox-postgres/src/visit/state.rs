@@ -1,6 +1,8 @@
-//! The tables that every visit reads: the schema's version, the sequence, destinations and leases.
+//! The tables that every visit reads: the schema's version, the sequence, destinations, leases and
+//! the earliest timer.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use futures_util::TryStreamExt;
 use outbox_core::{Destination, Seq, StoreError, Visited};
@@ -12,6 +14,8 @@ use sqlx::{AssertSqlSafe, Either, Executor, PgConnection, Row};
 use super::DOING;
 use crate::admin::{history, version};
 use crate::error::{OrStoreError, damaged, store_error};
+use crate::sql::{self, TIMER_NEXT};
+use crate::timers::due_in;
 
 const STATE: &str = "select version from {schema}._migrations; \
      select version from {schema}._additive_migrations; \
@@ -31,6 +35,8 @@ pub(super) struct State {
     /// The transactions that wrote the rows of the destinations and leases, and the sequence's file,
     /// which a restart replaces.
     pub(super) row_versions: Vec<String>,
+    /// The time until the earliest timer is due.
+    pub(super) timer_in: Option<Duration>,
 }
 
 impl State {
@@ -40,7 +46,9 @@ impl State {
         schema: &str,
     ) -> Result<Self, StoreError> {
         let mut results = Vec::new();
-        let read = fetch_each(connection, in_schema(STATE, schema), &mut results).await;
+        let timer = sql::text(TIMER_NEXT, schema);
+        let sql = format!("{}; {}", in_schema(STATE, schema), timer.as_str());
+        let read = fetch_each(connection, sql, &mut results).await;
         let mut history = History::default();
         history.breaking = versions(results.first()).or_store(DOING)?;
         history.additive = versions(results.get(1)).or_store(DOING)?;
@@ -54,14 +62,19 @@ impl State {
             Err(error) => Err(error),
         }?;
         match &results[..] {
-            [_, _, sequence, destinations, leases] if sequence.len() == 1 => {
-                Self::from_rows(&sequence[0], destinations, leases).or_store(DOING)
+            [_, _, sequence, destinations, leases, timer] if sequence.len() == 1 => {
+                Self::from_rows(&sequence[0], destinations, leases, timer.first()).or_store(DOING)
             }
             _ => Err(damaged(DOING, "the message sequence is not a sequence")),
         }
     }
 
-    fn from_rows(sequence: &PgRow, destinations: &[PgRow], leases: &[PgRow]) -> sqlx::Result<Self> {
+    fn from_rows(
+        sequence: &PgRow,
+        destinations: &[PgRow],
+        leases: &[PgRow],
+        timer: Option<&PgRow>,
+    ) -> sqlx::Result<Self> {
         let owner = |row: &PgRow| Ok((row.try_get(1)?, row.try_get(2)?));
         let owners = leases.iter().map(owner);
         let mut owners: HashMap<String, Option<String>> = owners.collect::<sqlx::Result<_>>()?;
@@ -82,6 +95,7 @@ impl State {
                 true => sequence.try_get(0)?,
                 false => 0,
             },
+            timer_in: due_in(timer)?,
             now: sequence.try_get(2)?,
             row_versions: row_versions.collect::<sqlx::Result<_>>()?,
         })
