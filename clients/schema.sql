@@ -176,7 +176,7 @@ begin
            '25:1671b8110351dcc850c055d91f8b99b498022f4efa7a772236572897dc9a2162bf663549fc291dd9dee8082a306f8f01',
            '26:966fe80a0b0e70f05324d79b639440b54e7509c884ff82c101ae563d6f3ef8aeafcb573193e053008ff99fe929ea051a',
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
-           '28:e6acfd4ab28397338f80f67a4ddaa161868b4f1f9871531e7fb42ebb76040334c9c97255abe50b4b1df71ec0c03996e7',
+           '28:b096d3ee0c38a2ac7cf2fcd1351c3458577a0abce543224d51201c85d4a11e90a67b31c6863e8da4236dca1131545f6d',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -246,7 +246,5334 @@ $outbox_step$, '{from}', installed::text);
         -- A new schema has no writers that a long wait could block.
         perform set_config('lock_timeout', '60s', true);
     end if;
+    -- A new schema gets step 0, which is the current schema. An existing one gets the migrations
+    -- that it lacks. `outbox migrate --print` prints only the former.
     for step in select * from (values
+(0, $outbox_step$
+-- File: 01_migrations.sql
+
+-- The migration history (migrations/README.md). postgres/prepare.sql runs first, and creates the
+-- schema and _migrations. That table has the same columns as this one, and records the breaking
+-- migrations: a binary rejects the schema if it does not know one of them.
+
+-- Additive migrations. A binary ignores those that it does not know.
+create table "outbox"._additive_migrations (
+    version        bigint      not null constraint _additive_migrations_pkey primary key,
+    description    text        not null,
+    installed_on   timestamptz not null default now(),
+    success        boolean     not null,
+    checksum       bytea       not null,
+    execution_time bigint      not null
+);
+
+-- Returns the version of the schema. A schema-only dump keeps this function, but not the rows above.
+-- Every migration replaces it.
+create function "outbox".schema_version() returns bigint
+language sql immutable
+set search_path = pg_catalog, pg_temp
+as $$
+    select 28::bigint
+$$;
+
+-- File: 02_audit.sql
+
+-- The audit trail of operators' decisions (docs/operations/roles.md).
+
+-- Who decided what, when, and about how many messages. Triggers and functions of the schema write
+-- it, with the rights of its owner: whoever decides can neither leave it out nor say that it was
+-- somebody else (docs/operations/roles.md).
+create table "outbox".audit (
+    id       bigint      not null generated always as identity constraint audit_pkey primary key,
+    at       timestamptz not null default clock_timestamp(),
+    xid      xid8        not null default pg_current_xact_id(),
+    login    text        not null default session_user,
+    address  inet        default inet_client_addr(),
+    action   text        not null,
+    subject  text        not null,
+    messages bigint      not null default 0,
+    -- The start of the transaction. With xid, it finds the earlier parts of a decision.
+    begun_at timestamptz not null default now(),
+    -- The dashboard user for whom the login acted, as that login states it.
+    actor    text        default left(nullif(current_setting('outbox.actor', true), ''), 256),
+    -- The cause and the patch of a repair, as that login states them. operations/src/audit.rs
+    -- defines the JSON.
+    detail   text        default left(nullif(current_setting('outbox.detail', true), ''), 16384)
+);
+create index audit_transaction on "outbox".audit (begun_at, xid, id);
+
+-- Writes an audit row. Consecutive parts of one decision in one transaction share a row.
+create function "outbox".note_decision(action text, subject text, messages bigint) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    update "outbox".audit a set messages = a.messages + note_decision.messages, at = clock_timestamp()
+     where a.id = (select max(l.id) from "outbox".audit l where l.begun_at = now() and l.xid = pg_current_xact_id())
+       and a.action = note_decision.action and a.subject = note_decision.subject;
+    if not found then
+        insert into "outbox".audit (action, subject, messages)
+        values (note_decision.action, note_decision.subject, note_decision.messages);
+    end if;
+end
+$$;
+
+-- File: 02_messages.sql
+
+-- The message table, its partitions, and the settings of topics.
+
+-- The log. The order of the columns matters:
+--   xid stands before seq, so that its default is evaluated first. A transaction therefore has its
+--   xid before it takes a seq, which is what makes a fence of a gap sound (docs/internals/gaps.md).
+--   seq is GENERATED ALWAYS with CACHE 1: a cached or hand-picked seq would commit below a fence.
+--   created_at is clock_timestamp(), not now(): it is taken beside the seq, so that it grows with
+--   seq up to the concurrency of the writers, and "start at time T" can search the log by seq. now() is
+--   the start of the transaction, hours old in a long one.
+-- NULL stands for the usual value (content type application/json, no headers) to save WAL.
+-- Topic and key compare by bytes (COLLATE "C"): cheaper, and safe from a collation upgrade.
+create table "outbox".message (
+    xid           xid8        not null default pg_current_xact_id(),
+    seq           bigint      not null generated always as identity
+                              (sequence name "outbox".message_seq increment by 1 cache 1 no cycle),
+    id            uuid        not null,
+    topic         text        collate "C" not null,
+    key           text        collate "C",
+    payload       bytea       not null,
+    content_type  text        collate "C",
+    headers       jsonb,
+    created_at    timestamptz not null default clock_timestamp(),
+    deliver_after timestamptz,
+    expires_at    timestamptz,
+    constraint message_pkey primary key (seq)
+) partition by range (seq);
+
+comment on table "outbox".message is
+    'Append-only log of enqueued messages, partitioned by seq. Written by the enqueue functions only.';
+
+-- The net: an insert never fails because a partition is missing. Its first row is an alert.
+create table "outbox".message_default
+    (like "outbox".message including all excluding identity);
+alter table "outbox".message attach partition "outbox".message_default default;
+
+-- The first partitions, 1,000,000 seqs each; house-keeping attaches more, well ahead. Made by LIKE
+-- and ATTACH, because CREATE ... PARTITION OF would lock the log against writers.
+do $$
+declare
+    width constant bigint := 1000000;
+    lo bigint;
+begin
+    for i in 0..7 loop
+        lo := i * width + 1;
+        execute format('create table %I.%I (like "outbox".message including all excluding identity)',
+                       'outbox', 'message_p' || lo);
+        execute format('alter table "outbox".message attach partition %I.%I for values from (%s) to (%s)',
+                       'outbox', 'message_p' || lo, lo, lo + width);
+    end loop;
+end
+$$;
+
+-- Messages that outlive their partition: something (a schedule, a parked key, a dead letter) still
+-- needs them. Same columns; no defaults, for it holds copies.
+create table "outbox".kept (
+    xid           xid8        not null,
+    seq           bigint      not null constraint kept_pkey primary key,
+    id            uuid        not null,
+    topic         text        collate "C" not null,
+    key           text        collate "C",
+    payload       bytea       not null,
+    content_type  text        collate "C",
+    headers       jsonb,
+    created_at    timestamptz not null,
+    deliver_after timestamptz,
+    expires_at    timestamptz
+);
+
+-- Declared topics. A strict topic has a total order for each key: enqueue locks the row of (topic,
+-- key) in strict_key before it takes a seq.
+create table "outbox".topic (
+    name   text    collate "C" not null constraint topic_pkey primary key,
+    strict boolean not null default false
+);
+
+-- Every enqueue with a key reads this table, which is too small for autovacuum to analyze. Without
+-- statistics the planner assumes ten pages, and an index scan costs more to start than reading one.
+analyze (skip_locked) "outbox".topic;
+
+-- Keys of strict topics that were locked: by hash, so that two keys that collide wait for each
+-- other, and nothing worse. A row says nothing but that it can be locked; it may go whenever nobody
+-- holds it.
+create table "outbox".strict_key (
+    hash bigint not null constraint strict_key_pkey primary key
+);
+
+-- How far a file was imported: moves in the transaction that enqueues its lines.
+create table "outbox".import (
+    source   text   not null constraint import_pkey primary key,
+    position bigint not null
+);
+
+-- The partitions of the log, with lo included and hi not; both are NULL for the default partition.
+-- detaching: left over from a DETACH CONCURRENTLY that did not finish; its rows are invisible.
+create function "outbox".partitions()
+returns table (name text, oid oid, lo bigint, hi bigint, is_default boolean, detaching boolean)
+language sql stable
+set search_path = pg_catalog, pg_temp
+set standard_conforming_strings = on
+as $$
+    select c.relname::text, c.oid, b.bound[1]::bigint, b.bound[2]::bigint, b.bound is null,
+           i.inhdetachpending
+      from pg_inherits i
+      join pg_class c on c.oid = i.inhrelid
+     cross join lateral (select regexp_match(pg_get_expr(c.relpartbound, c.oid),
+           '^FOR VALUES FROM \(''?(-?\d+)''?\) TO \(''?(-?\d+)''?\)$')) b(bound)
+     where i.inhparent = '"outbox".message'::regclass
+$$;
+
+-- Rows in the default partition, counted up to 1,000,000: the first one is an alert.
+create function "outbox".default_rows() returns bigint
+language sql stable security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    select count(*) from (select from "outbox".message_default limit 1000000) r
+$$;
+
+-- The first seq whose message was created at that time or later, or the next one to come. By
+-- halves, for created_at grows with seq: it is taken beside it, so the two differ by no more than
+-- the writers' concurrency (and by what the server's clock was set back). Callers allow some
+-- seconds.
+create function "outbox".seq_at(at timestamptz) returns bigint
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    lo bigint := 1;
+    hi bigint;
+    middle bigint;
+    found record;
+begin
+    select s.last_value + 1 into hi from "outbox".message_seq s;
+    while lo < hi loop
+        middle := lo + (hi - lo) / 2;
+        select m.seq, m.created_at into found from "outbox".message m
+         where m.seq >= middle and m.seq < hi order by m.seq limit 1;
+        if found.seq is null or found.created_at >= at then
+            hi := middle;
+        else
+            lo := found.seq + 1;
+        end if;
+    end loop;
+    return lo;
+end
+$$;
+
+-- File: 03_limits.sql
+
+-- Message validation. The limits are those of outbox_core::limits; errors have SQLSTATE 22023.
+
+-- Returns the first problem with these headers, or NULL. Names that the relay writes itself
+-- (ce_id, content-type, ...) are accepted: the relay publishes its own values in their place.
+create function "outbox".headers_problem(headers jsonb) returns text
+language plpgsql immutable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    entry record;
+    entries int := 0;
+    bytes int := 0;
+begin
+    if headers is null then
+        return null;
+    end if;
+    if jsonb_typeof(headers) <> 'object' then
+        return format('headers is a JSON %s: give an object of names and texts', jsonb_typeof(headers));
+    end if;
+    for entry in select h.key as name, h.value as value from jsonb_each(headers) h loop
+        entries := entries + 1;
+        if entry.name collate "C" !~ '^[!-~]+$' then
+            return format('header name %s must be printable ASCII without spaces, and not empty',
+                          to_json(entry.name));
+        end if;
+        if jsonb_typeof(entry.value) <> 'string' then
+            return format('header %s is a JSON %s: give a text', to_json(entry.name),
+                          jsonb_typeof(entry.value));
+        end if;
+        bytes := bytes + octet_length(entry.name) + octet_length(entry.value #>> '{}');
+    end loop;
+    if entries > 64 then
+        return format('headers: %s of them, the limit is 64', entries);
+    end if;
+    if bytes > 16384 then
+        return format('headers is %s bytes long, the limit is 16384', bytes);
+    end if;
+    return null;
+end
+$$;
+
+-- Returns the first problem with this message, or NULL. The enqueue functions call it for every
+-- message that has headers or times, or that fails their own quick check.
+create function "outbox".message_problem(
+    topic text, key text, payload bytea, content_type text, headers jsonb,
+    deliver_after timestamptz, expires_at timestamptz
+) returns text
+language plpgsql stable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    at int;
+begin
+    -- One expression accepts most valid messages, at a fraction of the cost of the steps below. The
+    -- pattern matches an object of ASCII strings without escapes. 512 bytes of it cannot hold more
+    -- than 64 headers.
+    if topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$' and octet_length(topic) <= 249
+       and (key is null or key collate "C" <> '' and octet_length(key) <= 512)
+       and octet_length(payload) <= 1048576
+       and (content_type is null
+            or content_type collate "C" <> '' and octet_length(content_type) <= 127)
+       and (headers is null
+            or octet_length(headers::text) <= 512 and headers::text collate "C"
+               ~ '^[{](?:"[]!#-[^-~]+": "[] !#-[^-~]*"(?:, )?)*[}]$')
+       and (isfinite(least(deliver_after, expires_at))
+            and greatest(deliver_after, expires_at) < timestamptz '10000-01-01 00:00+00'
+            and expires_at > deliver_after) is not false
+    then
+        return null;
+    end if;
+    if topic is null then
+        return 'topic is null: give one';
+    elsif topic = '' then
+        return 'topic is empty: give at least one character, or leave it out';
+    elsif octet_length(topic) > 249 then
+        return format('topic is %s bytes long, the limit is 249', octet_length(topic));
+    elsif topic in ('.', '..') then
+        return format('topic %s is the name of a folder to brokers: use another one', to_json(topic));
+    elsif topic collate "C" ~ '[^A-Za-z0-9._-]' then
+        at := length(substring(topic collate "C" from '^[A-Za-z0-9._-]*'));
+        return format('topic %s has %s at byte %s: allowed are A-Z a-z 0-9 . _ -', to_json(topic),
+                      quote_literal(substring(topic from at + 1 for 1)), at);
+    elsif key = '' then
+        return 'key is empty: give at least one character, or leave it out';
+    elsif octet_length(key) > 512 then
+        return format('key is %s bytes long, the limit is 512', octet_length(key));
+    elsif payload is null then
+        return 'payload is null: give one (an empty one is allowed)';
+    elsif octet_length(payload) > 1048576 and octet_length(payload) > "outbox".payload_limit() then
+        return format('payload is %s bytes long, the limit is %s', octet_length(payload),
+                      "outbox".payload_limit());
+    elsif content_type = '' then
+        return 'content_type is empty: give at least one character, or leave it out';
+    elsif octet_length(content_type) > 127 then
+        return format('content_type is %s bytes long, the limit is 127', octet_length(content_type));
+    elsif deliver_after >= timestamptz '10000-01-01 00:00+00' or not isfinite(deliver_after) then
+        return format('deliver_after is %s: give a time before the year 10000', deliver_after);
+    elsif expires_at >= timestamptz '10000-01-01 00:00+00' or not isfinite(expires_at) then
+        return format('expires_at is %s: give a time before the year 10000', expires_at);
+    elsif expires_at <= deliver_after then
+        return format('expires_at %s is not after deliver_after %s: it could never be delivered',
+                      expires_at, deliver_after);
+    end if;
+    return "outbox".headers_problem(headers);
+end
+$$;
+
+-- Raises SQLSTATE 22023 for a message that exceeds a limit.
+create function "outbox".refuse(problem text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    raise exception using errcode = '22023', message = coalesce(problem, 'the message breaks a limit'),
+        hint = 'Nothing was written.';
+end
+$$;
+
+-- File: 03_payload_limit.sql
+
+-- The store's payload limit (docs/guides/large-payloads.md). Without a row it is 1 MiB.
+create table "outbox".payload_limit (
+    one   boolean not null default true constraint payload_limit_pkey primary key
+          constraint payload_limit_one check (one),
+    bytes integer not null
+          constraint payload_limit_in_range check (bytes >= 1048576 and bytes <= 16777216)
+);
+
+-- Returns the size of the largest payload that the store accepts, in bytes.
+create function "outbox".payload_limit() returns integer
+language sql stable parallel safe security definer
+set search_path = pg_catalog, pg_temp
+as $$
+    select coalesce((select l.bytes from "outbox".payload_limit l), 1048576)
+$$;
+
+-- Sets that size. Relays before 1.0 size their pages for 1 MiB a message. So a higher limit is
+-- rejected while one runs, and records migration 28 as breaking, which keeps them from starting.
+-- That record stays when the limit is lowered, because large messages may still be stored.
+create function "outbox".set_payload_limit(bytes integer) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    older text;
+begin
+    if (bytes between 1048576 and 16777216) is not true then
+        perform "outbox".refuse(format('bytes is %s: give 1048576 (1 MiB) to 16777216 (16 MiB)',
+                                       coalesce(bytes::text, 'null')));
+    end if;
+    if bytes > 1048576 then
+        select min(r.instance) into older from "outbox".heartbeats() r
+         where r.beat_at > clock_timestamp() - interval '1 minute'
+           and not r.report @> '{"large_payloads": true}';
+        if older is not null then
+            raise exception using errcode = '55000',
+                message = format('relay %s is too old for payloads above 1 MiB', to_json(older)),
+                hint = 'upgrade it to 1.0 or later. A killed relay counts for one more minute';
+        end if;
+        insert into "outbox"._migrations
+        select * from "outbox"._additive_migrations m where m.version = 28
+            on conflict on constraint _migrations_pkey do nothing;
+    end if;
+    insert into "outbox".payload_limit (bytes) values (set_payload_limit.bytes)
+        on conflict on constraint payload_limit_pkey do update set bytes = excluded.bytes;
+    perform "outbox".note_decision('payload_limit', bytes || ' bytes', 0);
+end
+$$;
+
+-- File: 04_enqueue.sql
+
+-- The functions that writers call (docs/reference/sql.md). They run as their owner with a pinned search_path,
+-- because writers have no privileges on tables. They are PL/pgSQL because it caches plans for the
+-- session.
+
+-- Enqueues one message with a JSON payload.
+--
+-- PostgreSQL initializes every expression again in each transaction, and checks the privilege for
+-- each function and operator in it. That costs more than evaluating them. So the usual message
+-- passes few operators, the rest is in branches that it does not enter, and nothing is delegated to
+-- enqueue_bytes or uuid_v7.
+create function "outbox".enqueue(
+    topic text, payload jsonb, key text default null,
+    headers jsonb default '{}', deliver_after timestamptz default null,
+    expires_at timestamptz default null, id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    body bytea := convert_to(payload::text, 'UTF8');
+    problem text;
+begin
+    headers := nullif(headers, '{}');
+    -- Stricter than the limits: message_problem decides about the rest.
+    if (topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$'
+        and (key is null or key collate "C" <> '')
+        and greatest(octet_length(topic), octet_length(key)) <= 249
+        and octet_length(body) <= 1048576
+        and headers is null and deliver_after is null and expires_at is null) is not true
+    then
+        problem := "outbox".message_problem(topic, key, body, null, headers, deliver_after,
+                                            expires_at);
+        if problem is not null then
+            perform "outbox".refuse(problem);
+        end if;
+    end if;
+    id := coalesce(id, encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
+        placing substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
+        from 1 for 6), 52, 1), 53, 1), 'hex')::uuid);
+    if key is null then
+        insert into "outbox".message (id, topic, payload, headers, deliver_after, expires_at)
+        values (id, topic, body, headers, deliver_after, expires_at);
+        return id;
+    end if;
+    -- The condition is evaluated before the row, so a strict key is locked before the seq is taken.
+    insert into "outbox".message (id, topic, key, payload, headers, deliver_after, expires_at)
+    select id, topic, key, body, headers, deliver_after, expires_at
+     where (select "outbox".lock_outgoing(topic, key) from "outbox".topic t
+             where t.name = enqueue.topic and t.strict) is not false;
+    return id;
+end
+$$;
+
+-- Enqueues one message with any payload. It has the same steps as enqueue.
+create function "outbox".enqueue_bytes(
+    topic text, payload bytea, content_type text, key text default null,
+    headers jsonb default '{}', deliver_after timestamptz default null,
+    expires_at timestamptz default null, id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    problem text;
+begin
+    headers := nullif(headers, '{}');
+    if (topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$'
+        and (key is null or key collate "C" <> '')
+        and (content_type is null or content_type collate "C" <> '')
+        and greatest(octet_length(topic), octet_length(key), octet_length(content_type)) <= 127
+        and octet_length(payload) <= 1048576
+        and headers is null and deliver_after is null and expires_at is null) is not true
+    then
+        problem := "outbox".message_problem(topic, key, payload, content_type, headers,
+                                            deliver_after, expires_at);
+        if problem is not null then
+            perform "outbox".refuse(problem);
+        end if;
+    end if;
+    id := coalesce(id, encode(set_bit(set_bit(overlay(uuid_send(gen_random_uuid())
+        placing substring(int8send((date_part('epoch', clock_timestamp()) * 1000)::bigint) from 3)
+        from 1 for 6), 52, 1), 53, 1), 'hex')::uuid);
+    if key is null then
+        insert into "outbox".message
+            (id, topic, payload, content_type, headers, deliver_after, expires_at)
+        values
+            (id, topic, payload, nullif(content_type, 'application/json'), headers,
+             deliver_after, expires_at);
+        return id;
+    end if;
+    insert into "outbox".message
+        (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
+    select id, topic, key, payload, nullif(content_type, 'application/json'), headers,
+           deliver_after, expires_at
+     where (select "outbox".lock_outgoing(topic, key) from "outbox".topic t
+             where t.name = enqueue_bytes.topic and t.strict) is not false;
+    return id;
+end
+$$;
+
+-- Many messages in the order of the arrays, which must be of one length (or NULL: nothing given).
+-- All or none: a problem names the place of its message, counted from 1.
+create function "outbox".enqueue_many_bytes(
+    topics text[], payloads bytea[], content_types text[] default null, keys text[] default null,
+    headers jsonb[] default null, deliver_after timestamptz[] default null,
+    expires_at timestamptz[] default null, ids uuid[] default null
+) returns uuid[]
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    count constant int := coalesce(cardinality(topics), 0);
+    place bigint;
+    problem text;
+begin
+    if coalesce(cardinality(payloads), 0) <> count
+       or cardinality(content_types) <> count or cardinality(keys) <> count
+       or cardinality(headers) <> count or cardinality(deliver_after) <> count
+       or cardinality(expires_at) <> count or cardinality(ids) <> count
+    then
+        perform "outbox".refuse(format('the arrays differ in length: %s topics, %s payloads, '
+            '%s content_types, %s keys, %s headers, %s deliver_after, %s expires_at, %s ids',
+            count, cardinality(payloads), cardinality(content_types), cardinality(keys),
+            cardinality(headers), cardinality(deliver_after), cardinality(expires_at),
+            cardinality(ids)));
+    end if;
+    if count = 0 then
+        return '{}';
+    end if;
+
+    select m.ord, "outbox".message_problem(m.t, m.k, m.p, m.c, m.h, m.d, m.e)
+      into place, problem
+      from unnest(topics, payloads, content_types, keys, headers, deliver_after, expires_at)
+           with ordinality m(t, p, c, k, h, d, e, ord)
+     where (octet_length(m.t) between 1 and 249 and m.t collate "C" !~ '[^A-Za-z0-9._-]|^[.][.]?$'
+            and (m.k is null or octet_length(m.k) between 1 and 512)
+            and octet_length(m.p) <= 1048576
+            and (m.c is null or octet_length(m.c) between 1 and 127)
+            and (m.h is null or m.h = '{}') and m.d is null and m.e is null) is not true
+       and "outbox".message_problem(m.t, m.k, m.p, m.c, m.h, m.d, m.e) is not null
+     order by m.ord limit 1;
+    if problem is not null then
+        perform "outbox".refuse(format('message %s: %s', place, problem));
+    end if;
+
+    if keys is not null and exists (select from "outbox".topic t where t.strict) then
+        -- Sorted, so that two batches with the same keys cannot deadlock.
+        perform "outbox".lock_hash(locks.hash)
+           from (select distinct "outbox".key_lock(m.t, m.k) as hash
+                   from unnest(topics, keys) m(t, k)
+                   join "outbox".topic s on s.name = m.t and s.strict
+                  where m.k is not null
+                  order by 1) locks;
+    end if;
+
+    ids := array(select coalesce(m.id, "outbox".uuid_v7())
+                   from unnest(ids, topics) with ordinality m(id, t, ord) order by m.ord);
+    insert into "outbox".message
+        (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
+    select m.id, m.t, m.k, m.p, nullif(m.c, 'application/json'), nullif(m.h, '{}'), m.d, m.e
+      from unnest(ids, topics, keys, payloads, content_types, headers, deliver_after, expires_at)
+           with ordinality m(id, t, k, p, c, h, d, e, ord)
+     order by m.ord;
+    return ids;
+end
+$$;
+
+-- Many messages with JSON payloads: an array of objects with the argument names of enqueue,
+-- e.g. [{"topic": "orders.placed", "key": "42", "payload": {"id": 42}}]. All or none.
+create function "outbox".enqueue_many(messages jsonb) returns uuid[]
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    problem text;
+begin
+    if jsonb_typeof(messages) is distinct from 'array' then
+        perform "outbox".refuse(format('messages is %s: give a JSON array of objects',
+            coalesce('a JSON ' || jsonb_typeof(messages), 'null')));
+    end if;
+    select format('message %s: %s', m.ord,
+               case when jsonb_typeof(m.v) <> 'object' then
+                   format('is a JSON %s: give an object', jsonb_typeof(m.v))
+               else
+                   format('unknown field %s: known are topic, payload, key, headers, '
+                          'deliver_after, expires_at, id', to_json(f.name))
+               end)
+      into problem
+      from jsonb_array_elements(messages) with ordinality m(v, ord)
+      left join lateral (
+           select k as name
+             from jsonb_object_keys(case when jsonb_typeof(m.v) = 'object' then m.v else '{}' end) k
+            where k <> all (array['topic', 'payload', 'key', 'headers', 'deliver_after',
+                                  'expires_at', 'id'])
+            limit 1) f on true
+     where jsonb_typeof(m.v) <> 'object' or f.name is not null
+     order by m.ord limit 1;
+    if problem is not null then
+        perform "outbox".refuse(problem);
+    end if;
+    return (
+        select "outbox".enqueue_many_bytes(
+                   array_agg(m.v ->> 'topic' order by m.ord),
+                   array_agg(convert_to((m.v -> 'payload')::text, 'UTF8') order by m.ord),
+                   null,
+                   array_agg(m.v ->> 'key' order by m.ord),
+                   array_agg(nullif(m.v -> 'headers', 'null') order by m.ord),
+                   array_agg((m.v ->> 'deliver_after')::timestamptz order by m.ord),
+                   array_agg((m.v ->> 'expires_at')::timestamptz order by m.ord),
+                   array_agg((m.v ->> 'id')::uuid order by m.ord))
+          from jsonb_array_elements(messages) with ordinality m(v, ord));
+end
+$$;
+
+-- A UUIDv7: 48 bits of milliseconds, then random. (gen_random_uuid makes version 4 = 0100; the two
+-- low bits of that nibble become 11.) PostgreSQL 18 has its own, which 15 to 17 lack.
+create function "outbox".uuid_v7() returns uuid
+language sql volatile parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+    select encode(
+        set_bit(set_bit(
+            overlay(uuid_send(gen_random_uuid())
+                placing substring(int8send((extract(epoch from clock_timestamp()) * 1000)::bigint) from 3)
+                from 1 for 6),
+            52, 1), 53, 1), 'hex')::uuid
+$$;
+
+-- The lock that gives a strict topic its total order for each key. 64 bits of hash: two keys that
+-- collide wait for each other, and nothing worse.
+create function "outbox".key_lock(topic text, key text) returns bigint
+language sql immutable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+    select hashtextextended('outbox' || ' ' || topic || ' ' || key, 0)
+$$;
+
+-- Gives a strict topic its total order for each key: whoever holds the row takes the key's next
+-- seqs.
+create function "outbox".lock_hash(hash bigint) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    loop
+        perform from "outbox".strict_key k where k.hash = lock_hash.hash for update;
+        exit when found;
+        -- Waits for a transaction that is inserting the same one. Of that row, then, the next look takes hold.
+        insert into "outbox".strict_key as k (hash) values (lock_hash.hash)
+            on conflict on constraint strict_key_pkey do nothing;
+        exit when found;
+    end loop;
+end
+$$;
+
+-- File: 05_outgoing.sql
+
+-- A cheaper way in for the library: `insert into outgoing (...) values (...)` as the service's own
+-- prepared statement.
+--
+-- outgoing holds nothing and nobody reads it. Its rule turns an insert into one of the log, under
+-- the same checks and behind the same lock as the enqueue functions. A rule is a parsed statement: its
+-- names were resolved when it was created, whatever the caller's search_path says, and its tables
+-- are used with the rights of the view's owner, so that a writer still holds no right on a table
+-- and can name neither xid nor seq. The server plans it once for each session, as part of the
+-- caller's statement. A function that runs with its owner's rights under a pinned path instead sets up
+-- and checks all of that at each call, which cost twice the insert.
+--
+-- The condition is evaluated before the row is: a strict key is locked before the seq is taken,
+-- and a message that breaks a limit takes none.
+
+-- True, or the error that says what is wrong. For a message that failed the rule's own quick check.
+create function "outbox".check_outgoing(
+    topic text, key text, payload bytea, content_type text, headers jsonb,
+    deliver_after timestamptz, expires_at timestamptz
+) returns boolean
+language plpgsql stable security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    problem constant text := "outbox".message_problem(topic, key, payload, content_type, headers,
+                                                      deliver_after, expires_at);
+begin
+    if problem is not null then
+        perform "outbox".refuse(problem);
+    end if;
+    return true;
+end
+$$;
+
+-- True, once the lock of a strict key is held.
+create function "outbox".lock_outgoing(topic text, key text) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform "outbox".lock_hash("outbox".key_lock(topic, key));
+    return true;
+end
+$$;
+
+create view "outbox".outgoing as
+    select null::uuid as id, null::text as topic, null::text as key, null::bytea as payload,
+           null::text as content_type, null::jsonb as headers,
+           null::timestamptz as deliver_after, null::timestamptz as expires_at
+     where false;
+
+comment on view "outbox".outgoing is
+    'Where the Rust library enqueues. Always empty: a rule writes what is inserted to the log.';
+
+-- A rule puts the caller's expressions in place of new's columns, as often as they are named. So they are
+-- named once, behind a fence for the planner (OFFSET 0): what is checked is what is stored, whatever a
+-- function of the caller answers the second time.
+create rule enqueue as on insert to "outbox".outgoing do instead
+    insert into "outbox".message
+        (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
+    select m.id, m.topic, m.key, m.payload, nullif(m.content_type, 'application/json'),
+           nullif(m.headers, '{}'), m.deliver_after, m.expires_at
+      from (select new.id, new.topic, new.key, new.payload, new.content_type, new.headers,
+                   new.deliver_after, new.expires_at
+            offset 0) m
+     where case
+               when octet_length(m.topic) >= 1 and octet_length(m.topic) <= 249
+                    and m.topic collate "C" !~ '[^A-Za-z0-9._-]|^[.][.]?$'
+                    and (m.key is null or octet_length(m.key) between 1 and 512)
+                    and octet_length(m.payload) <= 1048576
+                    and (m.content_type is null
+                         or octet_length(m.content_type) between 1 and 127)
+                    and m.headers is null and m.deliver_after is null
+                    and m.expires_at is null
+               then true
+               else "outbox".check_outgoing(m.topic, m.key, m.payload, m.content_type,
+                                            m.headers, m.deliver_after, m.expires_at)
+           end
+       and case
+               when m.key is not null
+                    and exists (select from "outbox".topic t
+                                 where t.name = m.topic collate "C" and t.strict)
+               then "outbox".lock_outgoing(m.topic, m.key)
+               else true
+           end;
+
+-- File: 06_destinations.sql
+
+-- Destinations, their routes, and messages that no route covers.
+
+-- Places messages go. config is the destination as declared (JSON); paused and control_version
+-- are changed by operators. id is the order of creation: the first destination counts what no
+-- route covers.
+create table "outbox".destination (
+    name            text        collate "C" not null constraint destination_pkey primary key,
+    id              integer     not null generated always as identity
+                                constraint destination_id_key unique,
+    config          jsonb       not null,
+    paused          boolean     not null default false,
+    control_version bigint      not null default 0,
+    created_at      timestamptz not null default now(),
+    -- Previous names. A relay that is still configured with one must not declare it again.
+    former          text[]      collate "C" not null default '{}',
+    -- The id and the address of the broker log, if the broker is a local directory.
+    log             uuid,
+    log_address     text,
+    -- The result of the last scheduled reconciliation.
+    reconciled      jsonb,
+    -- The name by which brokers fence relays and drop duplicates. A rename does not change it.
+    publisher       text        collate "C" not null
+);
+
+-- A destination as the library writes it (outbox-core/src/destination.rs): its relays could read no other one, and
+-- would stop. jsonb shows each value in one form, with the same spaces and order of keys, so its text can be compared.
+alter table "outbox".destination add constraint destination_config_readable check ((
+    jsonb_typeof(config -> 'name') = 'string' and config ->> 'name' = name
+    and (config -> 'patterns')::text ~ '^\[("[A-Za-z0-9._*-]{1,249}"(, )?)*\]$'
+    and jsonb_typeof(config -> 'broker') = 'string'
+    and config ->> 'order' in ('key', 'none')
+    and config ->> 'on_dead' in ('block_key', 'skip')
+    and (config -> 'start')::text
+        ~ '^("beginning"|"end"|{"at": "\d{4}-\d\d-\d\dT([01]\d|2[0-3]):\d\d:\d\d(\.\d{1,9})?Z"})$'
+    and isfinite((config #>> '{start,at}')::timestamptz) is not false
+    and jsonb_typeof(config -> 'paused') = 'boolean'
+    and (config #> '{retry,initial}')::text ~ '^{"secs": \d{1,12}, "nanos": \d{1,9}}$'
+    and (config #> '{retry,max}')::text ~ '^{"secs": \d{1,12}, "nanos": \d{1,9}}$'
+    and (config #> '{retry,max_age}')::text ~ '^(null|{"secs": \d{1,12}, "nanos": \d{1,9}})$'
+    and (config #> '{retry,multiplier}')::text ~ '^-?\d{1,250}(\.\d+)?$'
+    and (config #> '{retry,jitter}')::text ~ '^-?\d{1,250}(\.\d+)?$'
+    and (config #> '{retry,max_attempts}')::text ~ '^(null|\d+)$'
+    and config #> '{retry,max_attempts}' <= '4294967295'
+) is true);
+
+-- NOT VALID: destinations of older releases are not checked.
+alter table "outbox".destination add constraint destination_name_plain
+    check (name ~ '^[a-z0-9_-]{1,63}$') not valid;
+
+-- Which topics a destination covers, and for which stretch of the log (both ends included; an open
+-- end is NULL). A change of patterns closes the old routes at the last seq and opens new ones.
+create table "outbox".route (
+    id           bigint not null generated always as identity constraint route_pkey primary key,
+    destination  text   collate "C" not null
+                 references "outbox".destination (name) on update cascade on delete cascade,
+    pattern      text   collate "C" not null,
+    like_pattern text   collate "C" not null,
+    from_seq     bigint not null,
+    to_seq       bigint,
+    constraint route_pattern_plain check (pattern !~ '[^A-Za-z0-9._*-]'),
+    constraint route_like_pattern_of_pattern
+        check (like_pattern = replace(replace(pattern, '_', '\_'), '*', '%'))
+);
+create index route_destination_idx on "outbox".route (destination, from_seq);
+
+-- Brokers know the last epoch of each name. One that is declared anew goes on behind it, or its
+-- relays would be fenced as many times as it had leaders before.
+create table "outbox".removed (
+    name  text collate "C" not null constraint removed_pkey primary key,
+    epoch bigint not null
+);
+
+-- Messages that no route covered: a mistyped topic is a lost message.
+create table "outbox".unrouted (
+    topic text   collate "C" not null constraint unrouted_pkey primary key,
+    count bigint not null,
+    first bigint not null,
+    last  bigint not null
+);
+
+-- Work that one at a time may do. A declaration locks its row, and maintenance the table. The rows
+-- never change.
+create table "outbox".turn (
+    name text collate "C" not null constraint turn_pkey primary key
+);
+insert into "outbox".turn (name) values ('maintenance'), ('declare');
+
+-- File: 07_leases.sql
+
+-- Relays, their leases and sessions, and the identity of the store.
+
+-- Heart beats. A relay is dead when its beat has not changed for the TTL on the observer's clock;
+-- the store's clock is never compared, beat_at is for people. Unlogged, so that a heartbeat costs only
+-- its commit record. After a crash or a promotion, the owner of a lease has one TTL to beat again.
+-- Autovacuum writes to logged catalogs, so it never analyzes the table and seldom vacuums it.
+create unlogged table "outbox".relay (
+    instance text        collate "C" not null constraint relay_pkey primary key,
+    beat     bigint      not null,
+    beat_at  timestamptz not null default now(),
+    -- The state of each destination, for `outbox status` and `outbox doctor`.
+    report   jsonb       not null default '{}',
+    constraint relay_beat_at_finite check (isfinite(beat_at))
+) with (fillfactor = 50, autovacuum_analyze_threshold = 2000000000, autovacuum_vacuum_threshold = 3600);
+
+-- Returns the heartbeats. A standby cannot read an unlogged table, and returns none.
+create function "outbox".heartbeats() returns table (instance text, beat_at timestamptz, report jsonb)
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if not pg_is_in_recovery() then
+        return query select r.instance, r.beat_at, r.report from "outbox".relay r;
+    end if;
+end
+$$;
+
+-- The last visit of each relay that serves many stores. Such a relay sends no heartbeats to an idle
+-- store. Unlogged, and left alone by autovacuum, for the same reasons as the table relay.
+create unlogged table "outbox".visitor (
+    instance      text        collate "C" not null constraint visitor_pkey primary key,
+    visited_at    timestamptz not null,
+    valid_seconds float8      not null
+) with (fillfactor = 50, autovacuum_analyze_threshold = 2000000000, autovacuum_vacuum_threshold = 3600);
+
+-- The leader of each destination. Every claim increases epoch. A settle locks this row and is
+-- guarded by epoch and route_version.
+create table "outbox".lease (
+    destination   text   collate "C" not null constraint lease_pkey primary key
+                  references "outbox".destination (name) on update cascade on delete cascade,
+    owner         text   collate "C",
+    epoch         bigint not null default 0,
+    route_version bigint not null default 0,
+    changed_at    timestamptz not null default clock_timestamp(),
+    login         text   collate "C"
+) with (fillfactor = 50);
+
+-- Records when the owner of a lease changed.
+create function "outbox".lease_changed() returns trigger
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    new.changed_at := clock_timestamp();
+    return new;
+end
+$$;
+create trigger lease_changed before update of owner on "outbox".lease
+    for each row when (new.owner is distinct from old.owner) execute function "outbox".lease_changed();
+
+-- Brokers remember the last epoch of each destination name. A destination that is declared or
+-- renamed continues after that name's last epoch, and so does one whose lease was deleted.
+create function "outbox".lease_goes_on() returns trigger
+language plpgsql security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if tg_op = 'UPDATE' then
+        insert into "outbox".removed as r (name, epoch) values (old.destination, old.epoch)
+            on conflict on constraint removed_pkey do update set epoch = greatest(r.epoch, excluded.epoch);
+    else
+        new.epoch := greatest(new.epoch, (new.owner is not null)::int + greatest(
+            (select a.epoch from "outbox".progress_0 a where a.destination = new.destination order by a.id desc limit 1),
+            (select b.epoch from "outbox".progress_1 b where b.destination = new.destination order by b.id desc limit 1)));
+    end if;
+    new.epoch := greatest(new.epoch, (select r.epoch from "outbox".removed r where r.name = new.destination));
+    return new;
+end
+$$;
+create trigger lease_goes_on before insert or update of destination on "outbox".lease
+    for each row execute function "outbox".lease_goes_on();
+
+-- Records the login that claimed a lease. Only that login can settle or release it.
+create function "outbox".lease_login() returns trigger
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    new.login := session_user;
+    return new;
+end
+$$;
+create trigger lease_login before insert or update of epoch on "outbox".lease
+    for each row execute function "outbox".lease_login();
+
+-- A change of routes voids what sessions have read ahead under the old ones: their next settle
+-- finds another route_version, changes nothing, and they open again at the cursor. Whoever changes
+-- routes locks the lease row first, then reads the last seq, then writes the routes, in one
+-- transaction: the lock keeps the cursor from passing that seq under the old routes.
+create function "outbox".route_changed() returns trigger
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    update "outbox".lease set route_version = route_version + 1
+     where destination = coalesce(new.destination, old.destination);
+    return null;
+end
+$$;
+create trigger route_changed after insert or update or delete on "outbox".route
+    for each row execute function "outbox".route_changed();
+
+-- The next epoch of a lease that is still as it was seen; NULL when somebody else was faster. Waits
+-- for a settle of the old owner, so that none commits after this.
+create function "outbox".claim(destination text, instance text, seen_owner text, seen_epoch bigint)
+returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    claimed bigint;
+begin
+    insert into "outbox".lease as l (destination, owner, epoch)
+    select d.name, instance, seen_epoch + 1 from "outbox".destination d
+     where d.name = claim.destination and not d.paused
+        on conflict on constraint lease_pkey do update set owner = instance, epoch = l.epoch + 1
+            where l.epoch = seen_epoch and l.owner is not distinct from seen_owner
+    returning l.epoch into claimed;
+    return claimed;
+end
+$$;
+
+-- Gives a lease back, unless it was lost.
+create function "outbox".release(destination text, instance text, held_epoch bigint) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+    update "outbox".lease l set owner = null
+     where l.destination = release.destination and l.owner = instance and coalesce(l.login, session_user) = session_user and l.epoch = held_epoch
+$$;
+
+-- The living relay that leads a destination. The store's clock is not compared to decide who leads,
+-- only to tell people, and to keep an operator from taking a destination from under a relay.
+create function "outbox".led_by(wanted text) returns text
+language sql stable
+set search_path = pg_catalog, pg_temp
+as $$
+    select l.owner from "outbox".lease l join "outbox".heartbeats() r on r.instance = l.owner
+     where l.destination = wanted and r.beat_at > clock_timestamp() - interval '1 minute'
+$$;
+
+-- One row for each open session. Unlogged, so that a crash or a promotion empties it: a session
+-- that no longer finds its row must not trust what it remembers, even if a pooler hid the restart.
+create unlogged table "outbox".session (
+    destination text   collate "C" not null constraint session_pkey primary key,
+    token       uuid   not null,
+    epoch       bigint not null,
+    -- The row survives a clean shutdown and a cold backup. It must not count for another server.
+    started_at  timestamptz not null default pg_postmaster_start_time()
+) with (fillfactor = 50);
+
+-- Which history of seqs this is, and where the store was last at home.
+--
+-- Whatever a database holds is copied with it, so no number in it can tell a copy from the
+-- original: only where it runs can. The row is made by the first relay that opens the store, and
+-- compared by each that opens it later (outbox-postgres/src/identity.rs). history is random:
+-- brokers know the store's messages by it, and `outbox adopt` gives a copy one of its own.
+create table "outbox".identity (
+    one        boolean     not null default true constraint identity_pkey primary key check (one),
+    history    uuid        not null,
+    -- The cluster, the database and the table `message`: a dump that is restored has others.
+    system     bigint      not null,
+    database   bigint      not null,
+    relation   bigint      not null,
+    -- Another one: a standby was promoted, or a backup was restored to a point in time.
+    timeline   integer     not null,
+    -- The same: it is the very server that was running then.
+    started_at timestamptz not null,
+    -- How relays reach it, the latest last: host:port/database.
+    places     text[]      not null,
+    constraint identity_started_at_finite check (isfinite(started_at)),
+    constraint identity_started_at_in_time
+        check (started_at < timestamptz '10000-01-01 00:00:00+00'),
+    constraint identity_places_plain check (
+        cardinality(places) between 1 and 32 and array_ndims(places) = 1
+        and array_lower(places, 1) = 1 and array_position(places, null) is null)
+);
+
+-- Audits a failover. The relay that first finds the store on the new primary calls it. A timeline
+-- of 0 is unknown.
+create function "outbox".note_failover(old_timeline integer, new_timeline integer) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+    select "outbox".note_decision('failover',
+        case when new_timeline = 0 then 'the store, on a restarted or promoted server'
+             else format('the store, from timeline %s to %s', old_timeline, new_timeline) end, 0)
+$$;
+
+-- File: 08_progress.sql
+
+-- How far each destination has been delivered (docs/internals/gaps.md).
+
+-- Cursors. Insert-only: one updated row gets slower with every settle while a snapshot is held. Two
+-- tables take turns; house-keeping copies what is newest out of the idle one and truncates it.
+create sequence "outbox".progress_id cache 1;
+
+create table "outbox".progress_0 (
+    destination text        collate "C" not null,
+    id          bigint      not null default nextval('"outbox".progress_id'),
+    incarnation text        not null,
+    epoch       bigint      not null,
+    cursor      bigint      not null,
+    high_water  bigint      not null,
+    settled_at  timestamptz not null default clock_timestamp(),
+    snapshot    pg_snapshot,
+    gaps        int8multirange not null default '{}',
+    gaps_since  timestamptz,
+    look        pg_snapshot,
+    look_through bigint,
+    constraint progress_0_pkey primary key (destination, id)
+);
+comment on column "outbox".progress_0.cursor is
+    'Every seq at or below it was sent, is in a gap, or has a delivery row or marker.';
+comment on column "outbox".progress_0.high_water is
+    'Highest seq that was handed out: the sequence must never stand below it.';
+comment on column "outbox".progress_0.snapshot is
+    'Every message at or below the cursor that it shows is settled. Null: every one in gaps is new.';
+comment on column "outbox".progress_0.gaps is
+    'Where messages at or below the cursor may still appear.';
+comment on column "outbox".progress_0.look is
+    'Late messages at or below look_through that it shows are settled as well.';
+
+create table "outbox".progress_1 (like "outbox".progress_0 including defaults including comments,
+    constraint progress_1_pkey primary key (destination, id));
+
+-- Which of the two takes inserts now. A settle that reads it just before a rotation writes to the
+-- other one, which does no harm: readers take the newest id of both.
+create table "outbox".rotation (
+    one        boolean     not null default true constraint rotation_pkey primary key check (one),
+    active     smallint    not null default 0 check (active in (0, 1)),
+    rotated_at timestamptz not null default now()
+);
+insert into "outbox".rotation default values;
+
+-- The newest progress of each destination.
+create view "outbox".progress as
+    select p.*
+      from "outbox".destination d
+     cross join lateral (
+           select * from (
+               (select * from "outbox".progress_0 a where a.destination = d.name
+                 order by a.id desc limit 1)
+               union all
+               (select * from "outbox".progress_1 b where b.destination = d.name
+                 order by b.id desc limit 1)) both_tables
+            order by id desc limit 1) p;
+
+-- When messages were sent, told apart by a reconciliation: a consumer has its time from then on,
+-- and not from when they were created (docs/operations/reconcile.md). A message that simply goes through costs
+-- nothing here: the rows of progress say when its turn was over, and what they said outlives their
+-- tables, a row for each ten seconds.
+create table "outbox".progress_history (
+    destination  text           collate "C" not null
+                 references "outbox".destination (name) on update cascade on delete cascade,
+    id           bigint         not null,
+    cursor       bigint         not null,
+    settled_at   timestamptz    not null,
+    snapshot     pg_snapshot,
+    gaps         int8multirange not null,
+    look         pg_snapshot,
+    look_through bigint,
+    constraint progress_history_pkey primary key (destination, id)
+);
+
+-- Messages that were sent out of their turn: retried, parked, or asked for again.
+create table "outbox".sent_late (
+    destination text        collate "C" not null
+                references "outbox".destination (name) on update cascade on delete cascade,
+    sent_at     timestamptz not null default clock_timestamp(),
+    seqs        bigint[]    not null
+);
+create index sent_late_idx on "outbox".sent_late (destination, sent_at);
+-- It has no primary key. Without this, deletes and updates fail once a publication includes it.
+alter table "outbox".sent_late replica identity full;
+
+-- File: 09_settle.sql
+
+-- Delivery records and operator requests, and the function that writes the outcome of a batch.
+
+-- Delivery records. A message that is sent at its first attempt has none.
+create table "outbox".delivery (
+    destination  text        collate "C" not null,
+    seq          bigint      not null,
+    topic        text        collate "C" not null,
+    key          text        collate "C",
+    state        text        collate "C" not null
+                 check (state in ('retrying', 'parked', 'scheduled', 'dead', 'expired', 'discarded')),
+    attempts     integer     not null default 0,
+    next_attempt timestamptz,
+    last_error   text,
+    redelivery   integer     not null default 0,
+    blocks_key   boolean     not null default false,
+    updated_at   timestamptz not null default clock_timestamp(),
+    constraint delivery_pkey primary key (destination, seq),
+    constraint delivery_next_attempt_in_time check (
+        next_attempt >= timestamptz 'epoch' and next_attempt < timestamptz '10000-01-01 00:00:00+00')
+);
+create index delivery_due_idx on "outbox".delivery (destination, next_attempt, seq)
+    where next_attempt is not null;
+create index delivery_key_idx on "outbox".delivery (destination, topic, key, seq)
+    where key is not null;
+
+-- Failed attempts, for the timeline of a message. They outlive its delivery record, and are kept
+-- for the retention. Each resend of a dead message has a new redelivery number.
+create table "outbox".attempt (
+    destination text        collate "C" not null
+                references "outbox".destination (name) on update cascade on delete cascade,
+    seq         bigint      not null,
+    redelivery  integer     not null,
+    number      integer     not null,
+    failed_at   timestamptz not null default clock_timestamp(),
+    error       text        not null,
+    constraint attempt_pkey primary key (destination, seq, redelivery, number)
+);
+create index attempt_failed_at_idx on "outbox".attempt (failed_at);
+
+-- A key with more followers than rows are kept for: from_seq and all later seqs of the key wait.
+create table "outbox".parked_key (
+    destination text   collate "C" not null,
+    topic       text   collate "C" not null,
+    key         text   collate "C" not null,
+    from_seq    bigint not null,
+    constraint parked_key_pkey primary key (destination, topic, key)
+);
+
+-- What operators asked for. Only the leader applies it, in a settle. At most 1,000 seqs a row.
+create table "outbox".request (
+    id          bigint      not null generated always as identity constraint request_pkey primary key,
+    destination text        collate "C" not null,
+    action      text        collate "C" not null check (action in ('resend', 'discard', 'unblock')),
+    seqs        bigint[]    not null check (cardinality(seqs) <= 1000),
+    created_at  timestamptz not null default now(),
+    created_by  text        not null default session_user,
+    applied_at  timestamptz,
+    -- The limit in messages a second. NULL: no limit, and new messages go first.
+    rate        integer     check (rate > 0),
+    constraint request_seqs_whole check (array_position(seqs, null) is null)
+);
+create index request_open_idx on "outbox".request (destination, (rate is not null), id)
+    where applied_at is null;
+
+-- What became of messages, all of it or nothing. Answers this transaction's xid, which is taken
+-- after every page that the session has read; NULL, and writes nothing, when the lease is lost or
+-- the routes were changed.
+--
+-- The lease row is locked first, so that a takeover waits for this and this for a takeover; each
+-- statement behind it sees what was committed until then. The arguments of each table are one array
+-- a column.
+create function "outbox".settle(
+    destination text, epoch bigint, route_version bigint, incarnation text, cursor bigint, high_water bigint,
+    snapshot text, gaps text, gaps_age float8,
+    removed bigint[],
+    seqs bigint[], topics text[], keys text[], states text[], attempts integer[],
+    next_attempts timestamptz[], errors text[], redeliveries integer[], blocks boolean[],
+    marker_topics text[], marker_keys text[], marker_seqs bigint[],
+    requests bigint[],
+    unrouted_topics text[], unrouted_counts bigint[], unrouted_firsts bigint[], unrouted_lasts bigint[],
+    instance text, look text, look_through bigint
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+#variable_conflict use_column
+declare
+    settled bigint;
+    last_seq bigint;
+    active smallint;
+begin
+    perform from "outbox".lease l
+      where l.destination = settle.destination and l.epoch = settle.epoch
+        and l.route_version = settle.route_version and l.owner = settle.instance and coalesce(l.login, session_user) = session_user
+        for no key update;
+    if not found then
+        return null;
+    end if;
+    -- An operator may have taken back what the relay is about to do.
+    if requests <> '{}' and cardinality(requests) <> (
+        select count(*) from (select from "outbox".request r where r.id = any (settle.requests)
+                                 for no key update) still_asked)
+    then
+        return null;
+    end if;
+    -- The view progress would read the rows of every destination.
+    select (select p.cursor from (
+                (select a.id, a.cursor from "outbox".progress_0 a
+                  where a.destination = settle.destination order by a.id desc limit 1)
+                union all
+                (select b.id, b.cursor from "outbox".progress_1 b
+                  where b.destination = settle.destination order by b.id desc limit 1)) p
+             order by p.id desc limit 1),
+           case when s.is_called then s.last_value else 0 end, r.active
+      into settled, last_seq, active
+      from "outbox".message_seq s, "outbox".rotation r;
+    if settle.cursor < settled or settle.cursor > settle.high_water or settle.high_water > last_seq then
+        raise exception using errcode = '22023', message = format(
+            'destination %s stands at %s and the log ends at %s: it cannot be settled up to %s, nor handed out up to %s',
+            settle.destination, settled, last_seq, settle.cursor, settle.high_water);
+    end if;
+    if active = 0 then
+        insert into "outbox".progress_0 (destination, incarnation, epoch, cursor, high_water, snapshot, gaps, gaps_since,
+                                         look, look_through)
+        values (settle.destination, settle.incarnation, settle.epoch, settle.cursor, settle.high_water,
+                settle.snapshot::pg_snapshot, settle.gaps::int8multirange,
+                clock_timestamp() - settle.gaps_age * interval '1 second',
+                settle.look::pg_snapshot, settle.look_through);
+    else
+        insert into "outbox".progress_1 (destination, incarnation, epoch, cursor, high_water, snapshot, gaps, gaps_since,
+                                         look, look_through)
+        values (settle.destination, settle.incarnation, settle.epoch, settle.cursor, settle.high_water,
+                settle.snapshot::pg_snapshot, settle.gaps::int8multirange,
+                clock_timestamp() - settle.gaps_age * interval '1 second',
+                settle.look::pg_snapshot, settle.look_through);
+    end if;
+    if removed <> '{}' then
+        insert into "outbox".sent_late (destination, seqs)
+        values (settle.destination, settle.removed);
+        delete from "outbox".delivery d where d.destination = settle.destination and d.seq = any (settle.removed);
+    end if;
+    if seqs <> '{}' then
+        insert into "outbox".delivery as d (destination, seq, topic, key, state, attempts, next_attempt,
+                                            last_error, redelivery, blocks_key)
+        select settle.destination, n.*
+          from unnest(settle.seqs, settle.topics, settle.keys, settle.states, settle.attempts,
+                      settle.next_attempts, settle.errors, settle.redeliveries, settle.blocks) n
+            on conflict on constraint delivery_pkey do update
+               set topic = excluded.topic, key = excluded.key, state = excluded.state,
+                   attempts = excluded.attempts, next_attempt = excluded.next_attempt,
+                   last_error = excluded.last_error, redelivery = excluded.redelivery,
+                   blocks_key = excluded.blocks_key, updated_at = clock_timestamp();
+        if 0 < any (settle.attempts) then
+            -- A message with unlimited retries must not fill the table.
+            insert into "outbox".attempt (destination, seq, redelivery, number, error)
+            select settle.destination, n.seq, n.redelivery, n.number, left(n.error, 1000)
+              from unnest(settle.seqs, settle.states, settle.attempts, settle.errors, settle.redeliveries)
+                   n(seq, state, number, error, redelivery)
+             where n.number > 0 and n.error is not null
+               and (n.state = 'dead' or n.state = 'retrying' and n.number <= 25)
+            on conflict on constraint attempt_pkey do nothing;
+        end if;
+    end if;
+    if marker_topics <> '{}' then
+        delete from "outbox".parked_key k
+         using unnest(settle.marker_topics, settle.marker_keys, settle.marker_seqs) n(topic, key, from_seq)
+         where k.destination = settle.destination and k.topic = n.topic and k.key = n.key and n.from_seq is null;
+        insert into "outbox".parked_key as k (destination, topic, key, from_seq)
+        select settle.destination, n.topic, n.key, n.from_seq
+          from unnest(settle.marker_topics, settle.marker_keys, settle.marker_seqs) n(topic, key, from_seq)
+         where n.from_seq is not null
+            on conflict on constraint parked_key_pkey do update set from_seq = excluded.from_seq;
+    end if;
+    if requests <> '{}' then
+        update "outbox".request r set applied_at = clock_timestamp()
+         where r.destination = settle.destination and r.id = any (settle.requests) and r.applied_at is null;
+    end if;
+    if unrouted_topics <> '{}' then
+        insert into "outbox".unrouted as u (topic, count, first, last)
+        select n.* from unnest(settle.unrouted_topics, settle.unrouted_counts, settle.unrouted_firsts,
+                               settle.unrouted_lasts) n
+            on conflict on constraint unrouted_pkey do update
+               set count = least(u.count::numeric + excluded.count, 1000000000000000)::bigint, first = least(u.first, excluded.first),
+                   last = greatest(u.last, excluded.last);
+    end if;
+    return pg_current_xact_id()::text;
+end
+$$;
+
+-- File: 10_declaring.sql
+
+-- The functions that declare, pause, rename, remove and adopt destinations.
+
+-- One change of destinations at a time, to the end of its transaction. Relays go on meanwhile.
+create function "outbox".declare_turn() returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if current_setting('transaction_isolation') <> 'read committed' then
+        raise exception using errcode = '25000',
+            message = format('destinations are changed in read committed, this transaction is %s',
+                             current_setting('transaction_isolation'));
+    end if;
+    perform from "outbox".turn t where t.name = 'declare' for update;
+    if not found then
+        lock table "outbox".turn in exclusive mode;
+    end if;
+end
+$$;
+
+-- Calls declare_turn and locks every lease row against settles, so that no cursor passes the next
+-- seq that is read under the old routes. Every destination waits from here to the commit.
+create function "outbox".declare_begin() returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform "outbox".declare_turn();
+    -- Whoever asks something for one may take long. He is waited for before any lease is held.
+    perform from "outbox".destination d order by d.name for no key update;
+    perform from "outbox".lease l order by l.destination for update;
+end
+$$;
+
+-- The destinations of these names as they were declared last. Whoever removes or renames one of
+-- them is waited for, and nobody else.
+create function "outbox".declared_now(names text[]) returns setof jsonb
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return query select d.config from "outbox".destination d where d.name = any(names) order by d.name for key share;
+end
+$$;
+
+-- Keeps relays from taking the lease of a destination, and operators from asking something for it.
+-- Answers the living relay that leads it.
+create function "outbox".hold_destination(wanted text) returns text
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform "outbox".declare_turn();
+    perform from "outbox".lease l where l.destination = wanted for update;
+    perform from "outbox".destination d where d.name = wanted for update;
+    return "outbox".led_by(wanted);
+end
+$$;
+
+-- A new destination. What another one has sent that had its name before must not pass for its own.
+create function "outbox".add_destination(name text, config jsonb, paused boolean) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    insert into "outbox".destination (name, config, paused, publisher)
+    values (add_destination.name, add_destination.config, add_destination.paused,
+            add_destination.name || coalesce((select '.' || left(gen_random_uuid()::text, 8)
+                                                from "outbox".removed r where r.name = add_destination.name), ''));
+    insert into "outbox".lease (destination) values (add_destination.name) on conflict do nothing
+$$;
+
+-- Changes a declared destination. Its leader reloads when it sees the new control_version.
+create function "outbox".change_destination(name text, config jsonb, paused boolean) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    update "outbox".destination d
+       set config = change_destination.config, paused = change_destination.paused, control_version = d.control_version + 1
+     where d.name = change_destination.name
+$$;
+
+-- Has the sessions of a destination, or of all, read anew what was decided. Whoever calls it for
+-- one waits until others who did so have committed.
+create function "outbox".reload_destination(name text) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    update "outbox".destination d set control_version = d.control_version + 1
+     where reload_destination.name is null or d.name = reload_destination.name
+$$;
+
+-- Pauses or resumes a destination.
+create function "outbox".pause_destination(wanted text, pauses boolean) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    update "outbox".destination set paused = pauses, control_version = control_version + 1
+     where name = wanted and paused <> pauses
+$$;
+
+-- Removes a destination. If a live relay leads it, returns that relay and changes nothing. Other
+-- destinations keep delivering while its rows are deleted.
+create function "outbox".remove_destination(gone text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+declare
+    leader constant text := "outbox".hold_destination(gone);
+begin
+    if leader is not null then
+        return leader;
+    end if;
+    delete from "outbox".delivery where destination = gone;
+    delete from "outbox".parked_key where destination = gone;
+    delete from "outbox".request where destination = gone;
+    delete from "outbox".edited where destination = gone;
+    delete from "outbox".sent_late where destination = gone;
+    delete from "outbox".progress_history where destination = gone;
+    -- With its routes.
+    perform "outbox".declare_begin();
+    insert into "outbox".removed as r (name, epoch)
+    select l.destination, l.epoch from "outbox".lease l where l.destination = gone
+        on conflict on constraint removed_pkey do update set epoch = greatest(r.epoch, excluded.epoch);
+    delete from "outbox".session where destination = gone;
+    delete from "outbox".destination where name = gone;
+    delete from "outbox".progress_0 where destination = gone;
+    delete from "outbox".progress_1 where destination = gone;
+    update "outbox".destination set control_version = control_version + 1;
+    return null;
+end
+$$;
+
+-- Renames a destination. If a live relay leads it, returns that relay and changes nothing:
+-- unsettled messages would be sent again under the new name.
+create function "outbox".rename_destination(old_name text, new_name text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+declare
+    leader constant text := "outbox".hold_destination(old_name);
+begin
+    -- It would have lost its progress, and begun wherever whoever asked for it says.
+    if old_name = new_name then
+        raise exception using errcode = '22023', message = format('destination %s has this name already', old_name);
+    end if;
+    if leader is not null then
+        return leader;
+    end if;
+    update "outbox".delivery set destination = new_name where destination = old_name;
+    update "outbox".parked_key set destination = new_name where destination = old_name;
+    update "outbox".request set destination = new_name where destination = old_name;
+    insert into "outbox".progress_0 (destination, incarnation, epoch, cursor, high_water, settled_at,
+                                     snapshot, gaps, gaps_since, look, look_through)
+    select new_name, p.incarnation, p.epoch, p.cursor, p.high_water, p.settled_at, p.snapshot, p.gaps, p.gaps_since,
+           p.look, p.look_through
+      from "outbox".progress p where p.destination = old_name;
+    update "outbox".destination
+       set name = new_name, config = jsonb_set(config, '{name}', to_jsonb(new_name)),
+           former = array_remove(former, new_name) || old_name, control_version = control_version + 1
+     where name = old_name;
+    delete from "outbox".session where destination = old_name;
+    delete from "outbox".progress_0 where destination = old_name;
+    delete from "outbox".progress_1 where destination = old_name;
+    update "outbox".destination set control_version = control_version + 1 where name <> new_name;
+    return null;
+end
+$$;
+
+-- A destination covers a pattern from a seq on.
+create function "outbox".open_route(destination text, pattern text, from_seq bigint) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set standard_conforming_strings = on
+as $$
+declare
+    last_seq constant bigint := (select s.last_value from "outbox".message_seq s);
+begin
+    if (octet_length(pattern) between 1 and 249) is not true then
+        perform "outbox".refuse(format('pattern is %s bytes long, the limits are 1 and 249',
+            coalesce(octet_length(pattern)::text, 'null, not 1 to 249')));
+    elsif (from_seq between 1 and last_seq + 1) is not true then
+        perform "outbox".refuse(format('from_seq is %s, the log goes from 1 to %s', coalesce(from_seq::text, 'null'), last_seq));
+    end if;
+    insert into "outbox".route (destination, pattern, like_pattern, from_seq)
+    values (open_route.destination, open_route.pattern,
+            replace(replace(open_route.pattern, '_', '\_'), '*', '%'), open_route.from_seq);
+    perform "outbox".note_decision('declare', open_route.destination, 0);
+end
+$$;
+
+-- A destination no longer covers a pattern, from the next message on: nothing that was enqueued
+-- before is left out.
+create function "outbox".close_route(destination text, pattern text) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+    select "outbox".note_decision('declare', d.name, 0)
+      from "outbox".destination d where d.name = close_route.destination;
+    update "outbox".route r
+       set to_seq = (select case when s.is_called then s.last_value else s.last_value - 1 end
+                       from "outbox".message_seq s)
+     where r.destination = close_route.destination and r.pattern = close_route.pattern and r.to_seq is null
+$$;
+
+-- The first progress of a destination that has none: a new one, or one whose progress was lost.
+create function "outbox".begin_progress(destination text, incarnation text, cursor bigint) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+#variable_conflict use_column
+declare
+    last_seq constant bigint := (select case when s.is_called then s.last_value else s.last_value - 1 end
+                                   from "outbox".message_seq s);
+begin
+    -- Nobody else gives the destination a cursor, or another name, meanwhile.
+    perform "outbox".declare_begin();
+    perform "outbox".note_decision('declare', begin_progress.destination, 0);
+    if exists (select from "outbox".progress_0 a where a.destination = begin_progress.destination)
+       or exists (select from "outbox".progress_1 b where b.destination = begin_progress.destination)
+    then
+        raise exception using errcode = '22023',
+            message = format('destination %s has a cursor, and only its relay moves it', begin_progress.destination);
+    elsif begin_progress.cursor not between 0 and last_seq then
+        raise exception using errcode = '22023',
+            message = format('destination %s cannot begin at %s: the log ends at %s', begin_progress.destination,
+                             begin_progress.cursor, last_seq);
+    end if;
+    insert into "outbox".progress_0 (destination, incarnation, epoch, cursor, high_water)
+    values (begin_progress.destination, begin_progress.incarnation, 0, begin_progress.cursor,
+            begin_progress.cursor);
+end
+$$;
+
+-- The newest progress of a destination again, as part of another history, and nobody leads it: its
+-- owner led the other store. Transactions of another cluster mean nothing here: unless this is the
+-- same one, the snapshot goes, and what it showed to be settled leaves the gaps. Seqs that are
+-- missing stay there, for it is the caller who says which cluster this is, and somebody may be
+-- about to commit them. Where nobody is, the next relay closes their gaps.
+create function "outbox".adopt_progress(destination text, incarnation text, same_cluster boolean) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+    insert into "outbox".progress_0
+           (destination, incarnation, epoch, cursor, high_water, snapshot, gaps, gaps_since, look, look_through)
+    select p.destination, adopt_progress.incarnation, p.epoch, p.cursor, p.high_water,
+           case when same_cluster then p.snapshot end,
+           case when same_cluster then p.gaps else p.gaps - coalesce((
+               select range_agg(int8range(m.seq, m.seq, '[]'))
+                 from unnest(p.gaps) gap
+                 join "outbox".message m on m.seq >= lower(gap) and m.seq < upper(gap)
+                where pg_visible_in_snapshot(m.xid, p.snapshot)
+                   or m.seq <= p.look_through and pg_visible_in_snapshot(m.xid, p.look)), '{}') end,
+           p.gaps_since,
+           case when same_cluster then p.look end, case when same_cluster then p.look_through end
+      from "outbox".progress p where p.destination = adopt_progress.destination;
+    select "outbox".note_decision('adopt', adopt_progress.destination, 0);
+    update "outbox".destination d set log = null where d.name = adopt_progress.destination;
+    update "outbox".lease l set owner = null where l.destination = adopt_progress.destination;
+$$;
+
+-- This is the store from now on, and these are its messages' names at brokers.
+create function "outbox".adopt_identity(history uuid, system bigint, database bigint, relation bigint, timeline integer,
+                                        started_at timestamptz, places text[]) returns void
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    select "outbox".note_decision('adopt', 'the store', 0);
+    insert into "outbox".identity (history, system, database, relation, timeline, started_at, places)
+    values (adopt_identity.history, adopt_identity.system, adopt_identity.database, adopt_identity.relation,
+            adopt_identity.timeline, adopt_identity.started_at, adopt_identity.places)
+        on conflict (one) do update
+           set history = excluded.history, system = excluded.system, database = excluded.database,
+               relation = excluded.relation, timeline = excluded.timeline,
+               started_at = excluded.started_at, places = excluded.places
+$$;
+
+-- File: 11_requests.sql
+
+-- The functions that resend, discard and edit messages.
+
+-- Asks the leader of a destination to resend, discard or unblock messages; at most so many a
+-- second, if that is said.
+create function "outbox".leave_request(destination text, action text, seqs bigint[], rate integer) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+begin
+    -- It would be another one's request once that has the name.
+    perform from "outbox".destination d where d.name = leave_request.destination for no key update;
+    if not found then
+        perform "outbox".refuse(format('no destination is called %s', coalesce(destination, 'null')));
+    end if;
+    insert into "outbox".request (destination, action, seqs, rate)
+    values (leave_request.destination, leave_request.action,
+            array(select unnest(leave_request.seqs)), leave_request.rate);
+    -- An earlier resend may be a slow one, and would send them after all.
+    if action = 'discard' then
+        perform "outbox".withdraw(leave_request.destination, leave_request.seqs);
+    end if;
+    perform "outbox".reload_destination(leave_request.destination);
+end
+$$;
+
+-- Takes messages out of the resends that the leader has not come to yet; answers how many they
+-- were. What is left of a request gets another id: the leader may have read it as it was, and is
+-- told so when it settles.
+create function "outbox".withdraw(wanted text, gone bigint[]) returns bigint
+language sql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+    with touched as (
+        update "outbox".request r set id = default, seqs = o.rest
+          from (select a.id, cardinality(a.seqs) as named,
+                       array(select s from unnest(a.seqs) s where s not in (select g from unnest(gone) g where g is not null)) as rest
+                  from "outbox".request a
+                 where a.destination = wanted and a.action = 'resend' and a.applied_at is null) o
+         where r.id = o.id and r.applied_at is null and cardinality(o.rest) < o.named
+        returning o.named - cardinality(o.rest) as messages)
+    select coalesce(sum(messages), 0)::bigint from touched
+$$;
+
+-- Calls withdraw and audits the cancellation.
+create function "outbox".take_back(wanted text, gone bigint[]) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+declare
+    messages bigint;
+begin
+    perform from "outbox".destination d where d.name = wanted for no key update;
+    messages := "outbox".withdraw(wanted, gone);
+    if messages > 0 then
+        perform "outbox".note_decision('cancel', wanted, messages);
+    end if;
+    return messages;
+end
+$$;
+
+-- Takes back what the leader has not come to yet; answers how many messages it named.
+create function "outbox".cancel_resends(wanted text) returns bigint
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    with gone as (
+        delete from "outbox".request r
+         where r.destination = wanted and r.action = 'resend' and r.applied_at is null
+        returning cardinality(r.seqs) as messages)
+    select coalesce(sum(messages), 0)::bigint from gone
+$$;
+
+-- Messages of a topic that no route covers, in these stretches of the log. `offset 0` has each
+-- stretch looked for by the index, and not the whole log for all of them.
+create function "outbox".uncovered(wanted text, stretches int8multirange) returns table (seq bigint)
+language sql stable
+set search_path = pg_catalog, pg_temp
+as $$
+    select m.seq from unnest(stretches) stretch
+     cross join lateral (
+           select l.seq, l.topic from "outbox".message l
+            where l.seq >= lower(stretch) and l.seq < upper(stretch) and l.topic = wanted offset 0) m
+     where not exists (select from "outbox".route r
+                        where m.seq >= r.from_seq and (r.to_seq is null or m.seq <= r.to_seq)
+                          and m.topic like r.like_pattern)
+$$;
+
+-- Has destinations deliver the messages of a topic that no route covered: they cover them from now
+-- on, so that those behind a cursor come by themselves, and the others are asked for. Answers how
+-- many messages there were.
+--
+-- No index knows topics, so the log is searched while relays go on. What they pass meanwhile is
+-- above the foremost cursor, or was in its gaps: only there it is looked once more while they wait.
+create function "outbox".resend_unrouted(wanted text, targets text[]) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set standard_conforming_strings = on
+as $$
+declare
+    request_seqs_max constant int := 1000;
+    first_seq bigint;
+    first_searched bigint;
+    last_seq bigint;
+    foremost record;
+    missed bigint[];
+begin
+    perform "outbox".declare_turn();
+    select u.first into first_seq from "outbox".unrouted u where u.topic = wanted;
+    if first_seq is null then
+        return 0;
+    end if;
+    select p.cursor, p.gaps into foremost from "outbox".progress p order by p.cursor desc limit 1;
+    select s.last_value into last_seq from "outbox".message_seq s;
+    missed := array(select seq from "outbox".uncovered(wanted, int8multirange(int8range(first_seq, last_seq, '[]'))));
+    perform "outbox".declare_begin();
+    -- A message that committed late may have come before the first one meanwhile.
+    first_searched := first_seq;
+    first_seq := least(first_seq, (select u.first from "outbox".unrouted u where u.topic = wanted));
+    select s.last_value into last_seq from "outbox".message_seq s;
+    missed := array(
+        select unnest(missed)
+        union
+        select seq from "outbox".uncovered(wanted, foremost.gaps
+            + int8multirange(int8range(first_seq, first_searched))
+            + int8multirange(int8range(foremost.cursor, (select max(p.cursor) from "outbox".progress p), '(]')))
+         where seq >= first_seq
+         order by 1);
+    insert into "outbox".route (destination, pattern, like_pattern, from_seq, to_seq)
+    select target, wanted, replace(wanted, '_', '\_'), first_seq, last_seq from unnest(targets) target;
+    insert into "outbox".request (destination, action, seqs)
+    select target, 'resend', array_agg(n.seq order by n.seq)
+      from unnest(targets) target, unnest(missed) with ordinality n(seq, place)
+     group by target, (n.place - 1) / request_seqs_max order by (n.place - 1) / request_seqs_max;
+    perform "outbox".note_decision('resend', target, 0) from unnest(targets) target;
+    if coalesce(cardinality(targets), 0) = 0 then
+        perform "outbox".note_decision('forget_unrouted', wanted, cardinality(missed));
+    end if;
+    delete from "outbox".unrouted where topic = wanted;
+    update "outbox".destination set control_version = control_version + 1;
+    return cardinality(missed);
+end
+$$;
+
+-- Deletes the count of unrouted messages of a topic, and returns it.
+create function "outbox".forget_unrouted(wanted text) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+declare
+    forgotten bigint;
+begin
+    delete from "outbox".unrouted u where u.topic = wanted returning u.count into forgotten;
+    if found then
+        perform "outbox".note_decision('forget_unrouted', wanted, forgotten);
+    end if;
+    return forgotten;
+end
+$$;
+
+-- What a destination is sent in place of a message's own payload and headers, where an operator has
+-- mended them. The message stays as it was committed, and other destinations get that.
+create table "outbox".edited (
+    destination text        collate "C" not null
+                references "outbox".destination (name) on update cascade on delete cascade,
+    seq         bigint      not null,
+    payload     bytea       not null,
+    headers     jsonb       not null,
+    edited_at   timestamptz not null default clock_timestamp(),
+    edited_by   text        not null default session_user,
+    constraint edited_pkey primary key (destination, seq)
+);
+
+-- Only what is dead can be edited: the rest is on its way, or has arrived. Answers whether it was.
+create function "outbox".edit_message(destination text, seq bigint, payload bytea, headers jsonb) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+#variable_conflict use_column
+declare
+    problem constant text := "outbox".message_problem('t', null, edit_message.payload, null, edit_message.headers,
+                                                      null, null);
+begin
+    if problem is not null or edit_message.headers is null then
+        perform "outbox".refuse(coalesce(problem, 'headers is null: give an object, which may be empty'));
+    end if;
+    perform from "outbox".delivery d
+      where d.destination = edit_message.destination and d.seq = edit_message.seq and d.state in ('dead', 'expired')
+        for no key update;
+    if not found or exists (select from "outbox".request r
+                              where r.destination = edit_message.destination and r.applied_at is null
+                                and r.action = 'discard' and edit_message.seq = any (r.seqs)) then
+        return false;
+    end if;
+    insert into "outbox".edited as e (destination, seq, payload, headers)
+    values (edit_message.destination, edit_message.seq, edit_message.payload, edit_message.headers)
+        on conflict on constraint edited_pkey do update
+           set payload = excluded.payload, headers = excluded.headers, edited_at = excluded.edited_at,
+               edited_by = excluded.edited_by;
+    perform "outbox".note_decision('edit', edit_message.destination, 1);
+    return true;
+end
+$$;
+
+-- File: 12_retention.sql
+
+-- Which messages must be kept, and the functions that delete the others (docs/operations/retention.md).
+
+-- How long messages stay once every destination is past them. A relay asks for a retention of its
+-- own; the store keeps them for at least what an operator has said here, so that nobody else can
+-- have them removed sooner.
+create table "outbox".keeping (
+    one       boolean  not null default true constraint keeping_pkey primary key check (one),
+    retention interval not null default interval '7 days' check (extract(epoch from retention) >= 0),
+    -- The parts of an interval could cancel each other out.
+    constraint keeping_retention_plain check (
+        least(extract(year from retention), extract(month from retention),
+              extract(day from retention), extract(hour from retention),
+              extract(minute from retention), extract(second from retention)) >= 0
+        and retention <= interval '1000 years')
+);
+insert into "outbox".keeping default values;
+
+-- The retention that counts when `asked` is asked for, in seconds. Every function that removes by
+-- age calls it first. An interval has months and days as well: they count as
+-- 30 days and 24 hours when two are compared, and are the calendar's when one is subtracted, so
+-- that one that seemed to be long removed what is new.
+create function "outbox".maintain_retention(asked interval) returns interval
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    seconds constant numeric := extract(epoch from asked);
+begin
+    if (seconds >= 0) is not true then
+        raise exception using errcode = '22023',
+            message = format('retention is %s: give an interval of at least 0', coalesce(asked::text, 'null'));
+    end if;
+    return make_interval(secs => greatest(seconds, coalesce(
+        (select extract(epoch from k.retention) from "outbox".keeping k), 7 * 86400))::float8);
+end
+$$;
+
+-- How much longer than the retention a message may stay: what it takes until its partition takes no
+-- more.
+create function "outbox".retention_margin(retention interval) returns interval
+language sql immutable
+set search_path = pg_catalog, pg_temp
+as $$
+    select greatest(retention / 8, interval '1 hour')
+$$;
+
+-- The lowest seq that some destination may still read from the log itself: everything above its
+-- cursor, its open gaps, and the followers of its markers. What has a delivery row does not count,
+-- for that is copied aside. 0, so that nothing goes, while a destination never started or none is
+-- declared.
+create function "outbox".retention_floor() returns bigint
+language sql stable
+set search_path = pg_catalog, pg_temp
+as $$
+    select coalesce(min(least(coalesce(p.cursor + 1, 0), lower(p.gaps), k.from_seq)), 0)
+      from "outbox".destination d
+      left join "outbox".progress p on p.destination = d.name
+      left join lateral (select min(parked_key.from_seq) as from_seq from "outbox".parked_key
+                          where parked_key.destination = d.name) k on true
+$$;
+
+-- Seqs whose message must outlive its partition: somebody has a delivery row for it and may still
+-- need it, or asked for it.
+create function "outbox".wanted_seqs() returns table (seq bigint)
+language sql stable
+set search_path = pg_catalog, pg_temp
+as $$
+    select d.seq from "outbox".delivery d where d.state <> 'discarded'
+    union
+    select unnest(r.seqs) from "outbox".request r where r.applied_at is null
+$$;
+
+-- Whether a partition holds rows, all of them below the floor and older than the retention.
+create function "outbox".may_empty(partition text, retention interval) returns boolean
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    newest record;
+begin
+    execute format('select seq, created_at from %I.%I order by seq desc limit 1',
+                   'outbox', partition) into newest;
+    return newest.seq is not null
+       and newest.seq < "outbox".retention_floor()
+       and newest.created_at < clock_timestamp() - retention;
+end
+$$;
+
+-- Empties the oldest partition that is older than the retention and that nobody reads any more,
+-- copying aside what must outlive it; answers NULLs when there is none.
+--
+-- The lock on that one partition comes first: a transaction that inserted there and is still open
+-- holds it too, so a message is never removed before it could be seen. One that has a seq of it and
+-- has not inserted yet waits for the lock, and its message comes into the empty partition.
+create function "outbox".maintain_empty(retention interval, out partition text, out kept bigint)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    candidate record;
+begin
+    retention := "outbox".maintain_retention(retention);
+    if not "outbox".maintain_begin() then
+        return;
+    end if;
+    kept := 0;
+    -- Only those that the sequence has left: what is emptied must not make writers wait.
+    for candidate in
+        select p.name from "outbox".partitions() p
+         where not p.detaching
+           and (p.is_default or p.hi <= (select s.last_value + 1 from "outbox".message_seq s))
+         order by p.lo nulls last
+    loop
+        continue when not "outbox".may_empty(candidate.name, retention);
+        execute format('lock table %I.%I in access exclusive mode', 'outbox', candidate.name);
+        continue when not "outbox".may_empty(candidate.name, retention);
+        execute format('insert into "outbox".kept
+                            (xid, seq, id, topic, key, payload, content_type, headers, created_at,
+                             deliver_after, expires_at)
+                        select xid, seq, id, topic, key, payload, content_type, headers, created_at,
+                               deliver_after, expires_at
+                          from %I.%I
+                         where seq in (select w.seq from "outbox".wanted_seqs() w)
+                            on conflict on constraint kept_pkey do nothing',
+                       'outbox', candidate.name);
+        get diagnostics kept = row_count;
+        execute format('truncate table %I.%I', 'outbox', candidate.name);
+        partition := candidate.name;
+        return;
+    end loop;
+end
+$$;
+
+-- Removes what nobody needs any more: relays silent for an hour that lead nothing; requests that
+-- were applied longer ago than the retention; rows of messages that were discarded, or expired
+-- longer ago than that, once their message has left the log (until then they say what became of
+-- it); and kept messages that no delivery row or open request needs.
+create function "outbox".maintain_sweep(retention interval) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    removed bigint;
+    total bigint := 0;
+    oldest bigint;
+begin
+    retention := "outbox".maintain_retention(retention);
+    if not "outbox".maintain_begin() then
+        return 0;
+    end if;
+    delete from "outbox".relay r
+     where r.beat_at < clock_timestamp() - interval '1 hour'
+       and not exists (select from "outbox".lease l where l.owner = r.instance);
+    get diagnostics removed = row_count;
+    total := total + removed;
+    delete from "outbox".request r where r.applied_at < clock_timestamp() - retention;
+    get diagnostics removed = row_count;
+    total := total + removed;
+    select coalesce((select m.seq from "outbox".message m order by m.seq limit 1), s.last_value + 1)
+      into oldest from "outbox".message_seq s;
+    delete from "outbox".delivery d
+     where d.seq < oldest
+       and (d.state = 'discarded'
+            or d.state = 'expired' and d.updated_at < clock_timestamp() - retention);
+    get diagnostics removed = row_count;
+    total := total + removed;
+    delete from "outbox".progress_history h
+     where h.settled_at < clock_timestamp() - retention;
+    delete from "outbox".sent_late s where s.sent_at < clock_timestamp() - retention;
+    delete from "outbox".attempt a where a.failed_at < clock_timestamp() - retention;
+    delete from "outbox".audit a where a.at < clock_timestamp() - greatest(retention, interval '90 days');
+    delete from "outbox".edited e
+     where e.seq < oldest and not exists (select from "outbox".delivery d
+                                           where d.destination = e.destination and d.seq = e.seq);
+    delete from "outbox".prepared p
+     where p.state <> 'prepared' and p.decided_at < clock_timestamp() - interval '3 days';
+    delete from "outbox".kept k where k.seq not in (select w.seq from "outbox".wanted_seqs() w);
+    get diagnostics removed = row_count;
+    return total + removed;
+end
+$$;
+
+-- File: 13_maintenance.sql
+
+-- Maintenance of partitions and progress tables. Each call is one short READ COMMITTED transaction.
+-- It waits at most 50 ms for a lock, and the next round retries it.
+
+-- True when this transaction is the one maintainer of the schema. Unlike a row lock, this lock needs
+-- no xid, so a round that finds nothing to do writes no WAL.
+create function "outbox".maintain_begin() returns boolean
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if current_setting('transaction_isolation') <> 'read committed' then
+        raise exception using errcode = '25000',
+            message = format('maintenance needs read committed, this transaction is %s',
+                             current_setting('transaction_isolation'));
+    end if;
+    lock table "outbox".turn in share update exclusive mode nowait;
+    return true;
+exception when lock_not_available then
+    return false;
+end
+$$;
+
+-- Attaches one partition ahead of the sequence; answers its name, or NULL when enough are there.
+--
+-- ATTACH lets inserts go on; it locks only the default partition, which is empty as a rule. When
+-- rows fell into that one, because nobody attached in time, it is read as a whole for each
+-- partition that is attached, and inserts into it wait for that. So the next partition is as wide
+-- as all that are to stand ahead: inserts wait once, and go there when the next one comes. It
+-- starts some way ahead, so that running inserts do not reach it while it is attached; the stretch
+-- between stays in the default partition until its retention is over.
+create function "outbox".maintain_attach() returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    width_min constant bigint := 1000000;
+    ahead_min constant int := 8;
+    head_start constant bigint := 100000;
+    last_seq bigint;
+    bound bigint;
+    passed int;
+    width bigint;
+    partition text;
+begin
+    if not "outbox".maintain_begin() then
+        return null;
+    end if;
+    select s.last_value into last_seq from "outbox".message_seq s;
+    select coalesce(max(p.hi), 1), count(*) filter (where p.hi <= last_seq)
+      into bound, passed
+      from "outbox".partitions() p;
+    -- The more are retained the wider the next: a busy log keeps a few hundred, not thousands.
+    width := width_min * (1 << least(passed / 50, 10));
+    if bound > last_seq + width * ahead_min then
+        return null;
+    end if;
+    if bound <= last_seq then
+        bound := last_seq + head_start;
+        width := width * ahead_min;
+    end if;
+    partition := 'message_p' || bound;
+    execute format('create table %I.%I (like "outbox".message including all excluding identity)',
+                   'outbox', partition);
+    execute format('alter table "outbox".message attach partition %I.%I for values from (%s) to (%s)',
+                   'outbox', partition, bound, bound + width);
+    return partition;
+end
+$$;
+
+-- Moves the sequence on to the next partition, when the oldest message of the one that takes
+-- inserts is older than the margin, or that partition has reached `bytes` and 1 MiB; answers how
+-- many seqs were left out.
+--
+-- They are taken one by one, for nextval never goes back, whoever takes seqs at the same time.
+-- setval would need a lock against every writer, or give seqs out twice. At most 1,000,000 in a
+-- round, which cost about a second and no lock; a wider partition takes some rounds. To readers
+-- they look like a transaction that was rolled back.
+create function "outbox".maintain_advance(retention interval, bytes bigint) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    seqs_max constant bigint := 1000000;
+    last_seq bigint;
+    from_seq bigint;
+    next_seq bigint;
+    oldest timestamptz;
+begin
+    retention := "outbox".maintain_retention(retention);
+    if not "outbox".maintain_begin() then
+        return 0;
+    end if;
+    select s.last_value into last_seq from "outbox".message_seq s;
+    -- Between two partitions the default one takes inserts.
+    select max(bound) filter (where bound <= last_seq), min(bound) filter (where bound > last_seq)
+      into from_seq, next_seq
+      from "outbox".partitions() p cross join lateral (values (p.lo), (p.hi)) b(bound);
+    -- Behind the last one there is nothing to move on to: maintain_attach comes first.
+    if next_seq is null or next_seq - 1 <= last_seq
+       or not exists (select from "outbox".partitions() p where p.lo >= next_seq) then
+        return 0;
+    end if;
+    select m.created_at into oldest from "outbox".message m
+     where m.seq >= coalesce(from_seq, 0) and m.seq <= last_seq order by m.seq limit 1;
+    if oldest is null
+       or (oldest > clock_timestamp() - "outbox".retention_margin(retention)
+           and not exists (select from "outbox".partitions() p
+                            where bytes is not null and p.lo = from_seq
+                              and pg_total_relation_size(p.oid) >= greatest(bytes, 1048576))) then
+        return 0;
+    end if;
+    return (select count(nextval('"outbox".message_seq'))
+              from generate_series(1, least(next_seq - 1 - last_seq, seqs_max)));
+end
+$$;
+
+-- The same without a size.
+create function "outbox".maintain_advance(retention interval) returns bigint
+language sql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+    select "outbox".maintain_advance(retention, null)
+$$;
+
+-- Drops the oldest empty partition that the sequence has passed, when more than four stand; answers
+-- its name, or NULL. Dropping locks the whole log, for at most 50 ms: so one in a round, and the
+-- last few are left alone, which cost nothing.
+create function "outbox".maintain_drop() returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    shells_max constant int := 4;
+    shells text[] := '{}';
+    candidate record;
+    filled boolean;
+begin
+    if not "outbox".maintain_begin() then
+        return null;
+    end if;
+    for candidate in
+        select p.name from "outbox".partitions() p
+         where not p.detaching and p.hi <= "outbox".retention_floor()
+           and p.hi <= (select s.last_value from "outbox".message_seq s)
+         order by p.lo
+    loop
+        execute format('select exists (select from %I.%I)', 'outbox', candidate.name)
+           into filled;
+        if not filled then
+            shells := shells || candidate.name;
+        end if;
+        exit when cardinality(shells) > shells_max;
+    end loop;
+    if cardinality(shells) <= shells_max then
+        return null;
+    end if;
+    -- The log before its partition, as everybody else does; ONLY, or it would lock every partition.
+    lock table only "outbox".message in access exclusive mode;
+    execute format('lock table %I.%I in access exclusive mode', 'outbox', shells[1]);
+    execute format('select exists (select from %I.%I)', 'outbox', shells[1]) into filled;
+    if filled then
+        return null;
+    end if;
+    execute format('drop table %I.%I', 'outbox', shells[1]);
+    return shells[1];
+end
+$$;
+
+-- Lets the other progress table take the inserts, once the active one has grown: copies out of the
+-- idle table what is newest for its destination, under its own id, so that a settle that is being
+-- written now stays newer, and truncates it. Answers whether it did.
+create function "outbox".maintain_rotate() returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    bytes_max constant bigint := 1048576;
+    active smallint;
+    idle smallint;
+begin
+    if not "outbox".maintain_begin() then
+        return false;
+    end if;
+    select r.active, 1 - r.active into active, idle from "outbox".rotation r;
+    if pg_relation_size(format('"outbox".%I', 'progress_' || active)) < bytes_max then
+        return false;
+    end if;
+    execute format('lock table "outbox".%I in access exclusive mode', 'progress_' || idle);
+    execute format('insert into "outbox".%1$I
+                    select old.* from "outbox".%2$I old
+                     where old.id = (select max(o.id) from "outbox".%2$I o
+                                      where o.destination = old.destination)
+                       and old.id > coalesce((select max(n.id) from "outbox".%1$I n
+                                               where n.destination = old.destination), 0)',
+                   'progress_' || active, 'progress_' || idle);
+    perform "outbox".keep_history(idle);
+    execute format('truncate table "outbox".%I', 'progress_' || idle);
+    update "outbox".rotation set active = idle, rotated_at = now();
+    return true;
+end
+$$;
+
+-- Keeps what a table of progress says before it is emptied.
+create function "outbox".keep_history(idle smallint) returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    execute format('insert into "outbox".progress_history
+                           (destination, id, cursor, settled_at, snapshot, gaps, look, look_through)
+                    select distinct on (p.destination, date_bin(''10 seconds'', p.settled_at, timestamptz ''epoch''))
+                           p.destination, p.id, p.cursor, p.settled_at, p.snapshot, p.gaps, p.look, p.look_through
+                      from "outbox".%I p
+                      join "outbox".destination d on d.name = p.destination
+                     order by p.destination, date_bin(''10 seconds'', p.settled_at, timestamptz ''epoch''), p.id desc
+                        on conflict on constraint progress_history_pkey do nothing', 'progress_' || idle);
+end
+$$;
+
+-- Lets go of rows of strict keys, some at a time, once there are very many; answers how many went.
+-- Locked ones are left out, and whoever waits for one that went makes it anew.
+create function "outbox".maintain_keys() returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+as $$
+declare
+    bytes_max constant bigint := 16777216;
+    rows_max constant int := 50000;
+    removed bigint;
+begin
+    if pg_relation_size('"outbox".strict_key') < bytes_max or not "outbox".maintain_begin() then
+        return 0;
+    end if;
+    delete from "outbox".strict_key k
+     where k.hash in (select s.hash from "outbox".strict_key s limit rows_max for update skip locked);
+    get diagnostics removed = row_count;
+    return removed;
+end
+$$;
+
+-- File: 13_recovery.sql
+
+-- Recovery from a sequence that went back (docs/internals/gaps.md). Writers then commit messages below a
+-- cursor, where no relay reads. Such messages are called skipped.
+
+-- Returns the skipped messages among `seqs`: those that were created after a destination had
+-- already settled their seq. Each message is compared with the highest cursor before its creation.
+--
+-- A clock that was set back makes delivered messages look new, so the cursor's snapshot must not
+-- show the message either. A snapshot of another cluster proves nothing, and is ignored. A writer
+-- reads the clock just after it takes its seq, so a message in a gap gets one second of grace.
+create function "outbox".skipped_among(seqs int8multirange, with_history boolean, same_cluster boolean)
+returns int8multirange
+language sql volatile
+set search_path = pg_catalog, pg_temp
+set enable_nestloop = off
+set jit = off
+as $$
+    with settled as materialized (
+        select p.id, p.cursor, p.settled_at, p.snapshot, p.gaps
+          from (select destination, id, cursor, settled_at, snapshot, gaps from "outbox".progress_0
+                union all
+                select destination, id, cursor, settled_at, snapshot, gaps from "outbox".progress_1
+                union all
+                select destination, id, cursor, settled_at, snapshot, gaps from "outbox".progress_history
+                 where with_history) p
+         where p.destination in (select d.name from "outbox".destination d)),
+    timeline as (
+        select null::bigint as seq, null::xid8 as xid, p.settled_at as at,
+               array[p.cursor, isempty(p.gaps)::int, p.id] as progress
+          from settled p
+        union all
+        select m.seq, m.xid, m.created_at, null
+          from unnest(seqs) r
+         cross join lateral (
+               select l.seq, l.xid, l.created_at from "outbox".message l
+                where l.seq >= lower(r) and l.seq < upper(r) offset 0) m),
+    created as (
+        select t.seq, t.xid, t.at,
+               max(t.progress) over (order by t.at, t.seq nulls last rows unbounded preceding) as progress
+          from timeline t)
+    select coalesce(range_agg(int8range(m.seq, m.seq, '[]')), '{}')
+      from created m
+      join settled p on p.id = m.progress[3] and p.cursor = m.progress[1]
+     where m.seq <= m.progress[1] and m.at > p.settled_at and m.at <= clock_timestamp()
+       and (not p.gaps @> m.seq or m.at > p.settled_at + interval '1 second')
+       and (same_cluster and pg_visible_in_snapshot(m.xid, p.snapshot)) is not true
+$$;
+
+-- Returns the seqs of skipped messages. With a NULL `depth` it reads the whole message table.
+-- Otherwise it checks the newest `depth` messages below the highest cursor, and the first and last
+-- message of each partition. It reads a whole partition when one of these is skipped, or when the
+-- sequence went back into it.
+create function "outbox".skipped_messages(depth bigint, same_cluster boolean) returns int8multirange
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set jit = off
+as $$
+declare
+    highest constant bigint := (select max(p.cursor) from "outbox".progress p);
+    ranges int8range[];
+    sample int8multirange;
+    skipped int8multirange;
+    suspect int8multirange;
+begin
+    if (highest >= 1) is not true then
+        return '{}';
+    elsif depth is null then
+        return "outbox".skipped_among(int8multirange(int8range(1, highest, '[]')), true, same_cluster);
+    end if;
+    -- Ranges between partitions belong to the default partition.
+    ranges := array(
+        select int8range(b.lo, lead(b.lo, 1, highest + 1) over (order by b.lo))
+          from (select 1::bigint as lo
+                union
+                select v.bound from "outbox".partitions() p, lateral (values (p.lo), (p.hi)) v(bound)
+                 where v.bound between 1 and highest) b);
+    select coalesce(range_agg(int8range(e.seq, e.seq, '[]')), '{}') into sample
+      from unnest(ranges) r
+     cross join lateral (
+           (select m.seq from "outbox".message m where m.seq >= lower(r) and m.seq < upper(r)
+             order by m.seq limit 1)
+           union all
+           (select m.seq from "outbox".message m where m.seq >= lower(r) and m.seq < upper(r)
+             order by m.seq desc limit 1)) e;
+    sample := sample + int8multirange(int8range(
+        (select coalesce(min(n.seq), highest)
+           from (select m.seq from "outbox".message m where m.seq <= highest
+                  order by m.seq desc limit depth) n), highest, '[]'));
+    skipped := "outbox".skipped_among(sample, false, same_cluster);
+    select range_agg(r) into suspect
+      from unnest(ranges) r, "outbox".message_seq s
+     where r && skipped or s.last_value < highest and r @> s.last_value;
+    if suspect is null then
+        return skipped;
+    end if;
+    return "outbox".skipped_among(suspect, false, same_cluster);
+end
+$$;
+
+-- Returns the highest seq in use if the sequence could return it or a lower one, and else NULL.
+create function "outbox".sequence_behind() returns bigint
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    -- Read before the sequence, which ignores snapshots.
+    used constant bigint := greatest((select max(m.seq) from "outbox".message m),
+                                     (select max(p.high_water) from "outbox".progress p));
+begin
+    return (select used from "outbox".message_seq s
+             where case when s.is_called then s.last_value else 0 end < used);
+end
+$$;
+
+-- Advances the other sequences of the schema past the ids in use. Logical replication copies rows
+-- but no sequences. The margin keeps the ids apart if the old values are copied later.
+create function "outbox".advance_ids() returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    margin constant bigint := 1000;
+    counter record;
+begin
+    for counter in
+        select u.used, coalesce(pg_get_serial_sequence('"outbox".' || u.name, 'id'),
+                                '"outbox".progress_id')::regclass as sequence
+          from (values ('audit', (select max(id) from "outbox".audit)),
+                       ('destination', (select max(id) from "outbox".destination)),
+                       ('inbox_dead', (select max(id) from "outbox".inbox_dead)),
+                       ('progress_0', (select max(id) from "outbox".progress)),
+                       ('request', (select max(id) from "outbox".request)),
+                       ('rights', (select max(id) from "outbox".rights)),
+                       ('route', (select max(id) from "outbox".route))) u(name, used)
+    loop
+        execute format('select setval($1, $2) from %s
+                         where last_value - (not is_called)::int < $3', counter.sequence)
+          using counter.sequence, counter.used + margin, counter.used;
+    end loop;
+end
+$$;
+
+-- Blocks writers until the end of the transaction. Writers queue behind a lock request, so the lock
+-- is requested only after the transactions that are writing now have ended.
+create function "outbox".block_writers() returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '400ms'
+as $$
+declare
+    deadline constant timestamptz := clock_timestamp() + interval '2 seconds';
+    writers text[];
+    pids text;
+begin
+    loop
+        select array_agg(l.virtualtransaction), string_agg(coalesce('pid ' || l.pid, 'a prepared one'), ', ')
+          into writers, pids
+          from pg_locks l
+         where l.relation = '"outbox".message'::regclass and l.mode = 'RowExclusiveLock'
+           and l.database = (select d.oid from pg_database d where d.datname = current_database())
+           and l.pid is distinct from pg_backend_pid()
+           and (writers is null or l.virtualtransaction = any (writers));
+        exit when writers is null;
+        if clock_timestamp() > deadline then
+            raise exception using errcode = '55000',
+                message = format('the message sequence went back, and open transactions that enqueued '
+                                 'messages (%s) block the repair', pids),
+                hint = 'end these transactions, or wait for them. No messages are lost';
+        end if;
+        perform pg_sleep(0.02);
+    end loop;
+    -- The leases first: writers do not wait while a settle is waited for.
+    perform "outbox".declare_begin();
+    lock table only "outbox".message in share row exclusive mode;
+end
+$$;
+
+-- Advances the sequences past everything in use, and gives skipped messages new seqs above every
+-- cursor. Later messages that no destination has settled move too, which keeps the order. Returns
+-- the number of moved messages, or NULL when the message table and its sequence needed no repair.
+-- It deletes no delivery record: `outbox doctor` reports those that are left without a message.
+--
+-- `depth` and `same_cluster` are those of skipped_messages. `messages_max` bounds the time for
+-- which writers are blocked; NULL is no limit.
+create function "outbox".recover_sequence(depth bigint, same_cluster boolean, messages_max bigint)
+returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set jit = off
+as $$
+declare
+    -- A script that copies the old cluster's sequence later then sets it to seqs that are free.
+    margin constant bigint := case when same_cluster then 0 else 100000 end;
+    used bigint := "outbox".sequence_behind();
+    skipped int8multirange := "outbox".skipped_messages(depth, same_cluster);
+    seqs bigint[];
+    settled bigint;
+    since timestamptz;
+begin
+    perform "outbox".advance_ids();
+    if used is null and isempty(skipped) then
+        return null;
+    end if;
+    -- Another relay may have repaired it meanwhile.
+    perform "outbox".declare_turn();
+    if "outbox".sequence_behind() is null
+       and isempty("outbox".skipped_among(skipped, depth is null, same_cluster))
+    then
+        return null;
+    end if;
+    perform "outbox".block_writers();
+    skipped := skipped + "outbox".skipped_messages(coalesce(depth, 5000), same_cluster);
+    used := "outbox".sequence_behind();
+    perform setval('"outbox".message_seq',
+                   greatest(used, s.last_value - (not s.is_called)::int) + margin)
+       from "outbox".message_seq s where used is not null or margin > 0;
+
+    select coalesce(array_agg(m.seq), '{}'), min(m.created_at) into seqs, since
+      from unnest(skipped) r
+     cross join lateral (select l.seq, l.created_at from "outbox".message l
+                          where l.seq >= lower(r) and l.seq < upper(r) offset 0) m;
+    if since is not null then
+        select max(greatest(p.cursor, p.high_water)) into settled from "outbox".progress p;
+        seqs := seqs || array(select m.seq from "outbox".message m
+                               where m.seq > settled and m.created_at >= since limit messages_max);
+    end if;
+    if cardinality(seqs) > messages_max then
+        raise exception using errcode = '55000',
+            message = format('the message sequence went back, and more than %s messages need new seqs '
+                             'before they can be delivered', messages_max),
+            hint = 'run `outbox adopt`, which blocks writers while it moves them. No messages are lost';
+    end if;
+    with moved as (delete from "outbox".message m where m.seq = any (seqs) returning m.*)
+    insert into "outbox".message
+        (id, topic, key, payload, content_type, headers, created_at, deliver_after, expires_at)
+    select id, topic, key, payload, content_type, headers, created_at, deliver_after, expires_at
+      from moved order by created_at, seq;
+    if since is not null then
+        -- Voids what open sessions have read under the old seqs.
+        update "outbox".lease set route_version = route_version + 1;
+        perform "outbox".reload_destination(null);
+    end if;
+    perform "outbox".note_decision('recover', 'the store', cardinality(seqs));
+    return cardinality(seqs);
+end
+$$;
+
+-- File: 13_repair.sql
+
+-- What `outbox adopt` repairs after a DBA has replaced a table or deleted rows.
+
+-- Deletes the delivery records whose message is gone, because they block their keys. Restores the
+-- routes of each destination's topics, and the rows that a new store starts with.
+create function "outbox".repair_records() returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set jit = off
+as $$
+declare
+    lost record;
+begin
+    perform "outbox".declare_begin();
+    for lost in
+        with gone as (
+            delete from "outbox".delivery d
+             where d.state not in ('discarded', 'expired')
+               and not exists (select from "outbox".message m where m.seq = d.seq)
+               and not exists (select from "outbox".kept k where k.seq = d.seq)
+            returning d.destination)
+        select destination, count(*) as records from gone group by destination order by destination
+    loop
+        perform "outbox".note_decision('discard', lost.destination, lost.records);
+    end loop;
+    perform "outbox".open_route(d.name, t.pattern, least(p.cursor + 1, lower(p.gaps),
+                (select min(k.from_seq) from "outbox".parked_key k where k.destination = d.name)))
+       from "outbox".destination d
+       join "outbox".progress p on p.destination = d.name
+      cross join lateral (select distinct jsonb_array_elements_text(d.config -> 'patterns')) t (pattern)
+      where not exists (select from "outbox".route r
+                         where r.destination = d.name and r.pattern = t.pattern and r.to_seq is null);
+    insert into "outbox".turn (name) values ('maintenance'), ('declare') on conflict do nothing;
+    insert into "outbox".rotation default values on conflict do nothing;
+    insert into "outbox".keeping default values on conflict do nothing;
+end
+$$;
+
+-- A view, a rule and an identity sequence stay with a table that is renamed. This binds them to the
+-- tables that have the outbox's names now, and enqueues again the unread messages that only the
+-- former message table holds. The caller must own the tables. The rule and the view are those of
+-- 05_outgoing.sql and 08_progress.sql.
+create function "outbox".relink() returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set jit = off
+as $$
+declare
+    messages constant regclass := to_regclass('"outbox".message');
+    counter constant regclass := to_regclass('"outbox".message_seq');
+    former constant regclass := (
+        select min(d.refobjid) from pg_rewrite r
+          join pg_depend d on d.classid = 'pg_rewrite'::regclass and d.objid = r.oid
+          join pg_attribute a on a.attrelid = d.refobjid and a.attname = 'seq'
+         where r.ev_class = to_regclass('"outbox".outgoing') and d.refobjid <> messages);
+    used bigint;
+begin
+    lock table "outbox".message in access exclusive mode;
+    create or replace view "outbox".progress as
+        select p.*
+          from "outbox".destination d
+         cross join lateral (
+               select * from (
+                   (select * from "outbox".progress_0 a where a.destination = d.name
+                     order by a.id desc limit 1)
+                   union all
+                   (select * from "outbox".progress_1 b where b.destination = d.name
+                     order by b.id desc limit 1)) both_tables
+                order by id desc limit 1) p;
+    create or replace rule enqueue as on insert to "outbox".outgoing do instead
+        insert into "outbox".message
+            (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
+        select m.id, m.topic, m.key, m.payload, nullif(m.content_type, 'application/json'),
+               nullif(m.headers, '{}'), m.deliver_after, m.expires_at
+          from (select new.id, new.topic, new.key, new.payload, new.content_type, new.headers,
+                       new.deliver_after, new.expires_at
+                offset 0) m
+         where case
+                   when octet_length(m.topic) >= 1 and octet_length(m.topic) <= 249
+                        and m.topic collate "C" !~ '[^A-Za-z0-9._-]|^[.][.]?$'
+                        and (m.key is null or octet_length(m.key) between 1 and 512)
+                        and octet_length(m.payload) <= 1048576
+                        and (m.content_type is null
+                             or octet_length(m.content_type) between 1 and 127)
+                        and m.headers is null and m.deliver_after is null
+                        and m.expires_at is null
+                   then true
+                   else "outbox".check_outgoing(m.topic, m.key, m.payload, m.content_type,
+                                                m.headers, m.deliver_after, m.expires_at)
+               end
+           and case
+                   when m.key is not null
+                        and exists (select from "outbox".topic t
+                                     where t.name = m.topic collate "C" and t.strict)
+                   then "outbox".lock_outgoing(m.topic, m.key)
+                   else true
+               end;
+    if (pg_get_serial_sequence(messages::text, 'seq')::regclass = counter) is not true then
+        used := greatest((select max(m.seq) from "outbox".message m), pg_sequence_last_value(counter),
+                         (select max(p.high_water) from "outbox".progress p), 0);
+        if counter is not null then
+            execute format('alter sequence %s rename to %I', counter, 'message_seq_' || counter::oid);
+        end if;
+        alter table "outbox".message alter seq drop identity if exists;
+        -- CREATE TABLE AS copies no defaults, so the messages since then lack these columns.
+        update "outbox".message m
+           set seq = used + n.number, xid = pg_current_xact_id(), created_at = clock_timestamp()
+          from (select ctid, tableoid, row_number() over (order by ctid) as number
+                  from "outbox".message where seq is null) n
+         where m.ctid = n.ctid and m.tableoid = n.tableoid;
+        alter table "outbox".message alter seq drop default, alter seq set not null,
+            alter xid set default pg_current_xact_id(), alter created_at set default clock_timestamp();
+        alter table "outbox".message alter seq add generated always as identity
+            (sequence name "outbox".message_seq increment by 1 cache 1 no cycle);
+        perform setval(to_regclass('"outbox".message_seq'), greatest(used, max(m.seq)))
+           from "outbox".message m having greatest(used, max(m.seq)) > 0;
+    end if;
+    if former is not null then
+        execute format('lock table %s in share mode', former);
+        execute format('insert into "outbox".message
+                            (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
+                        select id, topic, key, payload, content_type, headers, deliver_after, expires_at
+                          from %s o
+                         where o.seq >= (select "outbox".retention_floor())
+                           and not exists (select from "outbox".message m where m.id = o.id)
+                         order by o.seq', former);
+    end if;
+    perform "outbox".give_rights();
+end
+$$;
+
+-- File: 14_audit.sql
+
+-- The triggers and functions that write the audit trail (02_audit.sql).
+
+-- Audits requests and their cancellation.
+create function "outbox".audit_request() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if tg_op = 'INSERT' then
+        perform "outbox".note_decision(new.action, new.destination, cardinality(new.seqs));
+    else
+        perform "outbox".note_decision('cancel', old.destination, cardinality(old.seqs));
+    end if;
+    return null;
+end
+$$;
+create trigger audit_request after insert on "outbox".request
+    for each row execute function "outbox".audit_request();
+create trigger audit_cancel after delete on "outbox".request
+    for each row when (old.applied_at is null) execute function "outbox".audit_request();
+
+-- Audits changes to destinations.
+create function "outbox".audit_destination() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if tg_op = 'DELETE' then
+        perform "outbox".note_decision('remove', old.name, 0);
+    elsif tg_op = 'INSERT' then
+        perform "outbox".note_decision('declare', new.name, 0);
+    else
+        if new.name <> old.name then
+            perform "outbox".note_decision('rename', old.name || ' to ' || new.name, 0);
+        elsif new.config <> old.config then
+            perform "outbox".note_decision('declare', new.name, 0);
+        end if;
+        if new.paused <> old.paused then
+            perform "outbox".note_decision(case when new.paused then 'pause' else 'resume' end, new.name, 0);
+        end if;
+    end if;
+    return null;
+end
+$$;
+create trigger audit_destination after insert or delete or update of name, config, paused on "outbox".destination
+    for each row execute function "outbox".audit_destination();
+
+-- Audits changes to the retention.
+create function "outbox".audit_retention() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform "outbox".note_decision('retention', new.retention::text, 0);
+    return null;
+end
+$$;
+create trigger audit_retention after update on "outbox".keeping
+    for each row when (new.retention::text is distinct from old.retention::text)
+    execute function "outbox".audit_retention();
+
+-- Audits an action on a consumer's dead letters, which may be in another database.
+create function "outbox".audit_letters(action text, consumer text, letters bigint) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if (action in ('redrive', 'edit_letters', 'forget') and letters >= 0) is not true then
+        perform "outbox".refuse('action must be redrive, edit_letters or forget, and letters must not be negative');
+    end if;
+    perform "outbox".note_decision(action, left(consumer, 256), letters);
+end
+$$;
+
+-- File: 14_history.sql
+
+-- The history that the dashboard shows (docs/operations/dashboard.md).
+
+-- Rates and backlogs, one sample a minute. operations/src/history.rs defines the JSON.
+create table "outbox".sample (
+    minute  timestamptz not null constraint sample_pkey primary key,
+    figures jsonb       not null
+);
+
+-- Stores the first sample of a minute, and deletes those that are more than 72 hours old. Samples
+-- from the future are ignored, so the table has at most about 4,320 rows.
+create function "outbox".add_sample(taken_at timestamptz, figures jsonb) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if octet_length(figures::text) > 262144 then
+        perform "outbox".refuse('a sample is larger than 256 KiB, the limit');
+    end if;
+    if taken_at < now() + interval '1 hour' then
+        insert into "outbox".sample (minute, figures)
+        values (date_trunc('minute', taken_at), add_sample.figures)
+        on conflict on constraint sample_pkey do nothing;
+    end if;
+    delete from "outbox".sample s where s.minute < now() - interval '72 hours';
+end
+$$;
+
+-- File: 15_capture.sql
+
+-- What capture triggers call, and which tables should have one (docs/guides/capture.md).
+
+-- Names outlive a table, its trigger and its function, so that their loss is noticed.
+create table "outbox".capture (
+    table_schema  text collate "C" not null,
+    table_name    text collate "C" not null,
+    function_name text collate "C" not null,
+    constraint capture_pkey primary key (table_schema, table_name)
+);
+
+-- Enqueues the message of a captured row. If `problem` is set or the message exceeds a limit, it
+-- enqueues what is valid of it for the relay to dead-letter, and returns false.
+create function "outbox".capture_row(
+    source text, problem text, spare_topic text, topic text, payload bytea, content_type text,
+    key text, headers jsonb, deliver_after timestamptz, id uuid
+) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    payload := coalesce(payload, '');
+    problem := coalesce(problem, "outbox".message_problem(topic, key, payload, content_type, headers,
+                                                          deliver_after, null));
+    if problem is null then
+        perform "outbox".enqueue_bytes(topic, payload, content_type, key, headers, deliver_after,
+                                       null, id);
+        return true;
+    end if;
+    if "outbox".message_problem(topic, null, '', null, null, null, null) is not null then
+        topic := spare_topic;
+    end if;
+    if octet_length(key) > 512 then
+        key := left(key, 128);
+    end if;
+    if octet_length(content_type) > 127 then
+        content_type := 'application/octet-stream';
+    end if;
+    -- The server's errors end with the value that they are about, which may be a secret.
+    problem := concat(left(source, 100), ': ', left(split_part(problem, ': "', 1), 120),
+        case when octet_length(payload) > 1048576 then '. Only the payload''s first MiB is kept' end);
+    select coalesce(jsonb_object_agg(h.name, h.value), '{}')
+           || jsonb_build_object('outbox-capture-error', problem)
+      into headers
+      from (select e.name, e.value, count(*) over smallest as place, sum(e.bytes) over smallest as bytes
+              from (select j.key as name, j.value, octet_length(j.key) + octet_length(j.value) as bytes
+                      from jsonb_each_text(headers) j
+                     where j.key collate "C" ~ '^[!-~]+$' and j.value is not null) e
+            window smallest as (order by e.bytes, e.name)) h
+     where h.place < 64 and h.bytes <= 15000;
+    -- Relays that do not know the header take the message for expired, and do not send it.
+    perform "outbox".enqueue_bytes(topic, substring(payload for 1048576), content_type, key, headers,
+                                   null, timestamptz '1970-01-01 00:00:01+00', id);
+    return false;
+end
+$$;
+
+-- The tables that have a capture trigger of this outbox, or should have one. A trigger without a
+-- record counts too, and so does a function without a trigger, whose name shows its table.
+create function "outbox".captures()
+returns table (table_schema text, table_name text, function_name text, table_oid oid,
+               function_oid oid, moved_to text, leftovers oid[], is_recorded boolean)
+language sql stable security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    with ours as materialized (
+        select p.oid, format('%I.%I', n.nspname, p.proname) collate "C" as name, n.nspname,
+               substr(p.proname, 16)::name as named_for, p.pronamespace,
+               starts_with(p.prosrc, E'\n-- outbox capture, format 1\n') as is_first_format,
+               t.tgrelid, cn.nspname as on_schema, c.relname as on_name
+          from pg_proc p
+          join pg_namespace n on n.oid = p.pronamespace
+          left join pg_depend d on d.refclassid = 'pg_proc'::regclass and d.refobjid = p.oid
+                               and d.classid = 'pg_trigger'::regclass
+          left join pg_trigger t on t.oid = d.objid
+          left join pg_class c on c.oid = t.tgrelid
+          left join pg_namespace cn on cn.oid = c.relnamespace
+         where p.proname like 'outbox_capture%' and n.nspname !~ '^pg_temp_'
+           and starts_with(p.prosrc, E'\n-- outbox capture, format ')
+           and strpos(p.prosrc, '"outbox".enqueue_bytes(')
+               + strpos(p.prosrc, '"outbox".capture_row(') > 0
+           and coalesce(t.tgparentid, 0) = 0),
+    wanted (table_schema, table_name, function_name) as (
+        select r.table_schema, r.table_name, r.function_name from "outbox".capture r
+        union
+        select f.on_schema::text, f.on_name::text, f.name from ours f where f.tgrelid is not null
+        union
+        select f.nspname::text,
+               coalesce(c.relname::text, regexp_replace(f.named_for, '_[2-9]$', '')), f.name
+          from ours f
+          left join pg_class c on c.relname = f.named_for and c.relnamespace = f.pronamespace
+         where not exists (select from "outbox".capture r where r.function_name = f.name)
+           and (f.tgrelid is null or f.is_first_format and c.relkind in ('r', 'p')))
+    select w.table_schema, w.table_name, coalesce(min(own.name), min(w.function_name)), c.oid,
+           min(own.oid::int8)::oid,
+           min(quote_ident(f.on_schema) || '.' || quote_ident(f.on_name)),
+           coalesce(array_agg(f.oid) filter (where f.oid is not null and f.tgrelid is null), '{}'),
+           coalesce(bool_or(r.function_name = own.name), false)
+      from wanted w
+      left join pg_namespace n on n.nspname = w.table_schema::name
+      left join pg_class c on c.relname = w.table_name::name and c.relnamespace = n.oid
+      left join ours own on own.tgrelid = c.oid
+      left join ours f on f.name = w.function_name
+      left join "outbox".capture r on (r.table_schema, r.table_name) = (w.table_schema, w.table_name)
+     group by w.table_schema, w.table_name, c.oid
+$$;
+
+-- Records a table if it has a capture trigger, and deletes its record if it has none. A record of
+-- that trigger under the table's former name is deleted, unless another table has that name now.
+create function "outbox".record_capture(of_schema text, of_table text) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+declare
+    seen record;
+begin
+    select * into seen from "outbox".captures() c
+     where (c.table_schema, c.table_name) = (of_schema, of_table);
+    if exists (select from pg_class c
+                where c.oid = seen.table_oid and not pg_has_role(session_user, c.relowner, 'member'))
+    then
+        raise exception using errcode = '42501',
+            message = format('only the owner of table %I.%I can change its capture', of_schema, of_table);
+    end if;
+    delete from "outbox".capture r where (r.table_schema, r.table_name) = (of_schema, of_table);
+    if seen.function_oid is not null then
+        delete from "outbox".capture r using "outbox".captures() c
+         where (c.table_schema, c.table_name) = (r.table_schema, r.table_name)
+           and c.table_oid is null and r.function_name = seen.function_name;
+        insert into "outbox".capture values (of_schema, of_table, seen.function_name);
+    end if;
+end
+$$;
+
+-- File: 15_cron.sql
+
+-- Validation of recurring timers. Relays compute the occurrences (outbox_core::Schedule), so these
+-- functions accept only what a relay accepts.
+
+-- Returns the first problem with a cron expression, or NULL.
+create function "outbox".cron_problem(cron text) returns text
+language plpgsql immutable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    labels constant text[] := '{minute,hour,day of month,month,day of week}';
+    lowest constant int[] := '{0,0,1,1,0}';
+    highest constant int[] := '{59,23,31,12,7}';
+    months constant text[] := '{JAN,FEB,MAR,APR,MAY,JUN,JUL,AUG,SEP,OCT,NOV,DEC}';
+    weekdays constant text[] := '{SUN,MON,TUE,WED,THU,FRI,SAT}';
+    month_days constant int[] := '{31,29,31,30,31,30,31,31,30,31,30,31}';
+    fields constant text[] :=
+        array_remove(regexp_split_to_array(cron collate "C", '[[:space:]]+'), '');
+    part text;
+    piece text[];
+    bounds int[];
+    step int;
+    first_day int := 31;
+    last_day int := 0;
+begin
+    if array_to_string(fields, ' ') in ('@hourly', '@daily', '@weekly', '@monthly', '@yearly') then
+        return null;
+    elsif cardinality(fields) <> 5 then
+        return format('it has %s fields, not 5: minute hour day-of-month month day-of-week',
+                      cardinality(fields));
+    end if;
+    for f in 1..5 loop
+        foreach part in array string_to_array(upper(fields[f] collate "C"), ',') loop
+            piece := regexp_match(part collate "C",
+                '^(?:[*]|([0-9]{1,9}|[A-Z]{3})(?:-([0-9]{1,9}|[A-Z]{3}))?)(?:/([0-9]{1,9}))?$');
+            if piece is null then
+                return format('%s %s is not *, N or A-B, with an optional /STEP', labels[f],
+                              to_json(part));
+            end if;
+            bounds := array[lowest[f], highest[f]];
+            for b in 1..2 loop
+                continue when piece[b] is null;
+                bounds[b] := case when piece[b] ~ '^[0-9]' then piece[b]::int
+                                  when f = 4 then array_position(months, piece[b])
+                                  when f = 5 then array_position(weekdays, piece[b]) - 1 end;
+                if (bounds[b] between lowest[f] and highest[f]) is not true then
+                    return format('%s %s is out of range: %s to %s', labels[f], piece[b],
+                                  lowest[f], highest[f]);
+                end if;
+            end loop;
+            if piece[1] is not null and piece[2] is null and piece[3] is null then
+                bounds[2] := bounds[1];
+            end if;
+            step := coalesce(piece[3]::int, 1);
+            -- Days of the week may wrap around, as in FRI-MON.
+            if step = 0 or f < 5 and step > highest[f] then
+                return format('the step in %s is out of range: 1 to %s', to_json(part), highest[f]);
+            elsif f < 5 and bounds[1] > bounds[2] then
+                return format('the range %s ends before it starts', to_json(part));
+            elsif f = 4 and part collate "C" ~ '[A-Z]-[0-9]|[0-9]-[A-Z]|^[A-Z]+/' then
+                return format('month %s needs a range of two names or of two numbers', to_json(part));
+            elsif f = 3 then
+                first_day := least(first_day, bounds[1]);
+            elsif f = 4 then
+                for m in bounds[1]..bounds[2] by step loop
+                    last_day := greatest(last_day, month_days[m]);
+                end loop;
+            end if;
+        end loop;
+    end loop;
+    -- If neither day field starts with a star, the day of the week alone is enough.
+    if first_day > last_day and '*' in (left(fields[3], 1), left(fields[5], 1)) then
+        return 'none of its months has such a day';
+    end if;
+    return null;
+end
+$$;
+
+-- Returns whether this is the name of an IANA time zone.
+--
+-- AT TIME ZONE is fast, but also accepts abbreviations, which have no slash, and POSIX rules, which
+-- have a digit. pg_timezone_names reads every zone's file, so it decides only about such names.
+create function "outbox".is_time_zone(name text) returns boolean
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    lowered constant text collate "C" := lower(name collate "C");
+begin
+    if lowered = 'utc' then
+        return true;
+    elsif lowered ~ '^(posix|right/|localtime$)' then
+        return false; -- Other files in the system's zone directory.
+    end if;
+    perform now() at time zone name;
+    if lowered ~ '^[a-z]+(/[a-z_-]+)+$' then
+        return true;
+    end if;
+    return exists (select from pg_timezone_names z where lower(z.name collate "C") = lowered);
+exception when data_exception then
+    return false;
+end
+$$;
+
+-- File: 15_dedup.sql
+
+-- Enqueue once (docs/guides/enqueue-once.md).
+
+-- The message that holds each dedup key, and the end of its window. A key may be personal data, so
+-- only its hash is stored.
+create table "outbox".dedup (
+    hash  bytea       not null constraint dedup_pkey primary key,
+    id    uuid        not null,
+    until timestamptz not null
+);
+create index dedup_until on "outbox".dedup (until);
+
+-- A topic contains no space, so different pairs give different texts.
+create function "outbox".dedup_hash(topic text, dedup_key text) returns bytea
+language plpgsql stable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return sha256(convert_to(topic || ' ' || dedup_key, 'UTF8'));
+end
+$$;
+
+-- Gives a key to the message id, and returns NULL. If another message holds it, returns that one's id.
+--
+-- A duplicate of a committed message locks and writes nothing. A caller that meets an uncommitted one
+-- waits for its transaction, and reads again. Above READ COMMITTED it gets SQLSTATE 40001 instead, if
+-- that transaction commits. Sequential scans are disabled, because a session may cache its plans while
+-- the table is empty.
+create function "outbox".claim_dedup(hash bytea, id uuid, dedup_window interval) returns uuid
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+as $$
+declare
+    holder record;
+begin
+    loop
+        select d.id, d.until into holder from "outbox".dedup d where d.hash = claim_dedup.hash;
+        if not found then
+            insert into "outbox".dedup (hash, id, until)
+            values (hash, id, clock_timestamp() + dedup_window)
+                on conflict on constraint dedup_pkey do nothing;
+        elsif holder.until > clock_timestamp() then
+            return holder.id;
+        else
+            update "outbox".dedup d set id = claim_dedup.id, until = clock_timestamp() + dedup_window
+             where d.hash = claim_dedup.hash and d.until <= clock_timestamp();
+        end if;
+        if found then
+            return null;
+        end if;
+    end loop;
+end
+$$;
+
+-- Enqueues a message with any payload, unless another message of the topic holds dedup_key. Returns
+-- the id of the message that holds the key.
+create function "outbox".enqueue_once_bytes(
+    dedup_key text, dedup_window interval, topic text, payload bytea, content_type text,
+    key text default null, headers jsonb default '{}', deliver_after timestamptz default null,
+    expires_at timestamptz default null, id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    invalid constant text := coalesce(
+        "outbox".text_problem('dedup_key', dedup_key, 512),
+        case when (dedup_window between interval '1 ms' and interval '366 days') is not true then
+            format('dedup_window is %s: give 1 ms to 366 days', coalesce(dedup_window::text, 'null'))
+        end,
+        "outbox".message_problem(topic, key, payload, content_type, headers, deliver_after, expires_at));
+begin
+    if invalid is not null then
+        perform "outbox".refuse(invalid);
+    end if;
+    id := coalesce(id, "outbox".uuid_v7());
+    return coalesce(
+        "outbox".claim_dedup("outbox".dedup_hash(topic, dedup_key), id, dedup_window),
+        "outbox".enqueue_bytes(topic, payload, content_type, key, headers, deliver_after, expires_at, id));
+end
+$$;
+
+-- The same with a JSON payload.
+create function "outbox".enqueue_once(
+    dedup_key text, dedup_window interval, topic text, payload jsonb, key text default null,
+    headers jsonb default '{}', deliver_after timestamptz default null,
+    expires_at timestamptz default null, id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return "outbox".enqueue_once_bytes(dedup_key, dedup_window, topic, convert_to(payload::text, 'UTF8'),
+                                       null, key, headers, deliver_after, expires_at, id);
+end
+$$;
+
+-- Frees a key for an operator, and returns whether it was held.
+create function "outbox".release_dedup(topic text, dedup_key text) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    delete from "outbox".dedup d
+     where d.hash = "outbox".dedup_hash(topic, dedup_key) and d.until > clock_timestamp();
+    if not found then
+        return false;
+    end if;
+    perform "outbox".note_decision('release_dedup', topic, 1);
+    return true;
+end
+$$;
+
+-- Deletes up to rows_max expired keys that no transaction holds, and returns their number.
+create function "outbox".maintain_dedup(rows_max integer) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+    removed bigint;
+begin
+    delete from "outbox".dedup d
+     where d.hash = any (array(select e.hash from "outbox".dedup e where e.until <= now()
+                                order by e.until limit rows_max for update skip locked));
+    get diagnostics removed = row_count;
+    return removed;
+end
+$$;
+
+-- File: 15_prepared.sql
+
+-- Prepared messages (docs/guides/prepared.md).
+
+-- Messages of services whose data is in another database: prepared here, which sends them to
+-- nobody, and enqueued once the service has committed its own transaction (docs/guides/prepared.md). A
+-- relay serves them over HTTP, and asks a service that says nothing what became of it.
+create table "outbox".prepared (
+    id            uuid        not null constraint prepared_pkey primary key,
+    client        text        collate "C" not null,
+    state         text        collate "C" not null default 'prepared'
+                  constraint prepared_state check (state in ('prepared', 'committed', 'rolled_back')),
+    prepared_at   timestamptz not null default clock_timestamp(),
+    decided_at    timestamptz,
+    -- How often the service was asked, when it is asked next, and what it said last.
+    checks        integer     not null default 0,
+    next_check    timestamptz not null,
+    last_answer   text,
+    -- It was asked so often that a person should know.
+    overdue       boolean     not null default false,
+    -- The message, as in the log.
+    topic         text        collate "C" not null,
+    key           text        collate "C",
+    payload       bytea       not null,
+    content_type  text        collate "C",
+    headers       jsonb,
+    deliver_after timestamptz,
+    expires_at    timestamptz
+);
+create index prepared_undecided on "outbox".prepared (client, next_check) where state = 'prepared';
+create index prepared_decided on "outbox".prepared (decided_at) where state <> 'prepared';
+
+-- Once a prepared message is decided, only what tells it from another one is kept.
+create function "outbox".prepared_digest(payload bytea, headers jsonb) returns bytea
+language sql immutable
+set search_path = pg_catalog, pg_temp
+as $$
+    select sha256(sha256(payload) || convert_to(coalesce(headers::text, ''), 'UTF8'))
+$$;
+
+-- Answers `new`; or, when the id is there already, the state of that message if it is the same one,
+-- else `taken`; or `full` when the client has as many undecided ones as it may. Those are counted
+-- before the insert, so that requests which come at once may go beyond by their number.
+create function "outbox".prepare_message(
+    client text, undecided_max bigint, check_after interval, id uuid, topic text, key text, payload bytea,
+    content_type text, headers jsonb, deliver_after timestamptz, expires_at timestamptz
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    -- Now, and not when it is committed: nobody could mend it then.
+    problem constant text := "outbox".message_problem(topic, key, payload, content_type, headers, deliver_after,
+                                                      expires_at);
+    undecided bigint;
+begin
+    if problem is not null then
+        perform "outbox".refuse(problem);
+    end if;
+    if not exists (select from "outbox".prepared p where p.id = prepare_message.id) then
+        select count(*) into undecided
+          from (select from "outbox".prepared p
+                 where p.client = prepare_message.client and p.state = 'prepared' limit undecided_max) u;
+        if undecided >= undecided_max then
+            return 'full';
+        end if;
+        insert into "outbox".prepared
+            (id, client, next_check, topic, key, payload, content_type, headers, deliver_after, expires_at)
+        values
+            (id, client, clock_timestamp() + check_after, topic, key, payload, content_type, headers, deliver_after,
+             expires_at)
+            on conflict on constraint prepared_pkey do nothing;
+        if found then
+            return 'new';
+        end if;
+    end if;
+    return (select case when (p.client, p.topic, p.key, p.payload, p.content_type, p.headers, p.deliver_after, p.expires_at)
+                             is not distinct from
+                             (prepare_message.client, prepare_message.topic, prepare_message.key,
+                              case p.state when 'prepared' then prepare_message.payload
+                                  else "outbox".prepared_digest(prepare_message.payload, prepare_message.headers) end,
+                              prepare_message.content_type,
+                              case p.state when 'prepared' then prepare_message.headers end,
+                              prepare_message.deliver_after, prepare_message.expires_at)
+                        then p.state else 'taken' end
+              from "outbox".prepared p where p.id = prepare_message.id);
+end
+$$;
+
+-- Enqueues a prepared message under its own id, or gives it up, unless that was decided before;
+-- answers what it is now. NULL: the client has no such message.
+create function "outbox".decide_prepared(client text, id uuid, verdict text) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    message record;
+begin
+    if (verdict in ('committed', 'rolled_back')) is not true then
+        perform "outbox".refuse(format('verdict is %L: give committed or rolled_back', verdict));
+    end if;
+    select * into message from "outbox".prepared p
+     where p.id = decide_prepared.id and p.client = decide_prepared.client
+       for update;
+    if not found or message.state <> 'prepared' then
+        return message.state;
+    end if;
+    if verdict = 'committed' then
+        perform "outbox".enqueue_bytes(message.topic, message.payload, message.content_type, message.key,
+                                       message.headers, message.deliver_after, message.expires_at, message.id);
+    end if;
+    update "outbox".prepared p set state = verdict, payload = "outbox".prepared_digest(p.payload, p.headers), headers = null, decided_at = clock_timestamp() where p.id = message.id;
+    return verdict;
+end
+$$;
+
+-- File: 15_timers.sql
+
+-- Named timers (docs/guides/timers.md): the table, and the functions that set and cancel them.
+
+-- A timer waits here until a relay moves it into the message table. Its row lock decides every race.
+-- Fired timers leave dead entries at the start of timer_due, which each poll has to skip. So
+-- autovacuum runs early, and never skips the indexes.
+create table "outbox".timer (
+    name         text        collate "C" not null constraint timer_pkey primary key,
+    id           uuid        not null,
+    topic        text        collate "C" not null,
+    key          text        collate "C",
+    payload      bytea       not null,
+    content_type text        collate "C",
+    headers      jsonb,
+    -- When a relay next handles it.
+    fire_at      timestamptz not null,
+    -- When it was first set. If it recurs: when its schedule was set, or its last occurrence.
+    since        timestamptz not null,
+    cron         text        collate "C",
+    time_zone    text        collate "C",
+    -- Why a relay could not fire it.
+    problem      text
+) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000,
+        vacuum_index_cleanup = on);
+create index timer_due on "outbox".timer (fire_at);
+create index timer_failing on "outbox".timer (name) where problem is not null;
+
+-- Returns the problem with a required text argument, or NULL.
+create function "outbox".text_problem(argument text, value text, bytes_max integer) returns text
+language plpgsql immutable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if value is null or octet_length(value) = 0 then
+        return format('%s is %s: give at least one character', argument,
+                      case when value is null then 'null' else 'empty' end);
+    elsif octet_length(value) > bytes_max then
+        return format('%s is %s bytes long, the limit is %s', argument, octet_length(value), bytes_max);
+    end if;
+    return null;
+end
+$$;
+
+-- Returns the first problem with the arguments that say when a timer fires, or NULL.
+create function "outbox".timing_problem(
+    fire_at timestamptz, delay interval, cron text, time_zone text, max_wait interval
+) returns text
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if num_nonnulls(fire_at, delay, cron) <> 1 then
+        return format('%s of fire_at, delay and cron are set: give exactly one',
+                      num_nonnulls(fire_at, delay, cron));
+    elsif fire_at < timestamptz '0001-01-01 00:00+00' or fire_at >= timestamptz '10000-01-01 00:00+00' then
+        return format('fire_at is %s: give a time in the years 1 to 9999', fire_at);
+    elsif delay not between interval '0' and interval '36500 days' then
+        return format('delay is %s: give 0 ms to 36500 days', delay);
+    elsif max_wait not between interval '1 ms' and interval '36500 days' then
+        return format('max_wait is %s: give 1 ms to 36500 days', max_wait);
+    elsif cron is null then
+        return 'time_zone ' || to_json(time_zone) || ' cannot be given without cron';
+    elsif max_wait is not null then
+        return 'max_wait cannot be combined with cron';
+    end if;
+    return coalesce(
+        "outbox".text_problem('cron', cron, 512),
+        'cron ' || to_json(cron) || ' is invalid: ' || "outbox".cron_problem(cron),
+        "outbox".text_problem('time_zone', time_zone, 63),
+        case when not "outbox".is_time_zone(time_zone) then
+            format('time_zone %s is not a time zone: give an IANA name such as Europe/Berlin or UTC',
+                   to_json(time_zone))
+        end);
+end
+$$;
+
+-- Sets or replaces a timer with any payload, and returns the id of its message.
+--
+-- The functions that find a timer by name disable sequential scans: a session may cache its plan
+-- while the table is empty.
+create function "outbox".set_timer_bytes(
+    name text, topic text, payload bytea, content_type text, fire_at timestamptz default null,
+    delay interval default null, cron text default null, time_zone text default null,
+    max_wait interval default null, key text default null, headers jsonb default '{}',
+    id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+    set_at constant timestamptz := clock_timestamp();
+    invalid text;
+    stored record;
+    next_id uuid;
+    next_since timestamptz;
+    next_fire_at timestamptz;
+begin
+    headers := nullif(headers, '{}');
+    if cron is not null then
+        time_zone := coalesce(time_zone, 'UTC');
+    end if;
+    invalid := coalesce(
+        "outbox".text_problem('name', name, 512),
+        "outbox".timing_problem(fire_at, delay, cron, time_zone, max_wait),
+        "outbox".message_problem(topic, key, payload, content_type, headers, null, null),
+        case when cron is not null then
+            "outbox".headers_problem(headers || '{"outbox-occurrence": "2000-01-01T00:00:00Z"}')
+        end);
+    if invalid is not null then
+        perform "outbox".refuse(invalid);
+    end if;
+    content_type := nullif(content_type, 'application/json');
+    id := coalesce(id, "outbox".uuid_v7());
+    loop
+        select t.id, t.since, t.fire_at, t.cron, t.time_zone into stored
+          from "outbox".timer t where t.name = set_timer_bytes.name for update;
+        if stored.cron = cron and stored.time_zone = time_zone then
+            next_id := stored.id;
+            next_since := stored.since;
+            next_fire_at := stored.fire_at;
+        else
+            next_id := id;
+            next_since := case when found and stored.cron is null and cron is null
+                               then stored.since else set_at end;
+            -- A new recurring timer is due immediately, so that a relay computes its first occurrence.
+            next_fire_at := least(coalesce(fire_at, set_at + delay, set_at), next_since + max_wait);
+        end if;
+        if next_fire_at >= stored.fire_at then
+            update "outbox".timer t
+               set (id, topic, key, payload, content_type, headers, fire_at, since, cron, time_zone, problem)
+                 = (next_id, set_timer_bytes.topic, set_timer_bytes.key, set_timer_bytes.payload,
+                    set_timer_bytes.content_type, set_timer_bytes.headers, next_fire_at, next_since,
+                    set_timer_bytes.cron, set_timer_bytes.time_zone, null)
+             where t.name = set_timer_bytes.name;
+            return next_id;
+        elsif found then
+            -- An earlier time needs an insert: a relay for many stores does not visit a database
+            -- whose count of inserted rows is unchanged.
+            delete from "outbox".timer t where t.name = set_timer_bytes.name;
+        end if;
+        insert into "outbox".timer
+            (name, id, topic, key, payload, content_type, headers, fire_at, since, cron, time_zone)
+        values
+            (name, next_id, topic, key, payload, content_type, headers, next_fire_at, next_since, cron,
+             time_zone)
+            on conflict on constraint timer_pkey do nothing;
+        if found then
+            return next_id;
+        end if;
+    end loop;
+end
+$$;
+
+-- Sets or replaces a timer with a JSON payload.
+create function "outbox".set_timer(
+    name text, topic text, payload jsonb, fire_at timestamptz default null,
+    delay interval default null, cron text default null, time_zone text default null,
+    max_wait interval default null, key text default null, headers jsonb default '{}',
+    id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return "outbox".set_timer_bytes(name, topic, convert_to(payload::text, 'UTF8'), null, fire_at,
+                                    delay, cron, time_zone, max_wait, key, headers, id);
+end
+$$;
+
+-- Deletes a timer, and returns its topic, or NULL if there is none.
+create function "outbox".delete_timer(name text) returns text
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+as $$
+declare
+    invalid constant text := "outbox".text_problem('name', name, 512);
+    deleted text;
+begin
+    if invalid is not null then
+        perform "outbox".refuse(invalid);
+    end if;
+    loop
+        delete from "outbox".timer t where t.name = delete_timer.name returning t.topic into deleted;
+        -- The transaction for which the delete waited may have replaced the row with a new one.
+        exit when found or not exists (select from "outbox".timer t where t.name = delete_timer.name);
+    end loop;
+    return deleted;
+end
+$$;
+
+-- Returns true if the timer was cancelled in time, and false if it has fired or does not exist.
+create function "outbox".cancel_timer(name text) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return "outbox".delete_timer(name) is not null;
+end
+$$;
+
+-- set_timer_bytes for operators. The audit log gets the topic, because a name may be personal data.
+create function "outbox".set_timer_audited(
+    name text, topic text, payload bytea, content_type text, fire_at timestamptz, delay interval,
+    cron text, time_zone text, max_wait interval, key text, headers jsonb, id uuid
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    id := "outbox".set_timer_bytes(name, topic, payload, content_type, fire_at, delay, cron,
+                                   time_zone, max_wait, key, headers, id);
+    perform "outbox".note_decision('set_timer', topic, 1);
+    return id;
+end
+$$;
+
+-- cancel_timer for operators.
+create function "outbox".cancel_timer_audited(name text) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    topic constant text := "outbox".delete_timer(name);
+begin
+    if topic is not null then
+        perform "outbox".note_decision('cancel_timer', topic, 1);
+    end if;
+    return topic is not null;
+end
+$$;
+
+-- File: 15_timers_firing.sql
+
+-- How a relay fires timers: in one transaction, it calls lock_timers, computes the occurrences of
+-- the recurring ones, and calls fire_timer for each.
+
+-- Takes the lock of a strict key, unless another transaction holds it. A relay must not wait for a
+-- writer while it holds timers: the writer may be about to cancel one of them.
+create function "outbox".try_lock_hash(hash bigint) returns boolean
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '1ms'
+as $$
+begin
+    perform from "outbox".strict_key k where k.hash = try_lock_hash.hash for update skip locked;
+    if found then
+        return true;
+    elsif exists (select from "outbox".strict_key k where k.hash = try_lock_hash.hash) then
+        return false;
+    end if;
+    -- The key is new, and an insert has no NOWAIT.
+    begin
+        perform "outbox".lock_hash(hash);
+        return true;
+    exception when lock_not_available then
+        return false;
+    end;
+end
+$$;
+
+-- Locks and returns the earliest due timers: at most 500, and about 16 MiB of payloads. It skips a
+-- timer whose row or strict key another transaction holds.
+--
+-- The settings force a scan of timer_due that stops early. Any other plan would lock the strict
+-- keys of all due timers.
+create function "outbox".lock_timers()
+returns table (name text, id uuid, since timestamptz, cron text, time_zone text)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+as $$
+declare
+    due_at constant timestamptz := clock_timestamp();
+    bytes_left bigint := 16777216;
+    bytes integer;
+begin
+    for name, id, since, cron, time_zone, bytes in
+        select t.name, t.id, t.since, t.cron, t.time_zone, octet_length(t.payload)
+          from "outbox".timer t
+         where t.fire_at <= due_at
+           and (t.key is null
+                or (select "outbox".try_lock_hash("outbox".key_lock(t.topic, t.key))
+                      from "outbox".topic s where s.name = t.topic and s.strict) is not false)
+         order by t.fire_at limit 500
+           for update of t skip locked
+    loop
+        return next;
+        bytes_left := bytes_left - bytes;
+        exit when bytes_left <= 0;
+    end loop;
+end
+$$;
+
+-- Handles one locked timer, and returns whether it has enqueued a message.
+--
+-- id is that message's id, or NULL if a recurring timer has no occurrence yet. The other arguments
+-- are NULL for a one-shot timer, and otherwise its outbox_core::store_rules::Recurrence. A message
+-- that exceeds the store's current limits stays a timer, and is tried again in a minute.
+create function "outbox".fire_timer(
+    name text, id uuid, occurrence text, since timestamptz, fire_at timestamptz, problem text
+) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+    due record;
+    invalid text;
+begin
+    select t.topic, t.key, t.payload, t.content_type, t.headers, t.since, t.cron into strict due
+      from "outbox".timer t where t.name = fire_timer.name for update;
+    if occurrence is not null then
+        due.headers := coalesce(due.headers, '{}') || jsonb_build_object('outbox-occurrence', occurrence);
+    end if;
+    if id is not null then
+        invalid := "outbox".message_problem(due.topic, due.key, due.payload, due.content_type,
+                                            due.headers, null, null);
+    end if;
+    if invalid is not null then
+        id := null;
+        since := due.since;
+        fire_at := clock_timestamp() + interval '1 minute';
+        problem := invalid;
+    elsif id is not null then
+        perform "outbox".enqueue_bytes(due.topic, due.payload, due.content_type, due.key,
+                                       due.headers, null, null, id);
+    end if;
+    if due.cron is null and id is not null then
+        delete from "outbox".timer t where t.name = fire_timer.name;
+    else
+        update "outbox".timer t
+           set since = fire_timer.since, fire_at = fire_timer.fire_at, problem = fire_timer.problem
+         where t.name = fire_timer.name;
+    end if;
+    return id is not null;
+end
+$$;
+
+-- File: 16_inbox.sql
+
+-- The consumer's side (docs/guides/consumer.md). The inbox tables and their trigger can also be created
+-- alone, in the consumer's own database, so they may already exist (16_inbox_upgrade.sql).
+
+-- The ids of the messages that each consumer has applied.
+create table if not exists "outbox".inbox (
+    consumer    text        collate "C" not null,
+    message_id  uuid        not null,
+    accepted_at timestamptz not null default clock_timestamp(),
+    constraint inbox_pkey primary key (consumer, message_id)
+);
+
+-- The records that a consumer could not apply.
+create table if not exists "outbox".inbox_dead (
+    id           bigint      not null generated always as identity constraint inbox_dead_pkey primary key,
+    consumer     text        collate "C" not null,
+    message_id   uuid,
+    topic        text        collate "C" not null,
+    "partition"  integer     not null,
+    "offset"     bigint      not null,
+    key          bytea,
+    payload      bytea       not null,
+    content_type text,
+    headers      jsonb       not null default '{}',
+    attempts     integer     not null,
+    error        text        not null,
+    dead_at      timestamptz not null default clock_timestamp(),
+    constraint inbox_dead_record
+        unique nulls not distinct (consumer, message_id, topic, "partition", "offset")
+);
+
+-- How far the processes of each consumer are: they say so every few seconds, for `outbox status`
+-- and for relays that watch them. It lies beside the inbox, in the consumer's own database; so it
+-- can be created alone, before or after.
+create table if not exists "outbox".inbox_consumer (
+    consumer           text        collate "C" not null,
+    instance           text        collate "C" not null,
+    -- When the oldest message was enqueued that is there and not applied; null: nothing waits.
+    waits_since        timestamptz constraint inbox_consumer_waits_since_finite check (isfinite(waits_since)),
+    -- Messages that wait; null: nobody can tell.
+    waiting            bigint      constraint inbox_consumer_waiting_whole check (waiting >= 0),
+    applied_per_second float8,
+    arrived_per_second float8,
+    reported_at        timestamptz not null default clock_timestamp(),
+    -- The login that created the row. Each login may use only a share of the names.
+    login              text        collate "C" default session_user,
+    constraint inbox_consumer_pkey primary key (consumer, instance)
+);
+
+-- Up to when ids of a consumer were forgotten: what is not newer and not there may have been
+-- applied.
+create table if not exists "outbox".inbox_pruned (
+    consumer text        collate "C" not null constraint inbox_pruned_pkey primary key,
+    up_to    timestamptz not null
+);
+
+-- With an id goes the letter of its message: nobody could tell any more that this was applied
+-- since, and it would be put back. Whoever forgets ids needs no right but that, and may do it by a
+-- DELETE of his own.
+create or replace function "outbox".inbox_forgotten() returns trigger
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    delete from "outbox".inbox_dead d using forgotten f
+     where d.consumer = f.consumer and d.message_id = f.message_id;
+    insert into "outbox".inbox_pruned as p (consumer, up_to)
+    select f.consumer, max(f.accepted_at) from forgotten f group by f.consumer order by f.consumer
+        on conflict on constraint inbox_pruned_pkey do update set up_to = greatest(p.up_to, excluded.up_to);
+    return null;
+end
+$$;
+create or replace trigger inbox_forgotten after delete on "outbox".inbox
+    referencing old table as forgotten for each statement execute function "outbox".inbox_forgotten();
+
+-- Consumers that are one role's. Whoever may accept for a consumer can make it skip a message, and
+-- every writer may accept: so the owner of the schema names the role whose members may do so for
+-- this one.
+create table "outbox".consumer (
+    name text collate "C" not null constraint consumer_pkey primary key,
+    role text collate "C" not null
+);
+
+-- Refuses what is no consumer's name, and whoever must not speak for it. session_user, because a
+-- function of another owner sees no other name of its caller.
+create function "outbox".check_consumer(consumer text) returns void
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    its_role text;
+begin
+    if (octet_length(consumer) between 1 and 63) is not true then
+        perform "outbox".refuse(format('consumer is %s bytes long, the limits are 1 and 63',
+            coalesce(octet_length(consumer)::text, 'null, not 1 to 63')));
+    end if;
+    select c.role into its_role from "outbox".consumer c where c.name = check_consumer.consumer;
+    if found and not exists (select from pg_roles r
+                              where r.rolname = its_role and pg_has_role(session_user, r.oid, 'member'))
+    then
+        raise exception using errcode = '42501',
+            message = format('consumer %s is for members of role %s, and %s is none', check_consumer.consumer, its_role,
+                             session_user),
+            hint = format('grant %I to %I', its_role, session_user);
+    end if;
+end
+$$;
+
+-- Records that a consumer applied a message, in the consumer's own transaction. Returns true the
+-- first time and false for a duplicate. Waits for a concurrent transaction that accepts the same
+-- id. The commit is made durable even if synchronous_commit is off, because the broker does not
+-- deliver the message again.
+create function "outbox".accept(consumer text, message_id uuid) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if message_id is null then
+        perform "outbox".refuse('message_id is null: give the id of the message');
+    end if;
+    perform "outbox".check_consumer(consumer);
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    insert into "outbox".inbox (consumer, message_id) values (consumer, message_id)
+        on conflict on constraint inbox_pkey do nothing;
+    return found;
+end
+$$;
+
+-- Leaves how far a consumer is, as the library's do by themselves. Each of several processes gives
+-- a name of its own. Every writer may call it, so names that nobody has registered are bounded, and
+-- a call never waits for another one: what is not noted now is with the next.
+create function "outbox".report_consumer(consumer text, waits_since timestamptz default null,
+                                         waiting bigint default null, instance text default '') returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '100ms'
+as $$
+declare
+    consumers_max constant bigint := 1000;
+    instances_max constant bigint := 100;
+begin
+    perform "outbox".check_consumer(consumer);
+    if (octet_length(instance) <= 63) is not true then
+        perform "outbox".refuse(format('instance is %s bytes long, the limit is 63',
+            coalesce(octet_length(instance)::text, 'null, not up to 63')));
+    end if;
+    if waiting < 0 then
+        perform "outbox".refuse(format('waiting is %s: give how many messages wait, or null', waiting));
+    end if;
+    if not exists (select from "outbox".inbox_consumer c
+                    where c.consumer = report_consumer.consumer and c.instance = report_consumer.instance)
+    then
+        if (select count(*) from "outbox".inbox_consumer c where c.consumer = report_consumer.consumer and c.login = session_user) >= instances_max then
+            perform "outbox".refuse(format('consumer %s has %s instances, which is the limit: give a process the same name '
+                'when it starts again', consumer, instances_max));
+        end if;
+        if not exists (select from "outbox".consumer c where c.name = report_consumer.consumer)
+           and not exists (select from "outbox".inbox_consumer c where c.consumer = report_consumer.consumer)
+           and greatest((select count(distinct c.consumer) from "outbox".inbox_consumer c),
+                        (select 4 * count(distinct c.consumer) from "outbox".inbox_consumer c
+                          where c.login = session_user)) >= consumers_max
+        then
+            perform "outbox".refuse(format('%s consumers are known here, or a quarter of them from this login, which is the limit for those that are not in '
+                '%I.consumer: delete old ones from inbox_consumer, or register this one', consumers_max, 'outbox'));
+        end if;
+    end if;
+    begin
+        delete from "outbox".inbox_consumer c
+         where c.consumer = report_consumer.consumer and c.instance <> report_consumer.instance
+           and c.reported_at < clock_timestamp() - interval '1 day';
+        insert into "outbox".inbox_consumer as c (consumer, instance, waits_since, waiting)
+        values (report_consumer.consumer, report_consumer.instance, report_consumer.waits_since, report_consumer.waiting)
+            on conflict on constraint inbox_consumer_pkey do update
+               set waits_since = excluded.waits_since, waiting = excluded.waiting, reported_at = clock_timestamp();
+    exception when lock_not_available then
+        -- Somebody else says something of it in a transaction that is not over.
+        null;
+    end;
+end
+$$;
+
+-- Stores a record that a consumer could not apply, for `outbox dead letters`. A record that fails
+-- again replaces its earlier dead letter. The commit is made durable, as in accept.
+create function "outbox".dead_letter(
+    consumer text, message_id uuid, topic text, "partition" integer, "offset" bigint, key bytea,
+    payload bytea, content_type text, headers jsonb, attempts integer, error text
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform "outbox".check_consumer(consumer);
+    if num_nulls(topic, "partition", "offset", attempts, error) > 0 then
+        perform "outbox".refuse('topic, partition, offset, attempts and error must not be null');
+    end if;
+    headers := coalesce(headers, '{}');
+    -- Any other shape would make the dead letters of every consumer unreadable.
+    if jsonb_typeof(headers) <> 'object'
+       or jsonb_path_exists(headers, 'strict $.* ? (@.type() != "string")', silent => true)
+    then
+        perform "outbox".refuse('headers must be a JSON object whose values are strings');
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    insert into "outbox".inbox_dead
+        (consumer, message_id, topic, "partition", "offset", key, payload, content_type, headers,
+         attempts, error)
+    values
+        (consumer, message_id, topic, "partition", "offset", key, coalesce(payload, ''),
+         content_type, headers, attempts, left(error, 4096))
+        on conflict on constraint inbox_dead_record do update
+       set id = default, key = excluded.key, payload = excluded.payload,
+           content_type = excluded.content_type, headers = excluded.headers,
+           attempts = excluded.attempts, error = excluded.error, dead_at = clock_timestamp();
+end
+$$;
+
+-- Deletes up to max_rows ids that a consumer accepted more than older_than ago, and returns their
+-- number. A message whose id was deleted is applied again if it is delivered again.
+create function "outbox".prune_inbox(
+    consumer text, older_than interval, max_rows integer default 10000
+) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    deleted bigint;
+begin
+    perform "outbox".check_consumer(consumer);
+    if (older_than > interval '0' and max_rows > 0) is not true then
+        perform "outbox".refuse('older_than and max_rows must be greater than zero');
+    end if;
+    delete from "outbox".inbox
+     where ctid = any (array(
+           select i.ctid from "outbox".inbox i
+            where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+            limit max_rows
+              for update skip locked));
+    get diagnostics deleted = row_count;
+    return deleted;
+end
+$$;
+
+-- File: 16_inbox_contract.sql
+
+-- The consumer contract's tables and functions (docs/internals/consumers.md). They need only the
+-- inbox tables, so they can also be created in a database without an outbox.
+--
+-- A "reference" names one delivery in 96 hex digits: the message's id, its copy and its lane.
+
+-- Messages that were acknowledged at the broker and are not applied yet. A lane holds the messages
+-- of one key in order. Only its first row can run.
+create table if not exists "outbox".inbox_deferred (
+    consumer    text        collate "C" not null,
+    lane        uuid        not null,
+    position    bigint      not null,
+    message_id  uuid        not null,
+    copy        uuid        not null,
+    "partition" integer     not null,
+    "offset"    bigint      not null,
+    key         bytea,
+    payload     bytea       not null,
+    envelope    bytea       not null,
+    created_at  timestamptz not null,
+    attempts    integer     not null,
+    -- How often a process ended while it ran nothing but this message.
+    crashes     integer     not null,
+    -- The next attempt must run alone, because a process ended during the last one.
+    alone       boolean     not null,
+    -- The row stands for a dead letter that blocks its key.
+    blocked     boolean     not null,
+    -- Null if the message waits only for its turn.
+    due_at      timestamptz,
+    error       text,
+    login       text        collate "C" not null,
+    constraint inbox_deferred_pkey primary key (consumer, lane, position),
+    constraint inbox_deferred_message unique (consumer, message_id)
+);
+create index if not exists inbox_deferred_due on "outbox".inbox_deferred (consumer, due_at)
+    where due_at is not null;
+
+-- The copies that were dead-lettered. A row outlives its dead letter.
+create table if not exists "outbox".inbox_final (
+    consumer   text collate "C" not null,
+    message_id uuid not null,
+    copy       uuid not null,
+    constraint inbox_final_pkey primary key (consumer, message_id, copy)
+);
+
+-- Attempts that have begun. Consumers write here only after a crash.
+create table if not exists "outbox".inbox_started (
+    consumer    text        collate "C" not null,
+    message_id  uuid        not null,
+    run         uuid        not null,
+    alone       boolean     not null,
+    -- An earlier run ended during its attempt: 0 no, 1 beside other messages, 2 alone.
+    interrupted smallint    not null default 0,
+    started_at  timestamptz not null default clock_timestamp(),
+    constraint inbox_started_pkey primary key (consumer, message_id)
+);
+
+-- The health of each consumer process.
+create table if not exists "outbox".inbox_process (
+    consumer   text        collate "C" not null,
+    instance   text        collate "C" not null,
+    running    boolean     not null default false,
+    -- Crashes in a row without progress in between.
+    restarts   integer     not null default 0,
+    crashed_at timestamptz,
+    -- Records that the broker deleted unread, in the day before lost_at.
+    lost       bigint      not null default 0,
+    lost_at    timestamptz,
+    seen_at    timestamptz not null default clock_timestamp(),
+    constraint inbox_process_pkey primary key (consumer, instance)
+);
+
+-- Rejects a caller that may not act for the consumer. Returns whether the consumer is registered.
+-- Only an outbox has the register.
+create or replace function "outbox".inbox_authorize(p_consumer text) returns boolean
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if (octet_length(p_consumer) between 1 and 63) is not true then
+        raise exception using errcode = '22023', message = 'consumer must be 1 to 63 bytes long';
+    end if;
+    if to_regclass('"outbox".consumer') is not null then
+        if exists (select from "outbox".consumer c where c.name = p_consumer) then
+            perform "outbox".check_consumer(p_consumer);
+            return true;
+        end if;
+    end if;
+    return false;
+end
+$$;
+
+-- Whether this login may read what `p_login` deferred for an unregistered consumer. Writers must
+-- not read each other's messages.
+create or replace function "outbox".inbox_may_read(p_login text) returns boolean
+language sql stable
+set search_path = pg_catalog, pg_temp
+as $$
+    select p_login = session_user
+        or not exists (select from pg_roles r
+                        where r.rolname = p_login and not pg_has_role(session_user, r.oid, 'member'))
+$$;
+
+-- Fails unless the consumer could apply a message now. Returns a warning to log, or null.
+create or replace function "outbox".inbox_check(p_consumer text) returns text
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    denied text;
+begin
+    select string_agg(p.proname, ', ' order by p.proname) into denied
+      from pg_proc p
+     where p.pronamespace = '"outbox"'::regnamespace
+       and p.proname in ('accept', 'inbox_claim', 'inbox_defer', 'inbox_due', 'inbox_heartbeat',
+                         'inbox_identify', 'inbox_start', 'inbox_unreadable', 'inbox_verify')
+       and not has_function_privilege(p.oid, 'execute');
+    if denied is not null then
+        raise exception using errcode = '42501',
+            message = format('permission denied for %s', denied),
+            hint = format('grant outbox_writer to %I', current_user);
+    end if;
+    if current_setting('transaction_read_only') = 'on' then
+        raise exception using errcode = '25006', message = 'the database is read-only',
+            hint = 'connect to the primary';
+    end if;
+    return "outbox".inbox_unreadable(p_consumer);
+end
+$$;
+
+-- Describes the deferred messages that this login cannot read, if there are any.
+create or replace function "outbox".inbox_unreadable(p_consumer text) returns text
+language plpgsql stable security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if "outbox".inbox_authorize(p_consumer) then
+        return null;
+    end if;
+    return (select format('messages that the login %s deferred cannot be read by %s. Hint: as the '
+                          'owner, run: update %I.inbox_deferred set login = %L where consumer = %L',
+                          d.login, session_user, 'outbox', session_user, p_consumer)
+              from (select d.login from "outbox".inbox_deferred d
+                     where d.consumer = p_consumer limit 1000) d
+             where not "outbox".inbox_may_read(d.login) limit 1);
+end
+$$;
+
+-- Returns the id of a record that has none of its own. It is p_id, which comes from the record's
+-- position, unless an older record had that position. A record from the future never gets p_id,
+-- because it would later look newer than its own inbox row.
+create or replace function "outbox".inbox_identify(p_consumer text, p_id uuid, p_created_ms bigint)
+returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+as $$
+declare
+    created constant timestamptz := to_timestamp(least(p_created_ms, 2e14) / 1000.0);
+    other constant uuid := left(encode(sha256(convert_to(
+        replace(p_id::text, '-', '') || p_created_ms, 'UTF8')), 'hex'), 32);
+    known timestamptz;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if exists (select from "outbox".inbox i where i.consumer = p_consumer and i.message_id = other)
+       or exists (select from "outbox".inbox_deferred d
+                   where d.consumer = p_consumer and d.message_id = other)
+       or exists (select from "outbox".inbox_final f
+                   where f.consumer = p_consumer and f.message_id = other)
+    then
+        return other;
+    end if;
+    known := coalesce(
+        (select i.accepted_at from "outbox".inbox i
+          where i.consumer = p_consumer and i.message_id = p_id),
+        (select d.created_at from "outbox".inbox_deferred d
+          where d.consumer = p_consumer and d.message_id = p_id),
+        clock_timestamp());
+    return case when created > known then other else p_id end;
+end
+$$;
+
+-- Records that attempts begin. Commit it before they do. A crash of the database may lose it.
+create or replace function "outbox".inbox_start(
+    p_consumer text, p_references text, p_run uuid, p_alone boolean
+) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    packed constant bytea := decode(p_references, 'hex');
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    perform set_config('synchronous_commit', 'off', true);
+    insert into "outbox".inbox_started as s (consumer, message_id, run, alone)
+    select distinct p_consumer, encode(substr(packed, place, 16), 'hex')::uuid, p_run, p_alone
+      from generate_series(1, length(packed), 48) place order by 2
+        on conflict on constraint inbox_started_pkey do update
+       set interrupted = greatest(s.interrupted,
+               case when s.run = excluded.run then 0 when s.alone then 2 else 1 end),
+           run = excluded.run, alone = excluded.alone, started_at = clock_timestamp();
+end
+$$;
+
+-- The verdict of inbox_claim for one message.
+create or replace function "outbox".inbox_claim_one(
+    p_consumer text, p_id uuid, p_copy uuid, p_lane uuid, p_attempts integer, p_started boolean,
+    p_follows boolean
+) returns text
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    own record;
+    is_new boolean;
+begin
+    if p_attempts is null then
+        if exists (select from "outbox".inbox i where i.consumer = p_consumer and i.message_id = p_id)
+        then
+            return 'd';
+        elsif exists (select from "outbox".inbox_final f
+                       where f.consumer = p_consumer and f.message_id = p_id and f.copy = p_copy)
+        then
+            return 'f';
+        end if;
+        select d.lane, d.position, d.blocked into own from "outbox".inbox_deferred d
+         where d.consumer = p_consumer and d.message_id = p_id;
+        if not own.blocked then
+            return 'w';
+        end if;
+    else
+        select d.lane, d.position, d.blocked into own from "outbox".inbox_deferred d
+         where d.consumer = p_consumer and d.message_id = p_id and d.attempts = p_attempts
+           and not d.blocked
+           for update skip locked;
+        if not found then
+            return 'w';
+        end if;
+    end if;
+    if p_follows or exists (select from "outbox".inbox_deferred d
+                             where d.consumer = p_consumer and d.lane = coalesce(own.lane, p_lane)
+                               and d.position < coalesce(own.position, 9223372036854775807))
+    then
+        if p_attempts is null then
+            return 's';
+        end if;
+        -- It does not run now, so a later crash must not count against it.
+        delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = p_id;
+        return 'w';
+    end if;
+    if p_started then
+        if exists (select from "outbox".inbox_started s
+                    where s.consumer = p_consumer and s.message_id = p_id and s.interrupted > 0)
+        then
+            return 's';
+        end if;
+    end if;
+    insert into "outbox".inbox (consumer, message_id) values (p_consumer, p_id)
+        on conflict on constraint inbox_pkey do nothing;
+    is_new := found;
+    if own.position is not null then
+        delete from "outbox".inbox_deferred d where d.consumer = p_consumer and d.message_id = p_id;
+        delete from "outbox".inbox_dead d
+         where d.consumer = p_consumer and d.message_id = p_id and d.headers ? 'outbox-blocks-key';
+    end if;
+    return case when is_new then 'a' else 'd' end;
+end
+$$;
+
+-- Decides what happens to each message, in the handler's transaction. Returns one letter for each,
+-- a space, and the transaction's ticket.
+--
+--   a  apply it: it is now in the inbox      d  it is a duplicate
+--   s  pass it to inbox_defer                f  this copy was dead-lettered
+--   w  it waits in inbox_deferred
+--
+-- p_attempts is null for messages from the broker. For one from inbox_due, it is the number that
+-- came with it. p_started says that inbox_start was called. Unless the session has a timeout, the
+-- server cancels a statement a second after p_timeout_ms, when the runtime's own has fired. It also
+-- ends the transaction of a frozen process. A message that another transaction holds fails the call
+-- after 2 s, so that it keeps no worker waiting.
+create or replace function "outbox".inbox_claim(
+    p_consumer text, p_references text, p_attempts integer, p_started boolean, p_timeout_ms bigint
+) returns text
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set plan_cache_mode = force_generic_plan
+set lock_timeout = '2s'
+as $$
+declare
+    -- As bytes, because substr reads a text from its start.
+    packed constant bytea := decode(p_references, 'hex');
+    messages constant integer := length(packed) / 48;
+    ids uuid[];
+    lanes uuid[];
+    stored uuid[] := '{}';
+    verdicts text := '';
+    ignored text;
+begin
+    ignored := "outbox".inbox_authorize(p_consumer);
+    if (messages > 0 and length(packed) % 48 = 0) is not true then
+        raise exception using errcode = '22023', message = 'a reference has 96 hex digits';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        ignored := set_config('synchronous_commit', 'local', true);
+    end if;
+    if p_timeout_ms > 0 and current_setting('statement_timeout') = '0' then
+        ignored := set_config('statement_timeout', (least(p_timeout_ms, 2e9) + 1000)::text, true);
+    end if;
+    if p_timeout_ms > 0 and current_setting('idle_in_transaction_session_timeout') = '0' then
+        ignored := set_config('idle_in_transaction_session_timeout',
+                              (least(p_timeout_ms, 2e9) + 30000)::text, true);
+    end if;
+    for n in 1..messages loop
+        ids[n] := encode(substr(packed, n * 48 - 47, 16), 'hex');
+        lanes[n] := encode(substr(packed, n * 48 - 15, 16), 'hex');
+    end loop;
+    if p_attempts is null and not p_started and not (
+        exists (select from "outbox".inbox_deferred d
+                 where d.consumer = p_consumer and d.lane = any (lanes))
+        or exists (select from "outbox".inbox_final f
+                    where f.consumer = p_consumer and f.message_id = any (ids)))
+    then
+        if messages = 1 then
+            insert into "outbox".inbox (consumer, message_id) values (p_consumer, ids[1])
+                on conflict on constraint inbox_pkey do nothing;
+            verdicts := case when found then 'a' else 'd' end;
+        else
+            -- In a fixed order, transactions with the same ids wait for each other without a deadlock.
+            with accepted as (
+                insert into "outbox".inbox (consumer, message_id)
+                select p_consumer, id from unnest(ids) id order by id
+                    on conflict on constraint inbox_pkey do nothing
+                returning message_id)
+            select array(select message_id from accepted) into stored;
+            if cardinality(stored) = messages then
+                verdicts := repeat('a', messages);
+            else
+                for n in 1..messages loop
+                    verdicts := verdicts || case
+                        when ids[n] = any (stored) and array_position(ids, ids[n]) = n then 'a'
+                        else 'd' end;
+                end loop;
+            end if;
+        end if;
+    else
+        for n in 1..messages loop
+            verdicts := verdicts || "outbox".inbox_claim_one(
+                p_consumer, ids[n], encode(substr(packed, n * 48 - 31, 16), 'hex')::uuid, lanes[n],
+                p_attempts, p_started, lanes[n] = any (stored));
+            if right(verdicts, 1) = 's' then
+                stored := stored || lanes[n];
+            elsif p_started and (p_attempts is null or verdicts <> 'w') then
+                delete from "outbox".inbox_started s
+                 where s.consumer = p_consumer and s.message_id = ids[n]
+                   and (s.interrupted = 0 or right(verdicts, 1) <> 'w');
+            end if;
+        end loop;
+    end if;
+    return verdicts || ' ' || coalesce(pg_current_xact_id_if_assigned()::text, '0');
+end
+$$;
+
+-- Fails with 2D000 unless this is still the transaction that inbox_claim gave the ticket.
+create or replace function "outbox".inbox_verify(p_ticket text) returns void
+language plpgsql volatile
+as $$
+begin
+    if (pg_catalog.pg_current_xact_id_if_assigned()::text operator(pg_catalog.=) p_ticket) is not true then
+        raise exception using errcode = '2D000', message = 'the handler ended its transaction';
+    end if;
+end
+$$;
+
+-- Takes over a message that was not applied, so that the caller can acknowledge it. p_error is set
+-- after a failed attempt, and p_retry_ms is then null if no other attempt may follow. p_ticket is
+-- that attempt's, unless it was the commit that failed. The outcome is one of:
+--
+--   waiting  it is in inbox_deferred         done  it already had an outcome
+--   dead     it is a dead letter             full  too many messages are retrying: call again later
+create or replace function "outbox".inbox_defer(
+    p_consumer text, p_reference text, p_topic text, p_partition integer, p_offset bigint,
+    p_key bytea, p_payload bytea, p_content_type text, p_headers jsonb, p_envelope bytea,
+    p_created_ms bigint, p_attempts integer, p_error text, p_retry_ms bigint, p_ticket text,
+    p_max_attempts integer, p_max_pending integer, p_block_key boolean,
+    out outcome text, out attempts integer, out error text
+)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set lock_timeout = '2s'
+as $$
+declare
+    crashes_max constant integer := 3;
+    its_id constant uuid := substr(p_reference, 1, 32);
+    its_copy constant uuid := substr(p_reference, 33, 32);
+    its_lane constant uuid := substr(p_reference, 65, 32);
+    blocks constant boolean := p_block_key and p_key is not null;
+    -- The attempt's own inbox row is visible, so its handler has committed.
+    committed constant boolean := exists (
+        select from "outbox".inbox i
+         where i.consumer = p_consumer and i.message_id = its_id and i.xmin = p_ticket::xid8::xid);
+    own record;
+    interruption integer;
+    crashed integer;
+    failures constant integer := coalesce(p_attempts, 0) + (p_error is not null)::integer;
+    due timestamptz;
+    place bigint;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    p_headers := coalesce(p_headers, '{}');
+    -- Any other shape would make the dead letters of every consumer unreadable.
+    if jsonb_typeof(p_headers) <> 'object'
+       or jsonb_path_exists(p_headers, 'strict $.* ? (@.type() != "string")', silent => true)
+    then
+        raise exception using errcode = '22023',
+            message = 'headers must be a JSON object whose values are strings';
+    end if;
+    if current_setting('synchronous_commit') = 'off' then
+        perform set_config('synchronous_commit', 'local', true);
+    end if;
+    -- After a rebalance, another process may be applying the message. Only an insert waits for it.
+    begin
+        insert into "outbox".inbox (consumer, message_id) values (p_consumer, its_id)
+            on conflict on constraint inbox_pkey do nothing;
+        raise sqlstate 'P0002';
+    exception when no_data_found then
+        null;
+    end;
+    select d.position, d.attempts, d.crashes, d.blocked into own from "outbox".inbox_deferred d
+     where d.consumer = p_consumer and d.message_id = its_id for update;
+    if own.position is null and not committed and p_attempts is null and p_error is not null
+       and p_retry_ms is not null and failures < p_max_attempts
+       and (select count(*) from (select from "outbox".inbox_deferred d
+                                   where d.consumer = p_consumer and d.due_at is not null
+                                   limit p_max_pending) retrying) >= p_max_pending
+    then
+        outcome := 'full';
+        return;
+    end if;
+
+    outcome := 'done';
+    if exists (select from "outbox".inbox_final f
+                where f.consumer = p_consumer and f.message_id = its_id and f.copy = its_copy)
+    then
+        return;
+    elsif committed then
+        -- The inbox's trigger takes every delete for pruning. This time leaves no cutoff.
+        update "outbox".inbox i set accepted_at = '-infinity'
+         where i.consumer = p_consumer and i.message_id = its_id;
+        delete from "outbox".inbox i
+         where i.consumer = p_consumer and i.message_id = its_id and i.accepted_at = '-infinity';
+        delete from "outbox".inbox_pruned p where p.consumer = p_consumer and p.up_to = '-infinity';
+    elsif exists (select from "outbox".inbox i where i.consumer = p_consumer and i.message_id = its_id)
+    then
+        delete from "outbox".inbox_deferred d where d.consumer = p_consumer and d.message_id = its_id;
+        return;
+    elsif p_attempts is distinct from (case when not own.blocked then own.attempts end) then
+        return;
+    end if;
+
+    delete from "outbox".inbox_started s where s.consumer = p_consumer and s.message_id = its_id
+    returning case when p_error is null then s.interrupted end into interruption;
+    interruption := coalesce(interruption, 0);
+    crashed := (case when not own.blocked then own.crashes else 0 end) + (interruption = 2)::integer;
+    attempts := failures + crashed;
+    error := left(case
+        when committed then 'the handler ended its transaction with a commit, so part of its '
+            'effect may be stored. Hint: leave commit and rollback to the consumer. It reported: '
+            || p_error
+        when interruption > 0 then 'the process ended while its handler ran'
+        else p_error end, 4096);
+    outcome := case
+        when committed or p_error is not null and (p_retry_ms is null or failures >= p_max_attempts)
+          or interruption = 2 and (crashed >= crashes_max or attempts >= p_max_attempts)
+        then 'dead' else 'waiting' end;
+
+    if outcome = 'dead' then
+        delete from "outbox".inbox_dead d
+         where d.consumer = p_consumer and d.message_id = its_id
+           and (d.headers ? 'outbox-blocks-key'
+                or (d.topic, d."partition", d."offset") = (p_topic, p_partition, p_offset));
+        insert into "outbox".inbox_dead
+            (consumer, message_id, topic, "partition", "offset", key, payload, content_type, headers,
+             attempts, error)
+        values
+            (p_consumer, its_id, p_topic, p_partition, p_offset, p_key, coalesce(p_payload, ''),
+             p_content_type,
+             case when blocks then p_headers || '{"outbox-blocks-key": "true"}'
+                  else p_headers - 'outbox-blocks-key' end,
+             inbox_defer.attempts, inbox_defer.error);
+        insert into "outbox".inbox_final values (p_consumer, its_id, its_copy);
+        if not blocks then
+            delete from "outbox".inbox_deferred d where d.consumer = p_consumer and d.message_id = its_id;
+            return;
+        end if;
+        -- The dead letter has the content.
+        p_key := null;
+        p_payload := '';
+        p_envelope := '';
+    elsif p_error is not null or interruption > 0 then
+        due := clock_timestamp() + make_interval(
+            secs => case when p_error is null then 1 else least(p_retry_ms, 1e12) / 1000.0 end);
+    end if;
+
+    select coalesce(case when committed then min(d.position) - 1 else max(d.position) + 1 end, 0)
+      into place from "outbox".inbox_deferred d where d.consumer = p_consumer and d.lane = its_lane;
+    insert into "outbox".inbox_deferred as d
+    values (p_consumer, its_lane, coalesce(own.position, place), its_id, its_copy, p_partition,
+            p_offset, p_key, coalesce(p_payload, ''), p_envelope,
+            to_timestamp(greatest(0, least(p_created_ms, 2e14)) / 1000.0), failures, crashed,
+            interruption > 0, outcome = 'dead', due, inbox_defer.error, session_user)
+        on conflict on constraint inbox_deferred_message do update
+       set copy = excluded.copy, "partition" = excluded."partition", "offset" = excluded."offset",
+           key = excluded.key, payload = excluded.payload, envelope = excluded.envelope,
+           attempts = excluded.attempts, crashes = excluded.crashes, alone = excluded.alone,
+           blocked = excluded.blocked, due_at = excluded.due_at, error = excluded.error,
+           login = excluded.login;
+end
+$$;
+
+-- Returns deferred messages whose turn has come, each lane in its order: at most 256, and about
+-- 16 MiB. It also releases the keys whose dead letters are gone or applied. An idle call writes
+-- nothing.
+create or replace function "outbox".inbox_due(p_consumer text)
+returns table (reference text, attempts integer, alone boolean, "partition" integer, "offset" bigint,
+               key bytea, payload bytea, envelope bytea)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+as $$
+declare
+    registered constant boolean := "outbox".inbox_authorize(p_consumer);
+    head record;
+    one record;
+    first_lane uuid;
+    last_lane uuid;
+    wrapped boolean := false;
+    room_rows integer := 256;
+    room_bytes bigint := 16777216;
+begin
+    -- Beginning at a random lane keeps busy lanes from starving the others.
+    first_lane := gen_random_uuid();
+    last_lane := first_lane;
+    while room_rows > 0 and room_bytes > 0 loop
+        select d.lane, d.position, d.message_id, d.attempts, d.alone, d.blocked, d.due_at into head
+          from "outbox".inbox_deferred d
+         where d.consumer = p_consumer and d.lane >= last_lane
+           and (d.lane, d.position) > (last_lane, 9223372036854775807)
+         order by d.lane, d.position limit 1;
+        if not found and not wrapped then
+            wrapped := true;
+            select d.lane, d.position, d.message_id, d.attempts, d.alone, d.blocked, d.due_at into head
+              from "outbox".inbox_deferred d where d.consumer = p_consumer
+             order by d.lane, d.position limit 1;
+        end if;
+        exit when not found or wrapped and head.lane > first_lane;
+        last_lane := head.lane;
+        continue when head.due_at > clock_timestamp();
+        if head.blocked then
+            continue when exists (select from "outbox".inbox_dead l
+                                   where l.consumer = p_consumer and l.message_id = head.message_id)
+                  and not exists (select from "outbox".inbox i
+                                   where i.consumer = p_consumer and i.message_id = head.message_id);
+        end if;
+        perform from "outbox".inbox_deferred d
+          where d.consumer = p_consumer and d.message_id = head.message_id
+            and (d.blocked, d.due_at) is not distinct from (head.blocked, head.due_at)
+            for update skip locked;
+        continue when not found;
+        if head.blocked then
+            delete from "outbox".inbox_deferred d
+             where d.consumer = p_consumer and d.message_id = head.message_id
+               and (not exists (select from "outbox".inbox_dead l
+                                 where l.consumer = p_consumer and l.message_id = head.message_id)
+                    or exists (select from "outbox".inbox i
+                                where i.consumer = p_consumer and i.message_id = head.message_id));
+            continue;
+        elsif head.alone then
+            -- If two processes began it at once, each would take the other's attempt for a crash.
+            update "outbox".inbox_deferred d set due_at = clock_timestamp() + interval '2 seconds'
+             where d.consumer = p_consumer and d.message_id = head.message_id;
+        end if;
+        for one in
+            select d.* from "outbox".inbox_deferred d
+             where d.consumer = p_consumer and d.lane = head.lane and d.position >= head.position
+             order by d.position
+             limit case when head.due_at is null then least(room_rows, 64) else 1 end
+        loop
+            exit when room_bytes <= 0 or one.blocked
+                   or one.position > head.position and one.due_at is not null
+                   or not (registered or "outbox".inbox_may_read(one.login));
+            reference := replace(one.message_id::text || one.copy::text || one.lane::text, '-', '');
+            select one.attempts, one.alone, one."partition", one."offset", one.key, one.payload,
+                   one.envelope
+              into attempts, alone, "partition", "offset", key, payload, envelope;
+            room_rows := room_rows - 1;
+            room_bytes := room_bytes - octet_length(payload) - octet_length(envelope);
+            return next;
+        end loop;
+    end loop;
+end
+$$;
+
+-- Records an event of a process: 'start', 'alive', 'progress' or 'stop'. p_lost is the number of
+-- records that the broker deleted unread since the last call. Returns whether a process of the
+-- consumer crashed lately, so that the caller must call inbox_start before each attempt.
+create or replace function "outbox".inbox_heartbeat(
+    p_consumer text, p_instance text, p_event text, p_lost bigint
+) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    inherited integer;
+    oldest timestamptz;
+begin
+    perform "outbox".inbox_authorize(p_consumer);
+    if (p_event in ('start', 'alive', 'progress', 'stop') and octet_length(p_instance) <= 63
+        and p_lost >= 0) is not true
+    then
+        raise exception using errcode = '22023', message = 'invalid event, instance or count',
+            hint = 'the events are start, alive, progress and stop, and an instance has at most 63 bytes';
+    end if;
+    -- A process that has fallen silent has crashed. One that starts under a new name replaces it.
+    with silent as (
+        select p.instance, p.restarts from "outbox".inbox_process p
+         where p.consumer = p_consumer and p.instance <> p_instance and p.running
+           and p.seen_at < clock_timestamp() - interval '1 minute'
+           for update skip locked),
+    ended as (
+        update "outbox".inbox_process p
+           set running = false, crashed_at = clock_timestamp(),
+               restarts = case when p_event = 'start' then 0 else p.restarts end
+          from silent s where p.consumer = p_consumer and p.instance = s.instance)
+    select max(s.restarts) + 1 into inherited from silent s;
+    insert into "outbox".inbox_process (consumer, instance) values (p_consumer, p_instance)
+        on conflict on constraint inbox_process_pkey do nothing;
+    update "outbox".inbox_process p
+       set restarts = case p_event
+               when 'start' then greatest(p.restarts + p.running::integer, inherited)
+               when 'alive' then p.restarts else 0 end,
+           crashed_at = case when p_event = 'start' and p.running then clock_timestamp()
+                             else p.crashed_at end,
+           lost = case when p.lost_at > clock_timestamp() - interval '1 day' then p.lost else 0 end
+                  + least(p_lost, 1e15),
+           lost_at = case when p_lost > 0 then clock_timestamp() else p.lost_at end,
+           running = p_event <> 'stop', seen_at = clock_timestamp()
+     where p.consumer = p_consumer and p.instance = p_instance;
+    if p_event = 'start' then
+        delete from "outbox".inbox_process where ctid = any (array(
+            select p.ctid from "outbox".inbox_process p
+             where p.consumer = p_consumer and p.seen_at < clock_timestamp() - interval '1 day'
+               and not p.running for update skip locked));
+        delete from "outbox".inbox_started where ctid = any (array(
+            select s.ctid from "outbox".inbox_started s
+             where s.consumer = p_consumer and s.started_at < clock_timestamp() - interval '1 day'
+               for update skip locked));
+    end if;
+    if p_event = 'stop' then
+        -- Its last report would go on ageing. Its silence shows that nobody reads.
+        update "outbox".inbox_consumer c set waits_since = null
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+    -- Deferred messages are unapplied, although the broker no longer counts them.
+    select min(d.created_at) into oldest
+      from ((select d.created_at from "outbox".inbox_deferred d
+              where d.consumer = p_consumer and d.due_at is not null limit 10000)
+            union all
+            (select d.created_at from "outbox".inbox_deferred d
+              where d.consumer = p_consumer order by d.lane, d.position limit 1000)) d;
+    if oldest is not null then
+        update "outbox".inbox_consumer c set waits_since = least(c.waits_since, oldest)
+         where c.consumer = p_consumer and c.instance = p_instance;
+    end if;
+    return exists (select from "outbox".inbox_process p
+                    where p.consumer = p_consumer
+                      and p.crashed_at > clock_timestamp() - interval '3 minutes');
+end
+$$;
+
+-- File: 16_inbox_failures.sql
+
+-- What operators and relays see of consumers' failures (docs/operations/doctor.md).
+
+-- Each consumer's dead letters and deferred messages. It shows no ids or content, so relays may
+-- call it.
+create function "outbox".inbox_failures()
+returns table (consumer text, dead_letters bigint, deferred bigint, deferred_seconds bigint)
+language sql stable security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+    select f.consumer, sum(f.dead)::bigint, sum(f.deferred)::bigint,
+           extract(epoch from now() - min(f.since))::bigint
+      from (select d.consumer collate "C", count(*), 0, null::timestamptz
+              from "outbox".inbox_dead d
+             where not exists (select from "outbox".inbox i
+                                where (i.consumer, i.message_id) = (d.consumer, d.message_id))
+             group by d.consumer
+            union all
+            select w.consumer, 0, count(*), min(w.created_at)
+              from "outbox".inbox_deferred w where not w.blocked
+             group by w.consumer) f (consumer, dead, deferred, since)
+     group by f.consumer order by f.consumer limit 10000
+$$;
+
+-- File: 16_inbox_upgrade.sql
+
+-- Upgrades an inbox that a consumer had created before the outbox was installed. On an empty database
+-- this changes nothing.
+
+alter table "outbox".inbox_dead
+    drop constraint inbox_dead_record,
+    add constraint inbox_dead_record
+        unique nulls not distinct (consumer, message_id, topic, "partition", "offset");
+
+alter table "outbox".inbox_consumer
+    add column if not exists login text collate "C" default session_user;
+
+-- Earlier dead letters are final.
+insert into "outbox".inbox_final
+select d.consumer, d.message_id,
+       left(encode(sha256(d.payload || convert_to(
+           E'\n' || coalesce(d.headers ->> 'outbox-redelivery', '') || E'\n', 'UTF8')), 'hex'), 32)::uuid
+  from "outbox".inbox_dead d where d.message_id is not null
+    on conflict do nothing;
+
+-- File: 17_erase.sql
+
+-- Erasure of a subject's data (docs/guides/erase.md).
+--
+-- An erased message keeps its row and its xid, so gaps and snapshots are not affected. It expired in
+-- 1970, so no relay sends it. Its headers are not strings, so no relay can publish it after a resend.
+
+-- Returns the strings of a JSON array. Errors show no value, because it may be personal data.
+create function "outbox".erase_texts(field text, list jsonb) returns text[]
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if jsonb_typeof(list) <> 'array'
+       or jsonb_path_exists(list, 'strict $[*] ? (@.type() != "string" || @ == "")', silent => true)
+    then
+        perform "outbox".refuse(format('subjects: %s must be an array of strings that are not empty', field));
+    end if;
+    return array(select jsonb_array_elements_text(list));
+end
+$$;
+
+-- Validates the subjects. The keys of the object `wanted` are the subjects, each after a letter for
+-- its kind, so that a row is compared with any number of them by a binary search.
+create function "outbox".erase_subjects(
+    subjects jsonb, out wanted jsonb, out header_names text[], out patterns text[]
+)
+language plpgsql
+set search_path = pg_catalog, pg_temp
+set standard_conforming_strings = on
+as $$
+declare
+    keys text[];
+    ids text[];
+    topics text[];
+    wrong text;
+begin
+    if jsonb_typeof(subjects) is distinct from 'object' then
+        perform "outbox".refuse('subjects must be a JSON object with keys, headers, ids or topics');
+    elsif subjects - array['keys', 'headers', 'ids', 'topics'] <> '{}' then
+        select min(f) into wrong from jsonb_object_keys(subjects - array['keys', 'headers', 'ids', 'topics']) f;
+        perform "outbox".refuse(format('subjects: unknown field %s: use keys, headers, ids and topics', to_json(wrong)));
+    elsif jsonb_typeof(subjects -> 'headers') <> 'object' or subjects -> 'headers' ? '' then
+        perform "outbox".refuse('subjects: headers must be an object of names, each with an array of values');
+    end if;
+    keys := "outbox".erase_texts('keys', subjects -> 'keys');
+    ids := "outbox".erase_texts('ids', subjects -> 'ids');
+    topics := "outbox".erase_texts('topics', subjects -> 'topics');
+    select i into wrong from unnest(ids) i
+     where i collate "C" !~ '^[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}$' limit 1;
+    if found then
+        perform "outbox".refuse(format('subjects: id %s is not a UUID', to_json(left(wrong, 60))));
+    end if;
+    select t into wrong from unnest(topics) t where t collate "C" !~ '^[A-Za-z0-9._*-]{1,249}$' limit 1;
+    if found then
+        perform "outbox".refuse(format('subjects: topic pattern %s is invalid: allowed are A-Z a-z 0-9 . _ - *',
+                                       to_json(left(wrong, 60))));
+    end if;
+    select jsonb_object_agg(s.subject, true) into wanted from (
+        select 'k' || k from unnest(keys) k
+        union all
+        select 'b' || encode(convert_to(k, 'UTF8'), 'hex') from unnest(keys) k
+        union all
+        select 'i' || i::uuid from unnest(ids) i
+        union all
+        select 'h' || h.key || ' ' || v
+          from jsonb_each(subjects -> 'headers') h,
+               unnest("outbox".erase_texts('header ' || to_json(h.key), h.value)) v) s (subject);
+    if wanted is null then
+        perform "outbox".refuse('subjects: there is no subject: pass a key, a header value or an id');
+    end if;
+    header_names := array(select jsonb_object_keys(subjects -> 'headers'));
+    patterns := array(select replace(replace(t, '_', '\_'), '*', '%') from unnest(topics) t);
+end
+$$;
+
+-- Returns the envelope of a deferred message, or NULL if it is not JSON.
+create function "outbox".erase_envelope(envelope bytea) returns jsonb
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return convert_from(envelope, 'UTF8')::jsonb;
+exception when data_exception then
+    return null;
+end
+$$;
+
+-- Returns the rows of `places` that belong to the subjects, or have one of the ids `erased`. `number`
+-- is a message's seq or a dead letter's id. `name` is a timer's or a consumer's.
+create function "outbox".erase_find(
+    places text[], wanted jsonb, header_names text[], patterns text[], erased uuid[]
+) returns table (place text, id uuid, number bigint, name text)
+language sql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+    with messages as not materialized (
+        select * from (
+            select seq, id, topic, key, headers, content_type, expires_at from "outbox".message
+            union all
+            select seq, id, topic, key, headers, content_type, expires_at from "outbox".kept) m
+         where (content_type = 'application/x-outbox-erased' and expires_at = 'epoch') is not true)
+    select r.place, r.id, r.number, r.name from (
+        select 'message', m.id, m.seq, null, m.topic, 'k' || m.key, m.headers from messages m
+        union all
+        select 'message', m.id, m.seq, null, m.topic, null, e.headers
+          from "outbox".edited e cross join lateral (select * from messages m where m.seq = e.seq limit 1) m
+        union all
+        select 'timer', t.id, null, t.name collate "C", t.topic, 'k' || t.key, t.headers from "outbox".timer t
+        union all
+        select 'prepared', p.id, null, null, p.topic, 'k' || p.key, p.headers from "outbox".prepared p
+         where p.payload <> '' or p.state = 'prepared'
+        union all
+        select 'letter', d.message_id, d.id, d.consumer, d.topic, 'b' || encode(d.key, 'hex'), d.headers
+          from "outbox".inbox_dead d
+        union all
+        select 'deferred', d.message_id, null, d.consumer, e.envelope ->> 'topic', 'b' || encode(d.key, 'hex'),
+               e.envelope -> 'headers'
+          from "outbox".inbox_deferred d, "outbox".erase_envelope(d.envelope) e (envelope)
+         where not d.blocked) r (place, id, number, name, topic, key, headers)
+     where r.place = any (places)
+       and ((wanted ? r.key or wanted ? ('i' || r.id)
+             or r.headers ?| header_names
+                and exists (select from unnest(header_names) n where wanted ? ('h' || n || ' ' || (r.headers ->> n))))
+            and (patterns = '{}' or r.topic like any (patterns)) is not false
+            or erased <> '{}' and r.id in (select unnest(erased)))
+$$;
+
+-- Returns the destinations that have not been sent one of these messages, and have not discarded it.
+-- The rules are those of outbox-postgres/src/sql/admin_committed.sql.
+create function "outbox".erase_unsent(seqs bigint[]) returns table (destination text, seq bigint, topic text)
+language sql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+    with progress as materialized (select * from "outbox".progress)
+    select t.name, m.seq, m.topic
+      from (select seq, xid, topic, key from "outbox".message where seq = any (seqs)
+            union
+            select seq, xid, topic, key from "outbox".kept where seq = any (seqs)) m
+     cross join "outbox".destination t
+      left join progress p on p.destination = t.name
+      left join "outbox".delivery d on d.destination = t.name and d.seq = m.seq
+      left join "outbox".parked_key k
+             on k.destination = t.name and k.topic = m.topic and k.key = m.key and k.from_seq <= m.seq
+     where coalesce(d.state <> 'discarded',
+               (k.from_seq is not null or (m.seq <= p.cursor) is not true
+                or p.gaps @> m.seq and pg_visible_in_snapshot(m.xid, p.snapshot) is not true
+                   and (m.seq <= p.look_through and pg_visible_in_snapshot(m.xid, p.look)) is not true)
+               and exists (select from "outbox".route r
+                            where r.destination = t.name and m.seq >= r.from_seq
+                              and (r.to_seq is null or m.seq <= r.to_seq) and m.topic like r.like_pattern))
+$$;
+
+-- Erases these messages, and discards them where they are unsent. Returns how many were unsent.
+-- Settles wait from here until the transaction ends.
+create function "outbox".erase_messages(seqs bigint[]) returns bigint
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    unsent bigint;
+    markers "outbox".parked_key[];
+begin
+    perform "outbox".declare_begin();
+    markers := array(
+        select k from "outbox".parked_key k
+         where (k.topic, k.key) in (select m.topic, m.key from "outbox".message m where m.seq = any (seqs)
+                                    union all
+                                    select m.topic, m.key from "outbox".kept m where m.seq = any (seqs)));
+    -- A relay may hold the messages or their keys in memory. Without its lease, it can write none of
+    -- that back, and reads the store again.
+    with waiting as materialized (select * from "outbox".erase_unsent(seqs)),
+    revoked as (
+        update "outbox".lease l set owner = null, epoch = l.epoch + 1
+         where l.destination in (
+               select w.destination from waiting w
+               union all
+               select k.destination from unnest(markers) k
+               union all
+               select r.destination from "outbox".request r
+                where r.applied_at is null
+                  and exists (select from unnest(r.seqs) s where s in (select unnest(erase_messages.seqs))))),
+    recorded as (
+        insert into "outbox".delivery (destination, seq, topic, state, last_error)
+        select w.destination, w.seq, w.topic, 'discarded', 'erased' from waiting w
+            on conflict on constraint delivery_pkey do nothing)
+    select count(distinct w.seq) into unsent from waiting w;
+    update "outbox".delivery d
+       set state = 'discarded', key = null, next_attempt = null, last_error = 'erased', blocks_key = false,
+           updated_at = clock_timestamp()
+      from "outbox".destination t
+     where d.destination = t.name and d.seq = any (seqs)
+       and (d.state, d.last_error) is distinct from ('discarded', 'erased');
+    delete from "outbox".attempt a using "outbox".destination t where a.destination = t.name and a.seq = any (seqs);
+    delete from "outbox".edited e where e.seq = any (seqs);
+    update "outbox".message m
+       set key = null, payload = '', headers = '{"outbox-erased": true}',
+           content_type = 'application/x-outbox-erased', deliver_after = null, expires_at = 'epoch'
+     where m.seq = any (seqs);
+    update "outbox".kept m
+       set key = null, payload = '', headers = '{"outbox-erased": true}',
+           content_type = 'application/x-outbox-erased', deliver_after = null, expires_at = 'epoch'
+     where m.seq = any (seqs);
+    -- A marker stays while it stands for a message that is not erased.
+    delete from "outbox".parked_key k using unnest(markers) o
+     where (k.destination, k.topic, k.key) = (o.destination, o.topic, o.key)
+       and not exists (select from "outbox".message m
+                        where m.seq >= k.from_seq and m.topic = k.topic and m.key = k.key offset 0);
+    return unsent;
+end
+$$;
+
+-- Removes texts that may quote a subject, and that nothing connects with one: what outlived its
+-- message, and the reports of relays that are gone.
+create function "outbox".erase_leftovers() returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    oldest constant bigint := coalesce((select min(m.seq) from "outbox".message m),
+                                       (select s.last_value + 1 from "outbox".message_seq s));
+    gone constant bigint[] := array(
+        select o.seq from (select d.seq from "outbox".delivery d
+                            where d.state in ('discarded', 'expired') and coalesce(d.key, d.last_error) is not null
+                           union select a.seq from "outbox".attempt a
+                           union select e.seq from "outbox".edited e) o
+         where o.seq < oldest and not exists (select from "outbox".kept k where k.seq = o.seq)
+           and not exists (select from "outbox".message m where m.seq = o.seq));
+begin
+    update "outbox".delivery d set key = null, last_error = null
+     where d.seq in (select unnest(gone)) and d.state in ('discarded', 'expired');
+    delete from "outbox".attempt a where a.seq in (select unnest(gone));
+    delete from "outbox".edited e where e.seq in (select unnest(gone));
+    update "outbox".relay r set report = '{}' where r.beat_at < clock_timestamp() - interval '2 minutes';
+end
+$$;
+
+-- Erases the subjects' data, or only counts it. `subjects` is an object with the arrays keys, ids and
+-- topics, and with headers: an object of names and arrays of values. Returns the counts.
+--
+-- The scan of the message table locks no row. Relays wait only from erase_messages on.
+create function "outbox".erase(subjects jsonb, dry_run boolean default false) returns jsonb
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set jit = off
+as $$
+declare
+    s constant record := "outbox".erase_subjects(subjects);
+    seqs bigint[];
+    ids uuid[];
+    letters bigint[];
+    consumers text[];
+    held uuid[];
+    failed_since timestamptz;
+    unsent bigint := 0;
+    timers bigint;
+    prepared uuid[];
+    edits bigint;
+    dead_letters bigint;
+begin
+    if dry_run is null then
+        perform "outbox".refuse('dry_run is null: pass true or false');
+    elsif not dry_run and current_setting('transaction_isolation') <> 'read committed' then
+        raise exception using errcode = '25000',
+            message = format('erase needs read committed, but this transaction is %s',
+                             current_setting('transaction_isolation')),
+            hint = 'Call it in a transaction of its own.';
+    end if;
+
+    -- Timers and prepared messages come first: one that becomes a message meanwhile is found below.
+    with matched as materialized (
+        select * from "outbox".erase_find('{timer,prepared}', s.wanted, s.header_names, s.patterns, '{}')),
+    cancelled as (
+        delete from "outbox".timer t using matched f
+         where not dry_run and f.place = 'timer' and t.name = f.name collate "C" and t.id = f.id)
+    select count(*) filter (where f.place = 'timer'), array_agg(f.id) filter (where f.place = 'prepared')
+      into timers, prepared from matched f;
+    if not dry_run then
+        perform from "outbox".prepared p where p.id = any (prepared) order by p.id for update;
+    end if;
+
+    select coalesce(array_agg(distinct f.number), '{}'), coalesce(array_agg(distinct f.id), '{}') into seqs, ids
+      from "outbox".erase_find('{message}', s.wanted, s.header_names, s.patterns, '{}') f;
+    prepared := array(select unnest(prepared) union select p.id from "outbox".prepared p where p.id = any (ids));
+    select count(*) into edits from "outbox".edited e where e.seq = any (seqs);
+    select count(*), array_agg(f.number) filter (where f.place = 'letter'), array_agg(f.name), array_agg(f.id)
+      into dead_letters, letters, consumers, held
+      from "outbox".erase_find('{letter,deferred}', s.wanted, s.header_names, s.patterns, ids) f;
+
+    if dry_run then
+        select count(distinct w.seq) into unsent from "outbox".erase_unsent(seqs) w;
+    else
+        update "outbox".prepared p
+           set key = null, payload = '', headers = null, content_type = null, last_answer = null,
+               state = case p.state when 'prepared' then 'rolled_back' else p.state end,
+               decided_at = coalesce(p.decided_at, clock_timestamp())
+         where p.id = any (prepared);
+
+        -- An audit record does not name the messages of a repair, so any later one may quote these.
+        failed_since := least(
+            (select min(d.dead_at) from "outbox".inbox_dead d where d.id = any (letters)),
+            (select min(m.created_at)
+               from (select seq, id, created_at from "outbox".message where seq = any (seqs)
+                     union all
+                     select seq, id, created_at from "outbox".kept where seq = any (seqs)) m
+              where m.seq in (select a.seq from "outbox".attempt a
+                              union all select e.seq from "outbox".edited e
+                              union all select d.seq from "outbox".delivery d where d.last_error is not null)
+                 or m.id in (select f.message_id from "outbox".inbox_final f)));
+        update "outbox".audit a set detail = null where a.detail is not null and a.at >= failed_since;
+
+        -- inbox_final keeps the broker's copy of a deferred message from being applied.
+        with dropped as (
+            delete from "outbox".inbox_deferred d using unnest(consumers, held) f (consumer, id)
+             where d.consumer = f.consumer collate "C" and d.message_id = f.id
+            returning d.consumer, d.message_id, d.copy)
+        insert into "outbox".inbox_final select * from dropped on conflict do nothing;
+        delete from "outbox".inbox_dead d where d.id = any (letters);
+
+        perform "outbox".erase_leftovers();
+        if seqs <> '{}' then
+            unsent := "outbox".erase_messages(seqs);
+        end if;
+        perform "outbox".note_decision('erase',
+            format('unsent %s, timers %s, prepared %s, edits %s, dead letters %s',
+                   unsent, timers, cardinality(prepared), edits, dead_letters), cardinality(seqs));
+    end if;
+    return jsonb_build_object('messages', cardinality(seqs), 'unsent', unsent, 'timers', timers,
+                              'prepared', cardinality(prepared), 'edits', edits, 'dead_letters', dead_letters);
+end
+$$;
+
+-- File: 17_roles.sql
+
+-- How roles are created, privileges are granted, and objects get their owner.
+
+-- Every right of every role, in one place, and again whenever `outbox migrate` runs.
+--
+-- A role may be missing when a migration runs, or may not be acted for: on a managed server nobody
+-- is a superuser. So each right is written down as the statement that gives it, and given when it
+-- can be. What a later migration hands to grant_if() is written down as well.
+create table "outbox".rights (
+    id        integer not null generated always as identity constraint rights_pkey primary key,
+    role      text    collate "C" not null,
+    statement text    collate "C" not null constraint rights_statement unique
+);
+
+-- Roles belong to the cluster. `outbox migrate` and `outbox doctor` say which could not be made.
+create function "outbox".ensure_role(name text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if not exists (select from pg_roles where rolname = name) then
+        execute format('create role %I nologin', name);
+    end if;
+exception
+    when insufficient_privilege then
+        null;
+    when duplicate_object or unique_violation then
+        null; -- Another database of the cluster was faster.
+end
+$$;
+
+-- Invisible means lost: the relay would rather fail than be shown only some of the rows. A login
+-- role does not inherit these settings, so each session sets them again.
+create function "outbox".set_up_relay() returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if exists (select from pg_roles r where r.rolname = 'outbox_relay')
+       and not exists (select from pg_db_role_setting s join pg_roles r on r.oid = s.setrole
+                        where r.rolname = 'outbox_relay' and s.setdatabase = 0
+                          and s.setconfig @> array['row_security=off', 'plan_cache_mode=force_custom_plan'])
+    then
+        alter role outbox_relay set row_security = off;
+        alter role outbox_relay set plan_cache_mode = force_custom_plan;
+        alter role outbox_relay set default_transaction_isolation = 'read committed';
+    end if;
+exception
+    when insufficient_privilege then
+        null;
+end
+$$;
+
+-- Runs one statement of the table rights, if its role exists. `outbox migrate` calls this with its
+-- own privileges, so only a grant on an object of this schema to an outbox role is allowed.
+create function "outbox".give(role text, statement text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    plain constant text := replace(statement, '"outbox"', '@');
+begin
+    if (role ~ '^outbox_[a-z]+$'
+        and plain ~ ('^grant [a-z_, ()]+ on (schema @|@[.][a-z0-9_]+(, @[.][a-z0-9_]+)*'
+                     '|function @[.][a-z0-9_]+[(][][a-z0-9_, ]*[)]) to ' || role || '$')) is not true
+    then
+        raise exception using errcode = '22023',
+            message = format('table "outbox".rights has %L for role %s, which is no right on this outbox',
+                             statement, role),
+            hint = 'look who may write into this table, and delete the row';
+    end if;
+    if not exists (select from pg_roles where rolname = role) then
+        return;
+    end if;
+    begin
+        execute statement;
+    exception
+        when insufficient_privilege then
+            null; -- `outbox migrate` and `outbox doctor` look at what is there, and say what to do about it.
+        when undefined_table or undefined_function or undefined_column or undefined_object then
+            delete from "outbox".rights r where r.statement = give.statement;
+    end;
+end
+$$;
+
+-- Records a grant in the table rights and runs it.
+create function "outbox".write_down(role text, statement text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    insert into "outbox".rights as r (role, statement) values (write_down.role, write_down.statement)
+        on conflict on constraint rights_statement do nothing;
+    perform "outbox".give(role, statement);
+end
+$$;
+
+-- Grants a privilege now, or in a later `outbox migrate` if the role does not exist yet.
+create function "outbox".grant_if(role text, what text) returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform "outbox".write_down(role, format('grant %s to %I', what, role));
+end
+$$;
+
+-- Has everything in the schema belong to one role: whoever made the schema, or outbox_owner, as
+-- which nobody logs in, where that was a superuser. So no function of the outbox runs with rights
+-- that the owner of its tables does not have: his triggers would have them too, and with those of
+-- one role for all outboxes of the cluster, every outbox.
+--
+-- Only what belongs to somebody else is changed, for a new owner takes a lock that every writer is
+-- in the way of. The sequence of a column goes with its table.
+create function "outbox".own_all() returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    keeper name;
+    alteration text;
+begin
+    select r.rolname into keeper
+      from pg_class c
+      join pg_namespace n on n.oid = c.relnamespace
+     cross join lateral (values (1, n.nspowner), (2, c.relowner)) o(place, oid)
+      join pg_roles r on r.oid = o.oid and not r.rolsuper
+     where c.oid = '"outbox"._migrations'::regclass
+     order by o.place limit 1;
+    if keeper is null then
+        keeper := 'outbox_owner';
+        perform "outbox".ensure_role(keeper);
+        perform "outbox".grant_if(keeper, 'usage, create on schema "outbox"');
+    end if;
+    for alteration in
+        select format('alter %s %s owner to %I',
+                      case c.relkind when 'v' then 'view' when 'S' then 'sequence' else 'table' end,
+                      c.oid::regclass, keeper)
+          from pg_class c
+         where c.relnamespace = '"outbox"'::regnamespace and c.relkind in ('r', 'p', 'v', 'S')
+           and pg_get_userbyid(c.relowner) <> keeper
+           and not exists (select from pg_depend d where d.classid = 'pg_class'::regclass and d.objid = c.oid
+                              and d.refclassid = 'pg_class'::regclass and d.deptype in ('a', 'i') and d.refobjsubid > 0)
+        union all
+        select format('alter function %s owner to %I', p.oid::regprocedure, keeper)
+          from pg_proc p
+         where p.pronamespace = '"outbox"'::regnamespace and pg_get_userbyid(p.proowner) <> keeper
+    loop
+        execute alteration;
+    end loop;
+exception
+    when insufficient_privilege then
+        null; -- `outbox doctor` says which functions belong to another role than the tables.
+end
+$$;
+
+-- Gives every right that is written down. `outbox migrate` calls it each time, so that roles which
+-- were missing have theirs once they are there.
+create function "outbox".give_rights() returns void
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    perform "outbox".ensure_role(r.role) from (select distinct role from "outbox".rights order by 1) r;
+    perform "outbox".set_up_relay();
+    perform "outbox".give(r.role, r.statement)
+       from (select * from "outbox".rights order by id) r;
+    perform "outbox".own_all();
+end
+$$;
+
+-- File: 18_privileges.sql
+
+-- The privileges of each role (docs/operations/roles.md).
+
+do $$
+begin
+    execute 'revoke all on all functions in schema "outbox" from public';
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay', 'outbox_writer']) r, unnest(array[
+        'usage on schema "outbox"']) g;
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on "outbox".message, "outbox".kept, "outbox".topic, '
+            '"outbox".consumer, "outbox".destination, "outbox".route, '
+            '"outbox".relay, "outbox".lease, "outbox".progress_0, '
+            '"outbox".progress_1, "outbox".progress, "outbox".rotation, '
+            '"outbox".delivery, "outbox".parked_key, "outbox".request, '
+            '"outbox".unrouted, "outbox".import, "outbox".identity, '
+            '"outbox".keeping, "outbox"._migrations, "outbox".message_seq',
+        'execute on function "outbox".partitions()',
+        'execute on function "outbox".default_rows()',
+        'execute on function "outbox".seq_at(timestamptz)',
+        'execute on function "outbox".led_by(text)',
+        'select on "outbox".progress_history, "outbox".sent_late, '
+            '"outbox".edited',
+        'select on "outbox".inbox_consumer',
+        'select on "outbox".prepared',
+        'select on "outbox"._additive_migrations',
+        'execute on function "outbox".skipped_messages(bigint, boolean)']) g;
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader']) r, unnest(array[
+        'select on "outbox".inbox',
+        'select on "outbox".audit',
+        'select on "outbox".inbox_pruned']) g;
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_relay']) r, unnest(array[
+        'execute on function "outbox".declare_begin()',
+        'execute on function "outbox".declared_now(text[])',
+        'execute on function "outbox".recover_sequence(bigint, boolean, bigint)']) g;
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_writer']) r, unnest(array[
+        'execute on function "outbox".enqueue(text, jsonb, text, jsonb, timestamptz, '
+            'timestamptz, uuid)',
+        'execute on function "outbox".enqueue_bytes(text, bytea, text, text, jsonb, '
+            'timestamptz, timestamptz, uuid)',
+        'execute on function "outbox".enqueue_many(jsonb)',
+        'execute on function "outbox".enqueue_many_bytes(text[], bytea[], text[], '
+            'text[], jsonb[], timestamptz[], timestamptz[], uuid[])',
+        'execute on function "outbox".check_outgoing(text, text, bytea, text, jsonb, '
+            'timestamptz, timestamptz)',
+        'execute on function "outbox".lock_outgoing(text, text)',
+        'insert on "outbox".outgoing']) g;
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator']) r, unnest(array[
+        'execute on function "outbox".begin_progress(text, text, bigint)',
+        'execute on function "outbox".adopt_progress(text, text, boolean)',
+        'execute on function "outbox".close_route(text, text)',
+        'execute on function "outbox".pause_destination(text, boolean)',
+        'execute on function "outbox".remove_destination(text)',
+        'execute on function "outbox".rename_destination(text, text)',
+        'execute on function "outbox".cancel_resends(text)',
+        'execute on function "outbox".resend_unrouted(text, text[])',
+        'execute on function "outbox".forget_unrouted(text)',
+        'execute on function "outbox".edit_message(text, bigint, bytea, jsonb)',
+        'insert, update (position) on "outbox".import',
+        'update (retention) on "outbox".keeping',
+        'execute on function "outbox".add_destination(text, jsonb, boolean)',
+        'execute on function "outbox".change_destination(text, jsonb, boolean)',
+        'execute on function "outbox".reload_destination(text)',
+        'execute on function "outbox".open_route(text, text, bigint)',
+        'execute on function "outbox".leave_request(text, text, bigint[], integer)',
+        'execute on function "outbox".adopt_identity(uuid, bigint, bigint, bigint, '
+            'integer, timestamptz, text[])',
+        'execute on function "outbox".take_back(text, bigint[])']) g;
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_relay']) r, unnest(array[
+        'execute on function "outbox".claim(text, text, text, bigint)',
+        'execute on function "outbox".release(text, text, bigint)',
+        'execute on function "outbox".settle(text, bigint, bigint, text, bigint, '
+            'bigint, text, text, float8, bigint[], bigint[], text[], text[], text[], integer[], '
+            'timestamptz[], text[], integer[], boolean[], text[], text[], bigint[], bigint[], '
+            'text[], bigint[], bigint[], bigint[], text, text, bigint)',
+        'execute on function "outbox".maintain_attach()',
+        'execute on function "outbox".maintain_empty(interval)',
+        'execute on function "outbox".maintain_drop()',
+        'execute on function "outbox".maintain_rotate()',
+        'execute on function "outbox".maintain_sweep(interval)',
+        'execute on function "outbox".maintain_keys()',
+        'select, insert, update, delete on "outbox".relay',
+        'select, insert, update, delete on "outbox".session',
+        'insert, update (history, timeline, started_at, places) on "outbox".identity',
+        'execute on function "outbox".maintain_advance(interval)',
+        'update (report) on "outbox".relay',
+        'update (log, log_address) on "outbox".destination',
+        'update (reconciled) on "outbox".destination',
+        'update (checks, next_check, last_answer, overdue) on "outbox".prepared',
+        'execute on function "outbox".prepare_message(text, bigint, interval, uuid, '
+            'text, text, bytea, text, jsonb, timestamptz, timestamptz)',
+        'execute on function "outbox".decide_prepared(text, uuid, text)']) g;
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_writer']) r, unnest(array[
+        'execute on function "outbox".accept(text, uuid)',
+        'execute on function "outbox".dead_letter(text, uuid, text, integer, bigint, '
+            'bytea, bytea, text, jsonb, integer, text)',
+        'execute on function "outbox".prune_inbox(text, interval, integer)',
+        'execute on function "outbox".report_consumer(text, timestamptz, bigint, '
+            'text)']) g;
+
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r,
+            unnest(array['select on "outbox".attempt, "outbox".sample']) g;
+    perform "outbox".grant_if(r, 'execute on function "outbox".add_sample(timestamptz, jsonb)')
+       from unnest(array['outbox_operator', 'outbox_relay']) r;
+    perform "outbox".grant_if('outbox_operator',
+        'execute on function "outbox".audit_letters(text, text, bigint)');
+
+    perform "outbox".grant_if('outbox_writer', 'execute on function "outbox".' || f)
+       from unnest(array[
+        'inbox_check(text)',
+        'inbox_unreadable(text)',
+        'inbox_identify(text, uuid, bigint)',
+        'inbox_start(text, text, uuid, boolean)',
+        'inbox_claim(text, text, integer, boolean, bigint)',
+        'inbox_verify(text)',
+        'inbox_defer(text, text, text, integer, bigint, bytea, bytea, text, jsonb, bytea, bigint, '
+            'integer, text, bigint, text, integer, integer, boolean)',
+        'inbox_due(text)',
+        'inbox_heartbeat(text, text, text, bigint)']) f;
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on "outbox".inbox_process, "outbox".inbox_final',
+        'select (consumer, message_id, created_at, attempts, blocked, due_at) '
+            'on "outbox".inbox_deferred']) g;
+    perform "outbox".grant_if('outbox_relay',
+        'execute on function "outbox".maintain_advance(interval, bigint)');
+    perform "outbox".grant_if(r, 'execute on function "outbox".inbox_failures()')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r;
+    perform "outbox".grant_if(r, 'execute on function "outbox".heartbeats()')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r;
+    perform "outbox".grant_if('outbox_relay',
+        'execute on function "outbox".note_failover(integer, integer)');
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".repair_records()');
+    perform "outbox".grant_if(r, 'execute on function "outbox".captures()')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay', 'outbox_writer']) r;
+    perform "outbox".grant_if(r, 'execute on function "outbox".' || f)
+       from unnest(array['outbox_operator', 'outbox_writer']) r, unnest(array[
+        'capture_row(text, text, text, text, bytea, text, text, jsonb, timestamptz, uuid)',
+        'record_capture(text, text)']) f;
+    perform "outbox".grant_if(r, 'select on "outbox".visitor')
+       from unnest(array['outbox_operator', 'outbox_reader']) r;
+    perform "outbox".grant_if('outbox_relay', 'select, insert, update, delete on "outbox".visitor');
+    perform "outbox".grant_if(r, 'select on "outbox".timer')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r;
+    perform "outbox".grant_if(r, 'execute on function "outbox".' || f)
+       from (values
+        ('outbox_writer', 'set_timer(text, text, jsonb, timestamptz, interval, text, text, interval, '
+            'text, jsonb, uuid)'),
+        ('outbox_writer', 'set_timer_bytes(text, text, bytea, text, timestamptz, interval, text, text, '
+            'interval, text, jsonb, uuid)'),
+        ('outbox_writer', 'cancel_timer(text)'),
+        ('outbox_operator', 'set_timer_audited(text, text, bytea, text, timestamptz, interval, text, '
+            'text, interval, text, jsonb, uuid)'),
+        ('outbox_operator', 'cancel_timer_audited(text)'),
+        ('outbox_relay', 'lock_timers()'),
+        ('outbox_relay', 'fire_timer(text, uuid, text, timestamptz, timestamptz, text)')) g(r, f);
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on "outbox".dedup',
+        'execute on function "outbox".dedup_hash(text, text)']) g;
+    perform "outbox".grant_if(r, 'execute on function "outbox".' || f)
+       from unnest(array['outbox_operator', 'outbox_writer']) r, unnest(array[
+        'enqueue_once(text, interval, text, jsonb, text, jsonb, timestamptz, timestamptz, uuid)',
+        'enqueue_once_bytes(text, interval, text, bytea, text, text, jsonb, timestamptz, '
+            'timestamptz, uuid)']) f;
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".release_dedup(text, text)');
+    perform "outbox".grant_if('outbox_relay', 'execute on function "outbox".maintain_dedup(integer)');
+    perform "outbox".grant_if(r, 'execute on function "outbox".payload_limit()')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay', 'outbox_writer']) r;
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".set_payload_limit(integer)');
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".erase(jsonb, boolean)');
+    perform "outbox".give_rights();
+end
+$$;
+
+-- The migrations that this schema includes. Relays and upgrades check these rows.
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (1, 'tables', true, decode('b020e3805c3f96291e9bc7b85b65e2c8f3605529cd371223ad6b503730198b43f86ee8cec60fb13488dc3d2023ff0cd2', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (2, 'roles', true, decode('68689e6e124c45bd7e405fed1e1c214b21167dced363b2053003f7cd76b755614cfd86d215db072d926dcc8d2e111c03', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (3, 'enqueue', true, decode('b9b3073947f9a5066cd9ae408d565fea2c0552f7dcf2fd0bc8c905daaaa6b0cbc594ff6538ea036fb4eb29903f15af84', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (4, 'maintenance', true, decode('ada868c0b1c595b004057b74486a8d9d1dcc138a6834a95f561ac18307b61d1fecb12f1dee817a82559ff8bb6132a735', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (5, 'outgoing', true, decode('8e3ecea263d08e02031910c65ac5d7423ea61ec9bf28f69962106a4cccb862be762df4bc6f12f207bcdb8ebe384120e6', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (6, 'operator', true, decode('3f4b88616e03d6b7beb0b9fb5485f182479182502fad7737d0007bccad7359237596afe802d7d9f40c9c6b832f4e39a3', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (7, 'identity', true, decode('8d8b1b36ccc38cf5010443f8a2eef6b4a343927577129b195bd05800974d1f296bdb5db802d62af72298034bc0a4c3aa', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (8, 'reading', true, decode('67f078d78da3b39881f10f18be4ded3f2ef178789aecd0ad2f9a4ea517156b5ee3cb40acca8a38e1c2aac86d457c2b29', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (9, 'rights', true, decode('251fa33ce31492dd2c2e563c0ba9a0c3e056a02b209aaea79db93cae0af6344970a46b4e3d326e5fa7c97706e99f2ca3', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (10, 'retention', true, decode('40a9e5c51058bc5041900afc9b8454630a150b86cb15ac2a8935065c867f5cca9e0f7eb8b97d68e3e3465f2ca51ac16a', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (11, 'topics', true, decode('9ddaf56042ba688969170021c2d435442ac0aa8bf7d58a224ea7ae9f79664bb00bf675683374b13e3ce26e6ba812e6f8', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (12, 'names', true, decode('87f22ae425b52b2c94b87a86d6cd62d3df67c31c338ec383e3aa1373df8e967f7e453c440b160491aa1d9c27e83ca40d', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (13, 'trust', true, decode('46631235fdfda2fc3bff907e347b4f006f1d59d4a0a9d44f108fa477c01376d46662e7e3ff29d7d84ae04e3a230925fd', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (14, 'repair', true, decode('9250382b221dded8420b126ff52585985cf8016b74d2aa1ef13afd1571923dfe178f637608bed21488cb2a471fbeeab8', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (15, 'consumers', true, decode('75db75cdddaee8fa60802918a0a0c9c94888994112614ba594379e779ac40918687a664e4ccfe98a6eae03ae0e68452a', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (16, 'prepared', true, decode('c84b2d8911574007b8b51ea4f0f21688fc0ecf9ab6aa22beaa1d55b92b5e3b33d4ee666ea471f02ea48bf1525d41ae2e', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (17, 'decisions', true, decode('afee925043474aca3d7037c6f88a19fab63039fb9605ccb04068d98387efa726f24ff299741da9bc3369d00f8f9b38a8', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (18, 'upkeep', true, decode('1160818d837341a272167c6485be4dec383695f0d2175cb59044812371aa135e8c9a205e7d4f7fd72f77cfbd8c831b9f', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (19, 'operating', true, decode('aa4f71000e7376abeed3a0f1eb79ad63ba43e1de2676d15950491c7697d2866faeafb92d4863426a22a2be8281901695', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (20, 'publisher', true, decode('21de6c515fd685b9918abfbdf98876fd6fc4979c9929471d12f977be81923ce84411fe7f7f7366aaa295d5156d023c15', 'hex'), 0);
+
+insert into "outbox"._migrations (version, description, success, checksum, execution_time)
+values (21, 'forgetting', true, decode('7c68559475b908a91ee83983f36a35442b734bc2d00dba611e48410fa1c8f58771e3abea533ae4579f7d85c8e9edfacc', 'hex'), 0);
+
+insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
+values (22, 'upgrades', true, decode('8f377797c9df40536ca53a5426021cf088c547ef6f52f85180507a61cf679db75e69a2bc3cfbc1ffe7e7dd95584516d3', 'hex'), 0);
+
+insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
+values (23, 'recovery', true, decode('2b4eb95e2856c049fe3e524ee0e8b559c11a111f2cc580724a065a713075326c53388a7510a06a0d5e77c1cf2291d6f9', 'hex'), 0);
+
+insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
+values (24, 'clients', true, decode('0e8ffe1e282ec8981a3a1ef8a3722e18ba5da518808ca4fe1f534ef726dd5fbf0c57d125b8c243648dd376007f5b8f5b', 'hex'), 0);
+
+insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
+values (25, 'enqueue', true, decode('1671b8110351dcc850c055d91f8b99b498022f4efa7a772236572897dc9a2162bf663549fc291dd9dee8082a306f8f01', 'hex'), 0);
+
+insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
+values (26, 'dashboard', true, decode('966fe80a0b0e70f05324d79b639440b54e7509c884ff82c101ae563d6f3ef8aeafcb573193e053008ff99fe929ea051a', 'hex'), 0);
+
+insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
+values (27, 'progress', true, decode('728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8', 'hex'), 0);
+
+insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
+values (28, 'consumers', true, decode('b096d3ee0c38a2ac7cf2fcd1351c3458577a0abce543224d51201c85d4a11e90a67b31c6863e8da4236dca1131545f6d', 'hex'), 0);
+$outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
 --
@@ -6734,6 +12061,1115 @@ begin
 end
 $$;
 
+-- The store's payload limit (docs/guides/large-payloads.md). Without a row it is 1 MiB.
+create table "outbox".payload_limit (
+    one   boolean not null default true constraint payload_limit_pkey primary key
+          constraint payload_limit_one check (one),
+    bytes integer not null
+          constraint payload_limit_in_range check (bytes >= 1048576 and bytes <= 16777216)
+);
+
+-- Returns the size of the largest payload that the store accepts, in bytes.
+create function "outbox".payload_limit() returns integer
+language sql stable parallel safe security definer
+set search_path = pg_catalog, pg_temp
+as $$
+    select coalesce((select l.bytes from "outbox".payload_limit l), 1048576)
+$$;
+
+-- Sets that size. Relays before 1.0 size their pages for 1 MiB a message. So a higher limit is
+-- rejected while one runs, and records migration 28 as breaking, which keeps them from starting.
+-- That record stays when the limit is lowered, because large messages may still be stored.
+create function "outbox".set_payload_limit(bytes integer) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    older text;
+begin
+    if (bytes between 1048576 and 16777216) is not true then
+        perform "outbox".refuse(format('bytes is %s: give 1048576 (1 MiB) to 16777216 (16 MiB)',
+                                       coalesce(bytes::text, 'null')));
+    end if;
+    if bytes > 1048576 then
+        select min(r.instance) into older from "outbox".heartbeats() r
+         where r.beat_at > clock_timestamp() - interval '1 minute'
+           and not r.report @> '{"large_payloads": true}';
+        if older is not null then
+            raise exception using errcode = '55000',
+                message = format('relay %s is too old for payloads above 1 MiB', to_json(older)),
+                hint = 'upgrade it to 1.0 or later. A killed relay counts for one more minute';
+        end if;
+        insert into "outbox"._migrations
+        select * from "outbox"._additive_migrations m where m.version = 28
+            on conflict on constraint _migrations_pkey do nothing;
+    end if;
+    insert into "outbox".payload_limit (bytes) values (set_payload_limit.bytes)
+        on conflict on constraint payload_limit_pkey do update set bytes = excluded.bytes;
+    perform "outbox".note_decision('payload_limit', bytes || ' bytes', 0);
+end
+$$;
+
+-- Returns the first problem with this message, or NULL. The enqueue functions call it for every
+-- message that has headers or times, or that fails their own quick check.
+create or replace function "outbox".message_problem(
+    topic text, key text, payload bytea, content_type text, headers jsonb,
+    deliver_after timestamptz, expires_at timestamptz
+) returns text
+language plpgsql stable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    at int;
+begin
+    -- One expression accepts most valid messages, at a fraction of the cost of the steps below. The
+    -- pattern matches an object of ASCII strings without escapes. 512 bytes of it cannot hold more
+    -- than 64 headers.
+    if topic collate "C" !~ '[^A-Za-z0-9._-]|^[.]?[.]?$' and octet_length(topic) <= 249
+       and (key is null or key collate "C" <> '' and octet_length(key) <= 512)
+       and octet_length(payload) <= 1048576
+       and (content_type is null
+            or content_type collate "C" <> '' and octet_length(content_type) <= 127)
+       and (headers is null
+            or octet_length(headers::text) <= 512 and headers::text collate "C"
+               ~ '^[{](?:"[]!#-[^-~]+": "[] !#-[^-~]*"(?:, )?)*[}]$')
+       and (isfinite(least(deliver_after, expires_at))
+            and greatest(deliver_after, expires_at) < timestamptz '10000-01-01 00:00+00'
+            and expires_at > deliver_after) is not false
+    then
+        return null;
+    end if;
+    if topic is null then
+        return 'topic is null: give one';
+    elsif topic = '' then
+        return 'topic is empty: give at least one character, or leave it out';
+    elsif octet_length(topic) > 249 then
+        return format('topic is %s bytes long, the limit is 249', octet_length(topic));
+    elsif topic in ('.', '..') then
+        return format('topic %s is the name of a folder to brokers: use another one', to_json(topic));
+    elsif topic collate "C" ~ '[^A-Za-z0-9._-]' then
+        at := length(substring(topic collate "C" from '^[A-Za-z0-9._-]*'));
+        return format('topic %s has %s at byte %s: allowed are A-Z a-z 0-9 . _ -', to_json(topic),
+                      quote_literal(substring(topic from at + 1 for 1)), at);
+    elsif key = '' then
+        return 'key is empty: give at least one character, or leave it out';
+    elsif octet_length(key) > 512 then
+        return format('key is %s bytes long, the limit is 512', octet_length(key));
+    elsif payload is null then
+        return 'payload is null: give one (an empty one is allowed)';
+    elsif octet_length(payload) > 1048576 and octet_length(payload) > "outbox".payload_limit() then
+        return format('payload is %s bytes long, the limit is %s', octet_length(payload),
+                      "outbox".payload_limit());
+    elsif content_type = '' then
+        return 'content_type is empty: give at least one character, or leave it out';
+    elsif octet_length(content_type) > 127 then
+        return format('content_type is %s bytes long, the limit is 127', octet_length(content_type));
+    elsif deliver_after >= timestamptz '10000-01-01 00:00+00' or not isfinite(deliver_after) then
+        return format('deliver_after is %s: give a time before the year 10000', deliver_after);
+    elsif expires_at >= timestamptz '10000-01-01 00:00+00' or not isfinite(expires_at) then
+        return format('expires_at is %s: give a time before the year 10000', expires_at);
+    elsif expires_at <= deliver_after then
+        return format('expires_at %s is not after deliver_after %s: it could never be delivered',
+                      expires_at, deliver_after);
+    end if;
+    return "outbox".headers_problem(headers);
+end
+$$;
+
+revoke all on function "outbox".payload_limit(), "outbox".set_payload_limit(integer) from public;
+
+do $$
+begin
+    perform "outbox".grant_if(r, 'execute on function "outbox".payload_limit()')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay', 'outbox_writer']) r;
+    perform "outbox".grant_if('outbox_operator',
+        'execute on function "outbox".set_payload_limit(integer)');
+end
+$$;
+
+-- Validation of recurring timers. Relays compute the occurrences (outbox_core::Schedule), so these
+-- functions accept only what a relay accepts.
+
+-- Returns the first problem with a cron expression, or NULL.
+create function "outbox".cron_problem(cron text) returns text
+language plpgsql immutable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    labels constant text[] := '{minute,hour,day of month,month,day of week}';
+    lowest constant int[] := '{0,0,1,1,0}';
+    highest constant int[] := '{59,23,31,12,7}';
+    months constant text[] := '{JAN,FEB,MAR,APR,MAY,JUN,JUL,AUG,SEP,OCT,NOV,DEC}';
+    weekdays constant text[] := '{SUN,MON,TUE,WED,THU,FRI,SAT}';
+    month_days constant int[] := '{31,29,31,30,31,30,31,31,30,31,30,31}';
+    fields constant text[] :=
+        array_remove(regexp_split_to_array(cron collate "C", '[[:space:]]+'), '');
+    part text;
+    piece text[];
+    bounds int[];
+    step int;
+    first_day int := 31;
+    last_day int := 0;
+begin
+    if array_to_string(fields, ' ') in ('@hourly', '@daily', '@weekly', '@monthly', '@yearly') then
+        return null;
+    elsif cardinality(fields) <> 5 then
+        return format('it has %s fields, not 5: minute hour day-of-month month day-of-week',
+                      cardinality(fields));
+    end if;
+    for f in 1..5 loop
+        foreach part in array string_to_array(upper(fields[f] collate "C"), ',') loop
+            piece := regexp_match(part collate "C",
+                '^(?:[*]|([0-9]{1,9}|[A-Z]{3})(?:-([0-9]{1,9}|[A-Z]{3}))?)(?:/([0-9]{1,9}))?$');
+            if piece is null then
+                return format('%s %s is not *, N or A-B, with an optional /STEP', labels[f],
+                              to_json(part));
+            end if;
+            bounds := array[lowest[f], highest[f]];
+            for b in 1..2 loop
+                continue when piece[b] is null;
+                bounds[b] := case when piece[b] ~ '^[0-9]' then piece[b]::int
+                                  when f = 4 then array_position(months, piece[b])
+                                  when f = 5 then array_position(weekdays, piece[b]) - 1 end;
+                if (bounds[b] between lowest[f] and highest[f]) is not true then
+                    return format('%s %s is out of range: %s to %s', labels[f], piece[b],
+                                  lowest[f], highest[f]);
+                end if;
+            end loop;
+            if piece[1] is not null and piece[2] is null and piece[3] is null then
+                bounds[2] := bounds[1];
+            end if;
+            step := coalesce(piece[3]::int, 1);
+            -- Days of the week may wrap around, as in FRI-MON.
+            if step = 0 or f < 5 and step > highest[f] then
+                return format('the step in %s is out of range: 1 to %s', to_json(part), highest[f]);
+            elsif f < 5 and bounds[1] > bounds[2] then
+                return format('the range %s ends before it starts', to_json(part));
+            elsif f = 4 and part collate "C" ~ '[A-Z]-[0-9]|[0-9]-[A-Z]|^[A-Z]+/' then
+                return format('month %s needs a range of two names or of two numbers', to_json(part));
+            elsif f = 3 then
+                first_day := least(first_day, bounds[1]);
+            elsif f = 4 then
+                for m in bounds[1]..bounds[2] by step loop
+                    last_day := greatest(last_day, month_days[m]);
+                end loop;
+            end if;
+        end loop;
+    end loop;
+    -- If neither day field starts with a star, the day of the week alone is enough.
+    if first_day > last_day and '*' in (left(fields[3], 1), left(fields[5], 1)) then
+        return 'none of its months has such a day';
+    end if;
+    return null;
+end
+$$;
+
+-- Returns whether this is the name of an IANA time zone.
+--
+-- AT TIME ZONE is fast, but also accepts abbreviations, which have no slash, and POSIX rules, which
+-- have a digit. pg_timezone_names reads every zone's file, so it decides only about such names.
+create function "outbox".is_time_zone(name text) returns boolean
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    lowered constant text collate "C" := lower(name collate "C");
+begin
+    if lowered = 'utc' then
+        return true;
+    elsif lowered ~ '^(posix|right/|localtime$)' then
+        return false; -- Other files in the system's zone directory.
+    end if;
+    perform now() at time zone name;
+    if lowered ~ '^[a-z]+(/[a-z_-]+)+$' then
+        return true;
+    end if;
+    return exists (select from pg_timezone_names z where lower(z.name collate "C") = lowered);
+exception when data_exception then
+    return false;
+end
+$$;
+
+-- Named timers (docs/guides/timers.md): the table, and the functions that set and cancel them.
+
+-- A timer waits here until a relay moves it into the message table. Its row lock decides every race.
+-- Fired timers leave dead entries at the start of timer_due, which each poll has to skip. So
+-- autovacuum runs early, and never skips the indexes.
+create table "outbox".timer (
+    name         text        collate "C" not null constraint timer_pkey primary key,
+    id           uuid        not null,
+    topic        text        collate "C" not null,
+    key          text        collate "C",
+    payload      bytea       not null,
+    content_type text        collate "C",
+    headers      jsonb,
+    -- When a relay next handles it.
+    fire_at      timestamptz not null,
+    -- When it was first set. If it recurs: when its schedule was set, or its last occurrence.
+    since        timestamptz not null,
+    cron         text        collate "C",
+    time_zone    text        collate "C",
+    -- Why a relay could not fire it.
+    problem      text
+) with (autovacuum_vacuum_scale_factor = 0.01, autovacuum_vacuum_threshold = 1000,
+        vacuum_index_cleanup = on);
+create index timer_due on "outbox".timer (fire_at);
+create index timer_failing on "outbox".timer (name) where problem is not null;
+
+-- Returns the problem with a required text argument, or NULL.
+create function "outbox".text_problem(argument text, value text, bytes_max integer) returns text
+language plpgsql immutable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if value is null or octet_length(value) = 0 then
+        return format('%s is %s: give at least one character', argument,
+                      case when value is null then 'null' else 'empty' end);
+    elsif octet_length(value) > bytes_max then
+        return format('%s is %s bytes long, the limit is %s', argument, octet_length(value), bytes_max);
+    end if;
+    return null;
+end
+$$;
+
+-- Returns the first problem with the arguments that say when a timer fires, or NULL.
+create function "outbox".timing_problem(
+    fire_at timestamptz, delay interval, cron text, time_zone text, max_wait interval
+) returns text
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if num_nonnulls(fire_at, delay, cron) <> 1 then
+        return format('%s of fire_at, delay and cron are set: give exactly one',
+                      num_nonnulls(fire_at, delay, cron));
+    elsif fire_at < timestamptz '0001-01-01 00:00+00' or fire_at >= timestamptz '10000-01-01 00:00+00' then
+        return format('fire_at is %s: give a time in the years 1 to 9999', fire_at);
+    elsif delay not between interval '0' and interval '36500 days' then
+        return format('delay is %s: give 0 ms to 36500 days', delay);
+    elsif max_wait not between interval '1 ms' and interval '36500 days' then
+        return format('max_wait is %s: give 1 ms to 36500 days', max_wait);
+    elsif cron is null then
+        return 'time_zone ' || to_json(time_zone) || ' cannot be given without cron';
+    elsif max_wait is not null then
+        return 'max_wait cannot be combined with cron';
+    end if;
+    return coalesce(
+        "outbox".text_problem('cron', cron, 512),
+        'cron ' || to_json(cron) || ' is invalid: ' || "outbox".cron_problem(cron),
+        "outbox".text_problem('time_zone', time_zone, 63),
+        case when not "outbox".is_time_zone(time_zone) then
+            format('time_zone %s is not a time zone: give an IANA name such as Europe/Berlin or UTC',
+                   to_json(time_zone))
+        end);
+end
+$$;
+
+-- Sets or replaces a timer with any payload, and returns the id of its message.
+--
+-- The functions that find a timer by name disable sequential scans: a session may cache its plan
+-- while the table is empty.
+create function "outbox".set_timer_bytes(
+    name text, topic text, payload bytea, content_type text, fire_at timestamptz default null,
+    delay interval default null, cron text default null, time_zone text default null,
+    max_wait interval default null, key text default null, headers jsonb default '{}',
+    id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+    set_at constant timestamptz := clock_timestamp();
+    invalid text;
+    stored record;
+    next_id uuid;
+    next_since timestamptz;
+    next_fire_at timestamptz;
+begin
+    headers := nullif(headers, '{}');
+    if cron is not null then
+        time_zone := coalesce(time_zone, 'UTC');
+    end if;
+    invalid := coalesce(
+        "outbox".text_problem('name', name, 512),
+        "outbox".timing_problem(fire_at, delay, cron, time_zone, max_wait),
+        "outbox".message_problem(topic, key, payload, content_type, headers, null, null),
+        case when cron is not null then
+            "outbox".headers_problem(headers || '{"outbox-occurrence": "2000-01-01T00:00:00Z"}')
+        end);
+    if invalid is not null then
+        perform "outbox".refuse(invalid);
+    end if;
+    content_type := nullif(content_type, 'application/json');
+    id := coalesce(id, "outbox".uuid_v7());
+    loop
+        select t.id, t.since, t.fire_at, t.cron, t.time_zone into stored
+          from "outbox".timer t where t.name = set_timer_bytes.name for update;
+        if stored.cron = cron and stored.time_zone = time_zone then
+            next_id := stored.id;
+            next_since := stored.since;
+            next_fire_at := stored.fire_at;
+        else
+            next_id := id;
+            next_since := case when found and stored.cron is null and cron is null
+                               then stored.since else set_at end;
+            -- A new recurring timer is due immediately, so that a relay computes its first occurrence.
+            next_fire_at := least(coalesce(fire_at, set_at + delay, set_at), next_since + max_wait);
+        end if;
+        if next_fire_at >= stored.fire_at then
+            update "outbox".timer t
+               set (id, topic, key, payload, content_type, headers, fire_at, since, cron, time_zone, problem)
+                 = (next_id, set_timer_bytes.topic, set_timer_bytes.key, set_timer_bytes.payload,
+                    set_timer_bytes.content_type, set_timer_bytes.headers, next_fire_at, next_since,
+                    set_timer_bytes.cron, set_timer_bytes.time_zone, null)
+             where t.name = set_timer_bytes.name;
+            return next_id;
+        elsif found then
+            -- An earlier time needs an insert: a relay for many stores does not visit a database
+            -- whose count of inserted rows is unchanged.
+            delete from "outbox".timer t where t.name = set_timer_bytes.name;
+        end if;
+        insert into "outbox".timer
+            (name, id, topic, key, payload, content_type, headers, fire_at, since, cron, time_zone)
+        values
+            (name, next_id, topic, key, payload, content_type, headers, next_fire_at, next_since, cron,
+             time_zone)
+            on conflict on constraint timer_pkey do nothing;
+        if found then
+            return next_id;
+        end if;
+    end loop;
+end
+$$;
+
+-- Sets or replaces a timer with a JSON payload.
+create function "outbox".set_timer(
+    name text, topic text, payload jsonb, fire_at timestamptz default null,
+    delay interval default null, cron text default null, time_zone text default null,
+    max_wait interval default null, key text default null, headers jsonb default '{}',
+    id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return "outbox".set_timer_bytes(name, topic, convert_to(payload::text, 'UTF8'), null, fire_at,
+                                    delay, cron, time_zone, max_wait, key, headers, id);
+end
+$$;
+
+-- Deletes a timer, and returns its topic, or NULL if there is none.
+create function "outbox".delete_timer(name text) returns text
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+as $$
+declare
+    invalid constant text := "outbox".text_problem('name', name, 512);
+    deleted text;
+begin
+    if invalid is not null then
+        perform "outbox".refuse(invalid);
+    end if;
+    loop
+        delete from "outbox".timer t where t.name = delete_timer.name returning t.topic into deleted;
+        -- The transaction for which the delete waited may have replaced the row with a new one.
+        exit when found or not exists (select from "outbox".timer t where t.name = delete_timer.name);
+    end loop;
+    return deleted;
+end
+$$;
+
+-- Returns true if the timer was cancelled in time, and false if it has fired or does not exist.
+create function "outbox".cancel_timer(name text) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return "outbox".delete_timer(name) is not null;
+end
+$$;
+
+-- set_timer_bytes for operators. The audit log gets the topic, because a name may be personal data.
+create function "outbox".set_timer_audited(
+    name text, topic text, payload bytea, content_type text, fire_at timestamptz, delay interval,
+    cron text, time_zone text, max_wait interval, key text, headers jsonb, id uuid
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    id := "outbox".set_timer_bytes(name, topic, payload, content_type, fire_at, delay, cron,
+                                   time_zone, max_wait, key, headers, id);
+    perform "outbox".note_decision('set_timer', topic, 1);
+    return id;
+end
+$$;
+
+-- cancel_timer for operators.
+create function "outbox".cancel_timer_audited(name text) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    topic constant text := "outbox".delete_timer(name);
+begin
+    if topic is not null then
+        perform "outbox".note_decision('cancel_timer', topic, 1);
+    end if;
+    return topic is not null;
+end
+$$;
+
+-- How a relay fires timers: in one transaction, it calls lock_timers, computes the occurrences of
+-- the recurring ones, and calls fire_timer for each.
+
+-- Takes the lock of a strict key, unless another transaction holds it. A relay must not wait for a
+-- writer while it holds timers: the writer may be about to cancel one of them.
+create function "outbox".try_lock_hash(hash bigint) returns boolean
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '1ms'
+as $$
+begin
+    perform from "outbox".strict_key k where k.hash = try_lock_hash.hash for update skip locked;
+    if found then
+        return true;
+    elsif exists (select from "outbox".strict_key k where k.hash = try_lock_hash.hash) then
+        return false;
+    end if;
+    -- The key is new, and an insert has no NOWAIT.
+    begin
+        perform "outbox".lock_hash(hash);
+        return true;
+    exception when lock_not_available then
+        return false;
+    end;
+end
+$$;
+
+-- Locks and returns the earliest due timers: at most 500, and about 16 MiB of payloads. It skips a
+-- timer whose row or strict key another transaction holds.
+--
+-- The settings force a scan of timer_due that stops early. Any other plan would lock the strict
+-- keys of all due timers.
+create function "outbox".lock_timers()
+returns table (name text, id uuid, since timestamptz, cron text, time_zone text)
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set enable_bitmapscan = off
+set enable_sort = off
+set jit = off
+as $$
+declare
+    due_at constant timestamptz := clock_timestamp();
+    bytes_left bigint := 16777216;
+    bytes integer;
+begin
+    for name, id, since, cron, time_zone, bytes in
+        select t.name, t.id, t.since, t.cron, t.time_zone, octet_length(t.payload)
+          from "outbox".timer t
+         where t.fire_at <= due_at
+           and (t.key is null
+                or (select "outbox".try_lock_hash("outbox".key_lock(t.topic, t.key))
+                      from "outbox".topic s where s.name = t.topic and s.strict) is not false)
+         order by t.fire_at limit 500
+           for update of t skip locked
+    loop
+        return next;
+        bytes_left := bytes_left - bytes;
+        exit when bytes_left <= 0;
+    end loop;
+end
+$$;
+
+-- Handles one locked timer, and returns whether it has enqueued a message.
+--
+-- id is that message's id, or NULL if a recurring timer has no occurrence yet. The other arguments
+-- are NULL for a one-shot timer, and otherwise its outbox_core::store_rules::Recurrence. A message
+-- that exceeds the store's current limits stays a timer, and is tried again in a minute.
+create function "outbox".fire_timer(
+    name text, id uuid, occurrence text, since timestamptz, fire_at timestamptz, problem text
+) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set plan_cache_mode = force_generic_plan
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+    due record;
+    invalid text;
+begin
+    select t.topic, t.key, t.payload, t.content_type, t.headers, t.since, t.cron into strict due
+      from "outbox".timer t where t.name = fire_timer.name for update;
+    if occurrence is not null then
+        due.headers := coalesce(due.headers, '{}') || jsonb_build_object('outbox-occurrence', occurrence);
+    end if;
+    if id is not null then
+        invalid := "outbox".message_problem(due.topic, due.key, due.payload, due.content_type,
+                                            due.headers, null, null);
+    end if;
+    if invalid is not null then
+        id := null;
+        since := due.since;
+        fire_at := clock_timestamp() + interval '1 minute';
+        problem := invalid;
+    elsif id is not null then
+        perform "outbox".enqueue_bytes(due.topic, due.payload, due.content_type, due.key,
+                                       due.headers, null, null, id);
+    end if;
+    if due.cron is null and id is not null then
+        delete from "outbox".timer t where t.name = fire_timer.name;
+    else
+        update "outbox".timer t
+           set since = fire_timer.since, fire_at = fire_timer.fire_at, problem = fire_timer.problem
+         where t.name = fire_timer.name;
+    end if;
+    return id is not null;
+end
+$$;
+
+revoke all on function
+    "outbox".cron_problem,
+    "outbox".is_time_zone,
+    "outbox".text_problem,
+    "outbox".timing_problem,
+    "outbox".set_timer_bytes,
+    "outbox".set_timer,
+    "outbox".delete_timer,
+    "outbox".cancel_timer,
+    "outbox".set_timer_audited,
+    "outbox".cancel_timer_audited,
+    "outbox".try_lock_hash,
+    "outbox".lock_timers,
+    "outbox".fire_timer
+  from public;
+
+do $$
+begin
+    perform "outbox".grant_if(r, 'select on "outbox".timer')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r;
+    perform "outbox".grant_if(r, 'execute on function "outbox".' || f)
+       from (values
+        ('outbox_writer', 'set_timer(text, text, jsonb, timestamptz, interval, text, text, interval, '
+            'text, jsonb, uuid)'),
+        ('outbox_writer', 'set_timer_bytes(text, text, bytea, text, timestamptz, interval, text, text, '
+            'interval, text, jsonb, uuid)'),
+        ('outbox_writer', 'cancel_timer(text)'),
+        ('outbox_operator', 'set_timer_audited(text, text, bytea, text, timestamptz, interval, text, '
+            'text, interval, text, jsonb, uuid)'),
+        ('outbox_operator', 'cancel_timer_audited(text)'),
+        ('outbox_relay', 'lock_timers()'),
+        ('outbox_relay', 'fire_timer(text, uuid, text, timestamptz, timestamptz, text)')) g(r, f);
+end
+$$;
+
+-- Enqueue once (docs/guides/enqueue-once.md).
+
+-- The message that holds each dedup key, and the end of its window. A key may be personal data, so
+-- only its hash is stored.
+create table "outbox".dedup (
+    hash  bytea       not null constraint dedup_pkey primary key,
+    id    uuid        not null,
+    until timestamptz not null
+);
+create index dedup_until on "outbox".dedup (until);
+
+-- A topic contains no space, so different pairs give different texts.
+create function "outbox".dedup_hash(topic text, dedup_key text) returns bytea
+language plpgsql stable parallel safe
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return sha256(convert_to(topic || ' ' || dedup_key, 'UTF8'));
+end
+$$;
+
+-- Gives a key to the message id, and returns NULL. If another message holds it, returns that one's id.
+--
+-- A duplicate of a committed message locks and writes nothing. A caller that meets an uncommitted one
+-- waits for its transaction, and reads again. Above READ COMMITTED it gets SQLSTATE 40001 instead, if
+-- that transaction commits. Sequential scans are disabled, because a session may cache its plans while
+-- the table is empty.
+create function "outbox".claim_dedup(hash bytea, id uuid, dedup_window interval) returns uuid
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+set enable_seqscan = off
+as $$
+declare
+    holder record;
+begin
+    loop
+        select d.id, d.until into holder from "outbox".dedup d where d.hash = claim_dedup.hash;
+        if not found then
+            insert into "outbox".dedup (hash, id, until)
+            values (hash, id, clock_timestamp() + dedup_window)
+                on conflict on constraint dedup_pkey do nothing;
+        elsif holder.until > clock_timestamp() then
+            return holder.id;
+        else
+            update "outbox".dedup d set id = claim_dedup.id, until = clock_timestamp() + dedup_window
+             where d.hash = claim_dedup.hash and d.until <= clock_timestamp();
+        end if;
+        if found then
+            return null;
+        end if;
+    end loop;
+end
+$$;
+
+-- Enqueues a message with any payload, unless another message of the topic holds dedup_key. Returns
+-- the id of the message that holds the key.
+create function "outbox".enqueue_once_bytes(
+    dedup_key text, dedup_window interval, topic text, payload bytea, content_type text,
+    key text default null, headers jsonb default '{}', deliver_after timestamptz default null,
+    expires_at timestamptz default null, id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    invalid constant text := coalesce(
+        "outbox".text_problem('dedup_key', dedup_key, 512),
+        case when (dedup_window between interval '1 ms' and interval '366 days') is not true then
+            format('dedup_window is %s: give 1 ms to 366 days', coalesce(dedup_window::text, 'null'))
+        end,
+        "outbox".message_problem(topic, key, payload, content_type, headers, deliver_after, expires_at));
+begin
+    if invalid is not null then
+        perform "outbox".refuse(invalid);
+    end if;
+    id := coalesce(id, "outbox".uuid_v7());
+    return coalesce(
+        "outbox".claim_dedup("outbox".dedup_hash(topic, dedup_key), id, dedup_window),
+        "outbox".enqueue_bytes(topic, payload, content_type, key, headers, deliver_after, expires_at, id));
+end
+$$;
+
+-- The same with a JSON payload.
+create function "outbox".enqueue_once(
+    dedup_key text, dedup_window interval, topic text, payload jsonb, key text default null,
+    headers jsonb default '{}', deliver_after timestamptz default null,
+    expires_at timestamptz default null, id uuid default null
+) returns uuid
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return "outbox".enqueue_once_bytes(dedup_key, dedup_window, topic, convert_to(payload::text, 'UTF8'),
+                                       null, key, headers, deliver_after, expires_at, id);
+end
+$$;
+
+-- Frees a key for an operator, and returns whether it was held.
+create function "outbox".release_dedup(topic text, dedup_key text) returns boolean
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    delete from "outbox".dedup d
+     where d.hash = "outbox".dedup_hash(topic, dedup_key) and d.until > clock_timestamp();
+    if not found then
+        return false;
+    end if;
+    perform "outbox".note_decision('release_dedup', topic, 1);
+    return true;
+end
+$$;
+
+-- Deletes up to rows_max expired keys that no transaction holds, and returns their number.
+create function "outbox".maintain_dedup(rows_max integer) returns bigint
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set lock_timeout = '50ms'
+set row_security = off
+set enable_seqscan = off
+set jit = off
+as $$
+declare
+    removed bigint;
+begin
+    delete from "outbox".dedup d
+     where d.hash = any (array(select e.hash from "outbox".dedup e where e.until <= now()
+                                order by e.until limit rows_max for update skip locked));
+    get diagnostics removed = row_count;
+    return removed;
+end
+$$;
+
+revoke all on function
+    "outbox".dedup_hash,
+    "outbox".claim_dedup,
+    "outbox".enqueue_once_bytes,
+    "outbox".enqueue_once,
+    "outbox".release_dedup,
+    "outbox".maintain_dedup
+  from public;
+
+do $$
+begin
+    perform "outbox".grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on "outbox".dedup',
+        'execute on function "outbox".dedup_hash(text, text)']) g;
+    perform "outbox".grant_if(r, 'execute on function "outbox".' || f)
+       from unnest(array['outbox_operator', 'outbox_writer']) r, unnest(array[
+        'enqueue_once(text, interval, text, jsonb, text, jsonb, timestamptz, timestamptz, uuid)',
+        'enqueue_once_bytes(text, interval, text, bytea, text, text, jsonb, timestamptz, '
+            'timestamptz, uuid)']) f;
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".release_dedup(text, text)');
+    perform "outbox".grant_if('outbox_relay', 'execute on function "outbox".maintain_dedup(integer)');
+end
+$$;
+
+-- Erasure of a subject's data (docs/guides/erase.md).
+--
+-- An erased message keeps its row and its xid, so gaps and snapshots are not affected. It expired in
+-- 1970, so no relay sends it. Its headers are not strings, so no relay can publish it after a resend.
+
+-- Returns the strings of a JSON array. Errors show no value, because it may be personal data.
+create function "outbox".erase_texts(field text, list jsonb) returns text[]
+language plpgsql
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    if jsonb_typeof(list) <> 'array'
+       or jsonb_path_exists(list, 'strict $[*] ? (@.type() != "string" || @ == "")', silent => true)
+    then
+        perform "outbox".refuse(format('subjects: %s must be an array of strings that are not empty', field));
+    end if;
+    return array(select jsonb_array_elements_text(list));
+end
+$$;
+
+-- Validates the subjects. The keys of the object `wanted` are the subjects, each after a letter for
+-- its kind, so that a row is compared with any number of them by a binary search.
+create function "outbox".erase_subjects(
+    subjects jsonb, out wanted jsonb, out header_names text[], out patterns text[]
+)
+language plpgsql
+set search_path = pg_catalog, pg_temp
+set standard_conforming_strings = on
+as $$
+declare
+    keys text[];
+    ids text[];
+    topics text[];
+    wrong text;
+begin
+    if jsonb_typeof(subjects) is distinct from 'object' then
+        perform "outbox".refuse('subjects must be a JSON object with keys, headers, ids or topics');
+    elsif subjects - array['keys', 'headers', 'ids', 'topics'] <> '{}' then
+        select min(f) into wrong from jsonb_object_keys(subjects - array['keys', 'headers', 'ids', 'topics']) f;
+        perform "outbox".refuse(format('subjects: unknown field %s: use keys, headers, ids and topics', to_json(wrong)));
+    elsif jsonb_typeof(subjects -> 'headers') <> 'object' or subjects -> 'headers' ? '' then
+        perform "outbox".refuse('subjects: headers must be an object of names, each with an array of values');
+    end if;
+    keys := "outbox".erase_texts('keys', subjects -> 'keys');
+    ids := "outbox".erase_texts('ids', subjects -> 'ids');
+    topics := "outbox".erase_texts('topics', subjects -> 'topics');
+    select i into wrong from unnest(ids) i
+     where i collate "C" !~ '^[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}$' limit 1;
+    if found then
+        perform "outbox".refuse(format('subjects: id %s is not a UUID', to_json(left(wrong, 60))));
+    end if;
+    select t into wrong from unnest(topics) t where t collate "C" !~ '^[A-Za-z0-9._*-]{1,249}$' limit 1;
+    if found then
+        perform "outbox".refuse(format('subjects: topic pattern %s is invalid: allowed are A-Z a-z 0-9 . _ - *',
+                                       to_json(left(wrong, 60))));
+    end if;
+    select jsonb_object_agg(s.subject, true) into wanted from (
+        select 'k' || k from unnest(keys) k
+        union all
+        select 'b' || encode(convert_to(k, 'UTF8'), 'hex') from unnest(keys) k
+        union all
+        select 'i' || i::uuid from unnest(ids) i
+        union all
+        select 'h' || h.key || ' ' || v
+          from jsonb_each(subjects -> 'headers') h,
+               unnest("outbox".erase_texts('header ' || to_json(h.key), h.value)) v) s (subject);
+    if wanted is null then
+        perform "outbox".refuse('subjects: there is no subject: pass a key, a header value or an id');
+    end if;
+    header_names := array(select jsonb_object_keys(subjects -> 'headers'));
+    patterns := array(select replace(replace(t, '_', '\_'), '*', '%') from unnest(topics) t);
+end
+$$;
+
+-- Returns the envelope of a deferred message, or NULL if it is not JSON.
+create function "outbox".erase_envelope(envelope bytea) returns jsonb
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return convert_from(envelope, 'UTF8')::jsonb;
+exception when data_exception then
+    return null;
+end
+$$;
+
+-- Returns the rows of `places` that belong to the subjects, or have one of the ids `erased`. `number`
+-- is a message's seq or a dead letter's id. `name` is a timer's or a consumer's.
+create function "outbox".erase_find(
+    places text[], wanted jsonb, header_names text[], patterns text[], erased uuid[]
+) returns table (place text, id uuid, number bigint, name text)
+language sql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+    with messages as not materialized (
+        select * from (
+            select seq, id, topic, key, headers, content_type, expires_at from "outbox".message
+            union all
+            select seq, id, topic, key, headers, content_type, expires_at from "outbox".kept) m
+         where (content_type = 'application/x-outbox-erased' and expires_at = 'epoch') is not true)
+    select r.place, r.id, r.number, r.name from (
+        select 'message', m.id, m.seq, null, m.topic, 'k' || m.key, m.headers from messages m
+        union all
+        select 'message', m.id, m.seq, null, m.topic, null, e.headers
+          from "outbox".edited e cross join lateral (select * from messages m where m.seq = e.seq limit 1) m
+        union all
+        select 'timer', t.id, null, t.name collate "C", t.topic, 'k' || t.key, t.headers from "outbox".timer t
+        union all
+        select 'prepared', p.id, null, null, p.topic, 'k' || p.key, p.headers from "outbox".prepared p
+         where p.payload <> '' or p.state = 'prepared'
+        union all
+        select 'letter', d.message_id, d.id, d.consumer, d.topic, 'b' || encode(d.key, 'hex'), d.headers
+          from "outbox".inbox_dead d
+        union all
+        select 'deferred', d.message_id, null, d.consumer, e.envelope ->> 'topic', 'b' || encode(d.key, 'hex'),
+               e.envelope -> 'headers'
+          from "outbox".inbox_deferred d, "outbox".erase_envelope(d.envelope) e (envelope)
+         where not d.blocked) r (place, id, number, name, topic, key, headers)
+     where r.place = any (places)
+       and ((wanted ? r.key or wanted ? ('i' || r.id)
+             or r.headers ?| header_names
+                and exists (select from unnest(header_names) n where wanted ? ('h' || n || ' ' || (r.headers ->> n))))
+            and (patterns = '{}' or r.topic like any (patterns)) is not false
+            or erased <> '{}' and r.id in (select unnest(erased)))
+$$;
+
+-- Returns the destinations that have not been sent one of these messages, and have not discarded it.
+-- The rules are those of outbox-postgres/src/sql/admin_committed.sql.
+create function "outbox".erase_unsent(seqs bigint[]) returns table (destination text, seq bigint, topic text)
+language sql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+    with progress as materialized (select * from "outbox".progress)
+    select t.name, m.seq, m.topic
+      from (select seq, xid, topic, key from "outbox".message where seq = any (seqs)
+            union
+            select seq, xid, topic, key from "outbox".kept where seq = any (seqs)) m
+     cross join "outbox".destination t
+      left join progress p on p.destination = t.name
+      left join "outbox".delivery d on d.destination = t.name and d.seq = m.seq
+      left join "outbox".parked_key k
+             on k.destination = t.name and k.topic = m.topic and k.key = m.key and k.from_seq <= m.seq
+     where coalesce(d.state <> 'discarded',
+               (k.from_seq is not null or (m.seq <= p.cursor) is not true
+                or p.gaps @> m.seq and pg_visible_in_snapshot(m.xid, p.snapshot) is not true
+                   and (m.seq <= p.look_through and pg_visible_in_snapshot(m.xid, p.look)) is not true)
+               and exists (select from "outbox".route r
+                            where r.destination = t.name and m.seq >= r.from_seq
+                              and (r.to_seq is null or m.seq <= r.to_seq) and m.topic like r.like_pattern))
+$$;
+
+-- Erases these messages, and discards them where they are unsent. Returns how many were unsent.
+-- Settles wait from here until the transaction ends.
+create function "outbox".erase_messages(seqs bigint[]) returns bigint
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    unsent bigint;
+    markers "outbox".parked_key[];
+begin
+    perform "outbox".declare_begin();
+    markers := array(
+        select k from "outbox".parked_key k
+         where (k.topic, k.key) in (select m.topic, m.key from "outbox".message m where m.seq = any (seqs)
+                                    union all
+                                    select m.topic, m.key from "outbox".kept m where m.seq = any (seqs)));
+    -- A relay may hold the messages or their keys in memory. Without its lease, it can write none of
+    -- that back, and reads the store again.
+    with waiting as materialized (select * from "outbox".erase_unsent(seqs)),
+    revoked as (
+        update "outbox".lease l set owner = null, epoch = l.epoch + 1
+         where l.destination in (
+               select w.destination from waiting w
+               union all
+               select k.destination from unnest(markers) k
+               union all
+               select r.destination from "outbox".request r
+                where r.applied_at is null
+                  and exists (select from unnest(r.seqs) s where s in (select unnest(erase_messages.seqs))))),
+    recorded as (
+        insert into "outbox".delivery (destination, seq, topic, state, last_error)
+        select w.destination, w.seq, w.topic, 'discarded', 'erased' from waiting w
+            on conflict on constraint delivery_pkey do nothing)
+    select count(distinct w.seq) into unsent from waiting w;
+    update "outbox".delivery d
+       set state = 'discarded', key = null, next_attempt = null, last_error = 'erased', blocks_key = false,
+           updated_at = clock_timestamp()
+      from "outbox".destination t
+     where d.destination = t.name and d.seq = any (seqs)
+       and (d.state, d.last_error) is distinct from ('discarded', 'erased');
+    delete from "outbox".attempt a using "outbox".destination t where a.destination = t.name and a.seq = any (seqs);
+    delete from "outbox".edited e where e.seq = any (seqs);
+    update "outbox".message m
+       set key = null, payload = '', headers = '{"outbox-erased": true}',
+           content_type = 'application/x-outbox-erased', deliver_after = null, expires_at = 'epoch'
+     where m.seq = any (seqs);
+    update "outbox".kept m
+       set key = null, payload = '', headers = '{"outbox-erased": true}',
+           content_type = 'application/x-outbox-erased', deliver_after = null, expires_at = 'epoch'
+     where m.seq = any (seqs);
+    -- A marker stays while it stands for a message that is not erased.
+    delete from "outbox".parked_key k using unnest(markers) o
+     where (k.destination, k.topic, k.key) = (o.destination, o.topic, o.key)
+       and not exists (select from "outbox".message m
+                        where m.seq >= k.from_seq and m.topic = k.topic and m.key = k.key offset 0);
+    return unsent;
+end
+$$;
+
+-- Removes texts that may quote a subject, and that nothing connects with one: what outlived its
+-- message, and the reports of relays that are gone.
+create function "outbox".erase_leftovers() returns void
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+declare
+    oldest constant bigint := coalesce((select min(m.seq) from "outbox".message m),
+                                       (select s.last_value + 1 from "outbox".message_seq s));
+    gone constant bigint[] := array(
+        select o.seq from (select d.seq from "outbox".delivery d
+                            where d.state in ('discarded', 'expired') and coalesce(d.key, d.last_error) is not null
+                           union select a.seq from "outbox".attempt a
+                           union select e.seq from "outbox".edited e) o
+         where o.seq < oldest and not exists (select from "outbox".kept k where k.seq = o.seq)
+           and not exists (select from "outbox".message m where m.seq = o.seq));
+begin
+    update "outbox".delivery d set key = null, last_error = null
+     where d.seq in (select unnest(gone)) and d.state in ('discarded', 'expired');
+    delete from "outbox".attempt a where a.seq in (select unnest(gone));
+    delete from "outbox".edited e where e.seq in (select unnest(gone));
+    update "outbox".relay r set report = '{}' where r.beat_at < clock_timestamp() - interval '2 minutes';
+end
+$$;
+
+-- Erases the subjects' data, or only counts it. `subjects` is an object with the arrays keys, ids and
+-- topics, and with headers: an object of names and arrays of values. Returns the counts.
+--
+-- The scan of the message table locks no row. Relays wait only from erase_messages on.
+create function "outbox".erase(subjects jsonb, dry_run boolean default false) returns jsonb
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+set jit = off
+as $$
+declare
+    s constant record := "outbox".erase_subjects(subjects);
+    seqs bigint[];
+    ids uuid[];
+    letters bigint[];
+    consumers text[];
+    held uuid[];
+    failed_since timestamptz;
+    unsent bigint := 0;
+    timers bigint;
+    prepared uuid[];
+    edits bigint;
+    dead_letters bigint;
+begin
+    if dry_run is null then
+        perform "outbox".refuse('dry_run is null: pass true or false');
+    elsif not dry_run and current_setting('transaction_isolation') <> 'read committed' then
+        raise exception using errcode = '25000',
+            message = format('erase needs read committed, but this transaction is %s',
+                             current_setting('transaction_isolation')),
+            hint = 'Call it in a transaction of its own.';
+    end if;
+
+    -- Timers and prepared messages come first: one that becomes a message meanwhile is found below.
+    with matched as materialized (
+        select * from "outbox".erase_find('{timer,prepared}', s.wanted, s.header_names, s.patterns, '{}')),
+    cancelled as (
+        delete from "outbox".timer t using matched f
+         where not dry_run and f.place = 'timer' and t.name = f.name collate "C" and t.id = f.id)
+    select count(*) filter (where f.place = 'timer'), array_agg(f.id) filter (where f.place = 'prepared')
+      into timers, prepared from matched f;
+    if not dry_run then
+        perform from "outbox".prepared p where p.id = any (prepared) order by p.id for update;
+    end if;
+
+    select coalesce(array_agg(distinct f.number), '{}'), coalesce(array_agg(distinct f.id), '{}') into seqs, ids
+      from "outbox".erase_find('{message}', s.wanted, s.header_names, s.patterns, '{}') f;
+    prepared := array(select unnest(prepared) union select p.id from "outbox".prepared p where p.id = any (ids));
+    select count(*) into edits from "outbox".edited e where e.seq = any (seqs);
+    select count(*), array_agg(f.number) filter (where f.place = 'letter'), array_agg(f.name), array_agg(f.id)
+      into dead_letters, letters, consumers, held
+      from "outbox".erase_find('{letter,deferred}', s.wanted, s.header_names, s.patterns, ids) f;
+
+    if dry_run then
+        select count(distinct w.seq) into unsent from "outbox".erase_unsent(seqs) w;
+    else
+        update "outbox".prepared p
+           set key = null, payload = '', headers = null, content_type = null, last_answer = null,
+               state = case p.state when 'prepared' then 'rolled_back' else p.state end,
+               decided_at = coalesce(p.decided_at, clock_timestamp())
+         where p.id = any (prepared);
+
+        -- An audit record does not name the messages of a repair, so any later one may quote these.
+        failed_since := least(
+            (select min(d.dead_at) from "outbox".inbox_dead d where d.id = any (letters)),
+            (select min(m.created_at)
+               from (select seq, id, created_at from "outbox".message where seq = any (seqs)
+                     union all
+                     select seq, id, created_at from "outbox".kept where seq = any (seqs)) m
+              where m.seq in (select a.seq from "outbox".attempt a
+                              union all select e.seq from "outbox".edited e
+                              union all select d.seq from "outbox".delivery d where d.last_error is not null)
+                 or m.id in (select f.message_id from "outbox".inbox_final f)));
+        update "outbox".audit a set detail = null where a.detail is not null and a.at >= failed_since;
+
+        -- inbox_final keeps the broker's copy of a deferred message from being applied.
+        with dropped as (
+            delete from "outbox".inbox_deferred d using unnest(consumers, held) f (consumer, id)
+             where d.consumer = f.consumer collate "C" and d.message_id = f.id
+            returning d.consumer, d.message_id, d.copy)
+        insert into "outbox".inbox_final select * from dropped on conflict do nothing;
+        delete from "outbox".inbox_dead d where d.id = any (letters);
+
+        perform "outbox".erase_leftovers();
+        if seqs <> '{}' then
+            unsent := "outbox".erase_messages(seqs);
+        end if;
+        perform "outbox".note_decision('erase',
+            format('unsent %s, timers %s, prepared %s, edits %s, dead letters %s',
+                   unsent, timers, cardinality(prepared), edits, dead_letters), cardinality(seqs));
+    end if;
+    return jsonb_build_object('messages', cardinality(seqs), 'unsent', unsent, 'timers', timers,
+                              'prepared', cardinality(prepared), 'edits', edits, 'dead_letters', dead_letters);
+end
+$$;
+
+revoke all on function "outbox".erase_texts(text, jsonb), "outbox".erase_subjects(jsonb),
+    "outbox".erase_envelope(bytea), "outbox".erase_find(text[], jsonb, text[], text[], uuid[]),
+    "outbox".erase_unsent(bigint[]), "outbox".erase_messages(bigint[]), "outbox".erase_leftovers(),
+    "outbox".erase(jsonb, boolean) from public;
+
+do $$
+begin
+    perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".erase(jsonb, boolean)');
+end
+$$;
+
 create or replace function "outbox".schema_version() returns bigint
 language sql immutable
 set search_path = pg_catalog, pg_temp
@@ -6765,9 +13201,10 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (28, 'consumers', true, decode('e6acfd4ab28397338f80f67a4ddaa161868b4f1f9871531e7fb42ebb76040334c9c97255abe50b4b1df71ec0c03996e7', 'hex'), 0);
+values (28, 'consumers', true, decode('b096d3ee0c38a2ac7cf2fcd1351c3458577a0abce543224d51201c85d4a11e90a67b31c6863e8da4236dca1131545f6d', 'hex'), 0);
 $outbox_step$)
-    ) s(version, statements) where s.version > installed order by s.version
+    ) s(version, statements)
+     where case installed when 0 then s.version = 0 else s.version > installed end order by s.version
     loop
         for attempt in 1..20 loop
             begin
