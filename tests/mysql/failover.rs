@@ -170,6 +170,16 @@ async fn unsafe_settings_are_rejected(flavor: Flavor) {
     assert!(matches!(session.poll().await, Err(StoreError::Outage(_))));
     f.enqueue(messages("t", 1)).await.expect_err("read-only");
     f.store.pause("d", true).await.expect_err("read-only");
+    for call in [
+        "call outbox_set_timer('n', 't', '1', null, null, 1, null, null, null, null, null, null)",
+        "call outbox_cancel_timer('n')",
+        "call outbox_enqueue_once('k', 1, 't', '1', null, null, null, null, null, null)",
+        "call outbox_fire_timers('[]', 1)",
+        "call outbox_prune_dedup(1)",
+    ] {
+        let error = f.db.pool().execute(call).await.expect_err(call);
+        assert!(error.to_string().contains("read-only"), "{error}");
+    }
     let status = f.store.status().await.expect("a replica can be read");
     assert_eq!((status.last_seq, status.destinations[0].pending), (1, 1));
 }

@@ -22,6 +22,7 @@ macro_rules! on_each_server {
 mod conformance;
 mod connecting;
 mod damage;
+mod dedup;
 mod enqueue;
 mod failover;
 mod heartbeat;
@@ -31,6 +32,7 @@ mod prepared;
 mod reading;
 mod roles;
 mod sequencer;
+mod timers;
 mod visits;
 
 /// How long a test waits for something that the server or the store does by itself.
