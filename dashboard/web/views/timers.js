@@ -46,10 +46,10 @@ export function timers(page) {
     );
     if (!found) return [top, page.problems(), loading(page)];
     const rows = found.timers.map((timer) => [
-      h("a.name.clip", { href: href("timers/detail", { name: timer.name }) }, timer.name),
+      h("div.clip", h("a.name", { href: href("timers/detail", { name: timer.name }) }, timer.name)),
       timer.problem ? badge("error", "Cannot fire") : due(timer),
       repeats(timer) ?? "–",
-      h("span.mono.clip", timer.topic),
+      h("div.mono.clip", timer.topic),
     ]);
     const total = `${found.more ? "More than " : ""}${count(found.waiting, "timer")} in all`;
     const none = prefix ? "No name starts with this text." : "No service has set one.";

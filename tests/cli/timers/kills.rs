@@ -119,7 +119,7 @@ async fn check(shop: Shop, writer: Writer) {
             .start_logging(&["relay"], &format!("relay-{started}.log"))
     };
     let mut relays = [start(), start()];
-    let destination = || shop.json("status")["destinations"][0].take();
+    let destination = || shop.json("status")["destinations"][0].clone();
     wait_for("a leader", || {
         destination()["owner"].is_string().then_some(())
     });
