@@ -117,7 +117,12 @@ pub async fn note_logs(
 /// [`Exit::Unreachable`] when nobody answers or what is there is damaged, [`Exit::Config`] when somebody else
 /// does.
 pub async fn check(destination: &DestinationSettings) -> Result<(), Problem> {
-    check_within(destination, PATIENCE).await
+    // A registry's subjects can be checked only by name.
+    let address = destination.address();
+    match address.is_ok_and(|address| address.option("schema_registry").is_some()) {
+        true => check_within(&destination.expecting_listed(), PATIENCE).await,
+        false => check_within(destination, PATIENCE).await,
+    }
 }
 
 /// Like [`check`], with another timeout.

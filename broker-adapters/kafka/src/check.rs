@@ -9,9 +9,16 @@ use crate::once::Transactions;
 use crate::options::Options;
 use crate::producer::topic_problem;
 
-/// Connects on its own, beside whatever is being published. Also checks the topics that are known
-/// before there is a message.
+/// Connects on its own, beside whatever is being published. Also checks the topics and subjects that
+/// are known before there is a message.
 pub(crate) async fn check(options: &Options) -> Result<(), CheckError> {
+    match &options.avro {
+        Some(avro) => tokio::try_join!(check_cluster(options), avro.check()).map(drop),
+        None => check_cluster(options).await,
+    }
+}
+
+async fn check_cluster(options: &Options) -> Result<(), CheckError> {
     let (mut cluster, topics) = (options.cluster(), options.naming.known());
     let names: BTreeSet<&str> = topics.iter().map(String::as_str).collect();
     let described = cluster.describe(&names).await;

@@ -5,7 +5,8 @@
 //! - `producer`: the rounds in which both publish a batch; `work` knows what may go.
 //! - `client`: connections, logins and metadata; `admin` and `check` use it too.
 //! - `format`: messages as records, and back; `partitioner`: a key's partition.
-//! - `oauth`: tokens for SASL/OAUTHBEARER and Amazon MSK.
+//! - `avro`: payloads encoded with a registry's schemas.
+//! - `oauth`: tokens for SASL/OAUTHBEARER and Amazon MSK; `http`: what it shares with `avro`.
 //!
 //! Reading uses librdkafka:
 //!
@@ -14,10 +15,12 @@
 //! - `reader`: consumers outside a group.
 
 mod admin;
+mod avro;
 mod backoff;
 mod check;
 mod client;
 mod format;
+mod http;
 mod oauth;
 mod once;
 mod options;
@@ -68,6 +71,9 @@ struct KafkaAddress {
 impl KafkaAddress {
     fn options(&self) -> Result<Options, ConnectError> {
         self.options.tls.expect_files()?;
+        if let Some(avro) = &self.options.avro {
+            avro.expect_files()?;
+        }
         Ok(self.options.clone())
     }
 }

@@ -4,8 +4,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use outbox_broker_kit::{Address, AddressError, Naming, OptionHelp, Tls};
+use outbox_core::Targets;
 use rdkafka::ClientConfig;
 
+use crate::avro::{self, Avro};
 use crate::client::{Cluster, Dialer, Login};
 use crate::format::{Converters, Format};
 use crate::oauth::{MSK_IAM, OAUTHBEARER, Provider, Tokens};
@@ -54,6 +56,11 @@ pub(crate) const OPTIONS: &[OptionHelp] = &[
     ),
     Converters::OPTIONS[0],
     Converters::OPTIONS[1],
+    avro::OPTIONS[0],
+    avro::OPTIONS[1],
+    avro::OPTIONS[2],
+    avro::OPTIONS[3],
+    avro::OPTIONS[4],
     option(
         "partitioner",
         "murmur2",
@@ -140,6 +147,7 @@ pub(crate) const OPTIONS: &[OptionHelp] = &[
 pub(crate) struct Options {
     pub naming: Naming,
     pub format: Format,
+    pub avro: Option<Avro>,
     pub partitioner: Partitioner,
     pub compression: Compression,
     pub tls: Tls,
@@ -176,8 +184,10 @@ impl Options {
             .iter()
             .map(|host| host.with_port(PORT))
             .collect();
+        let naming = Naming::of_address(address, "topic", format.default_topic(), expect_topic)?;
         Ok(Self {
-            naming: Naming::of_address(address, "topic", format.default_topic(), expect_topic)?,
+            avro: Avro::of_address(address, &naming)?,
+            naming,
             format,
             partitioner: one_of(address, "partitioner", &Partitioner::NAMES)?,
             compression: one_of(address, "compression", &Compression::NAMES)?,
@@ -188,6 +198,14 @@ impl Options {
             positions: positions(address)?,
             is_shared: address.is_shared(),
         })
+    }
+
+    /// Returns the targets that the relay sees, given those of Kafka's topics or partitions.
+    pub fn targets(&self, kafka: Targets) -> Targets {
+        match &self.avro {
+            Some(avro) => avro.divide(kafka),
+            None => kafka,
+        }
     }
 
     /// Returns a client for publishing and admin requests.

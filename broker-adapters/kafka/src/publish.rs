@@ -5,10 +5,10 @@ use std::sync::{Mutex, PoisonError};
 use async_trait::async_trait;
 use outbox_core::{Answer, Attempt, Batch, Broker, Capabilities, CheckError, Response, Targets};
 
+use crate::avro::Encoded;
 use crate::check::check;
 use crate::options::Options;
 use crate::producer::{Call, Producer};
-use crate::work::Work;
 
 /// A Kafka cluster to publish to.
 pub(crate) struct KafkaBroker {
@@ -22,7 +22,7 @@ pub(crate) struct CurrentTargets(Mutex<Targets>);
 
 impl CurrentTargets {
     pub fn new(options: &Options) -> Self {
-        Self(Mutex::new(options.naming.targets()))
+        Self(Mutex::new(options.targets(options.naming.targets())))
     }
 
     pub fn get(&self) -> Targets {
@@ -70,12 +70,9 @@ impl Broker for KafkaBroker {
     }
 
     async fn deliver(&self, batch: &Batch, _attempt: Attempt) -> Response {
+        let encoded = Encoded::new(batch, &self.options).await;
         let mut producer = self.producer.lock().await;
-        let mut call = Call::new(Work::new(
-            batch,
-            &self.options.naming,
-            self.options.positions(),
-        ));
+        let mut call = Call::new(encoded.work(&self.options));
         let stopped = producer.publish(&mut call).await.err();
         self.targets.update(producer.response(call, stopped))
     }

@@ -19,6 +19,8 @@ pub(crate) struct Work<'a> {
     outcomes: Vec<Option<Outcome>>,
     /// Keys of which nothing may go behind a message that failed.
     stopped: HashMap<KeyRef, usize>,
+    /// Messages whose payload could not be encoded, in order, with their outcome.
+    withheld: &'a [(usize, Outcome)],
 }
 
 impl<'a> Work<'a> {
@@ -30,6 +32,7 @@ impl<'a> Work<'a> {
             topics: topics.collect(),
             outcomes: vec![None; batch.messages.len()],
             stopped: HashMap::new(),
+            withheld: &[],
         };
         for (number, message) in batch.messages.iter().enumerate() {
             if let Err(text) = naming.keep_out(message, reserved) {
@@ -37,6 +40,24 @@ impl<'a> Work<'a> {
             }
         }
         work
+    }
+
+    pub fn withholding(self, withheld: &'a [(usize, Outcome)]) -> Self {
+        Self { withheld, ..self }
+    }
+
+    /// Gives the withheld messages their outcome. Call it after those that the broker already has
+    /// are marked as sent: they need no payload, even if their schema has changed since.
+    pub fn withhold(&mut self) {
+        for (number, outcome) in self.withheld {
+            self.stop_at(*number, outcome.clone());
+        }
+    }
+
+    /// Whether a message is withheld because its schema cannot be read.
+    pub fn awaits_schema(&self) -> bool {
+        let mut outcomes = self.withheld.iter().map(|(_, outcome)| outcome);
+        outcomes.any(|o| matches!(o, Outcome::Failed(failure) if failure.class == Class::Outage))
     }
 
     pub fn batch(&self) -> &'a Batch {
@@ -87,10 +108,14 @@ impl<'a> Work<'a> {
     /// It was not taken, and nothing behind it of its key goes. What was under way behind another failure
     /// counts as not tried.
     pub fn failed(&mut self, number: usize, failure: Failure) {
+        self.stop_at(number, Outcome::Failed(failure));
+    }
+
+    fn stop_at(&mut self, number: usize, outcome: Outcome) {
         if !self.may_go(number) {
             return;
         }
-        self.outcomes[number] = Some(Outcome::Failed(failure));
+        self.outcomes[number] = Some(outcome);
         if let Some(key) = self.key(number) {
             self.stopped.insert(key, number);
         }

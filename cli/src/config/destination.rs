@@ -94,6 +94,18 @@ impl DestinationSettings {
         }
     }
 
+    /// Like [`Self::expecting`], for every topic that is listed by name or renamed.
+    pub fn expecting_listed(&self) -> Self {
+        let patterns = self.destination.patterns.iter().map(TopicPattern::as_str);
+        let topics = patterns.filter(|pattern| !pattern.contains('*'));
+        let mut rename: BTreeMap<_, _> = topics.map(|t| (t.to_owned(), t.to_owned())).collect();
+        rename.extend(self.rename.clone());
+        Self {
+            rename,
+            ..self.clone()
+        }
+    }
+
     /// Like [`Self::address`], but reads the files that hold secrets again.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use anyhow::{Result, bail};
 use crate::downloads::{keep, run};
 
 /// A small heap and a quick start: for what lives for seconds.
-const JVM: [&str; 5] = [
+pub(crate) const JVM: [&str; 5] = [
     "-Xmx512m",
     "-XX:+UseSerialGC",
     "-XX:TieredStopAtLevel=1",
@@ -17,7 +17,8 @@ const JVM: [&str; 5] = [
 ];
 
 /// What to do where a tool is missing.
-const CURE: &str = "install Java 17 or newer and Maven (Debian: default-jdk-headless and maven)";
+pub(crate) const CURE: &str =
+    "install Java 17 or newer and Maven (Debian: default-jdk-headless and maven)";
 
 /// A folder with all jars of one server.
 #[derive(Clone, Debug)]

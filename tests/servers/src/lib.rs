@@ -13,6 +13,7 @@
 //! ```
 
 pub mod activemq;
+pub mod apicurio;
 pub mod artemis;
 mod cluster;
 pub mod debezium;

@@ -71,6 +71,12 @@ pub(crate) const DEBEZIUM_MYSQL: &[&str] = &[
     "org.slf4j:slf4j-simple:1.7.36",
 ];
 
+/// Apicurio Registry, from Maven Central.
+pub(crate) const APICURIO: &str = "2.3.1.Final";
+
+/// Confluent's Python client with its Avro deserializer.
+pub(crate) const CONFLUENT_AVRO: &[&str] = &["confluent-kafka[avro]==2.16.2"];
+
 /// RabbitMQ 4, from conda-forge.
 pub(crate) const RABBITMQ_NEWEST: &str = "4.2.5";
 

@@ -21,7 +21,7 @@ use outbox_broker_kit::{Address, AddressError};
 use reqwest::Url;
 
 use super::Token;
-use super::oidc::causes;
+use crate::http::causes;
 
 /// The lifetime that AWS's own signers use.
 const LIFETIME: Duration = Duration::from_secs(900);

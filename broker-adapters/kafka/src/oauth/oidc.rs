@@ -1,7 +1,5 @@
 //! The client credentials grant of OAuth 2.0 (RFC 6749, section 4.4).
 
-use std::error::Error;
-use std::net::IpAddr;
 use std::time::Duration;
 
 use outbox_broker_kit::{Address, AddressError, Tls};
@@ -11,6 +9,7 @@ use reqwest::{Client, Url, redirect};
 use serde_json::Value;
 
 use super::Token;
+use crate::http::{describe, is_loopback};
 
 /// The options that apply only with `oauth_endpoint`.
 pub(super) const OPTIONS: [&str; 5] = [
@@ -116,20 +115,4 @@ impl Oidc {
         let seconds = seconds.as_u64().or_else(|| seconds.as_str()?.parse().ok());
         Token::new(token, seconds.map(Duration::from_secs))
     }
-}
-
-fn is_loopback(url: &Url) -> bool {
-    let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-}
-
-fn describe(error: reqwest::Error) -> String {
-    causes(&error.without_url())
-}
-
-/// Joins an error and its causes.
-pub(super) fn causes(error: &(dyn Error + 'static)) -> String {
-    let chain = std::iter::successors(Some(error), |&error| error.source());
-    let chain: Vec<_> = chain.map(ToString::to_string).collect();
-    chain.join(": ")
 }

@@ -17,11 +17,11 @@ use tokio::sync::Mutex;
 
 pub(crate) use transactions::Transactions;
 
+use crate::avro::Encoded;
 use crate::check::{check, check_transactions};
 use crate::options::Options;
 use crate::producer::Call;
 use crate::publish::CurrentTargets;
-use crate::work::Work;
 use publisher::Publisher;
 
 /// A Kafka cluster where no message is stored twice.
@@ -70,12 +70,9 @@ impl Broker for OnceBroker {
             let sweep = || drop(tokio::spawn(sweep(Arc::downgrade(&self.publisher))));
             self.sweeper.call_once(sweep);
         }
+        let encoded = Encoded::new(batch, &self.options).await;
         let mut publisher = self.publisher.lock().await;
-        let mut call = Call::new(Work::new(
-            batch,
-            &self.options.naming,
-            self.options.positions(),
-        ));
+        let mut call = Call::new(encoded.work(&self.options));
         let stopped = publisher.publish(&mut call).await.err();
         self.targets
             .update(publisher.producer.response(call, stopped))

@@ -211,6 +211,8 @@ impl Producer {
         // Finding a fault can take seconds, but most probes are quick. Only slow ones are spaced out,
         // because the other partitions wait for them.
         let retry_after = stopped.is_none().then_some(call.probe_time * 2);
+        // Naming a wait would also hold the messages that the cached schema can encode.
+        let retry_after = retry_after.filter(|wait| !wait.is_zero() || !call.work.awaits_schema());
         let mut response = Response::from(call.work.answer(stopped));
         response.retry_after = retry_after;
         response.targets = self.division.take_change(&self.options);

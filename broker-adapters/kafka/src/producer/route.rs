@@ -44,6 +44,7 @@ impl Producer {
         if std::mem::take(&mut call.pauses) {
             sleep(LEADER_PAUSE).await;
         }
+        call.work.withhold();
         let left = call.work.left();
         let runs = left.chunk_by(|a, b| call.work.topic(*a) == call.work.topic(*b));
         let mut names = BTreeSet::new();

@@ -36,13 +36,13 @@ impl Division {
         }
         let (topics, naming) = (self.topics.clone(), options.naming.clone());
         let (whole, format, partitioner) = (naming.targets(), options.format, options.partitioner);
-        Some(Targets::named(move |topic, key| {
+        Some(options.targets(Targets::named(move |topic, key| {
             match key.zip(topics.get(&*naming.name(topic, key))) {
                 Some((key, names)) => {
                     names[partitioner.partition(&format.text_key(key), names.len())].clone()
                 }
                 None => whole.of(topic, key),
             }
-        }))
+        })))
     }
 }

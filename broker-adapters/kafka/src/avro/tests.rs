@@ -1,0 +1,317 @@
+//! JSON against schemas: what fits, as which value, and what the misfits say.
+
+use apache_avro::reader::datum::GenericDatumReader;
+use apache_avro::types::Value;
+use apache_avro::{Days, Decimal, Duration, Millis, Months, Schema, Uuid};
+
+use super::codec::Codec;
+
+fn encode(schemas: &[&str], json: &str) -> Result<Vec<u8>, String> {
+    let schemas: Vec<_> = schemas.iter().map(|text| (*text).to_owned()).collect();
+    let codec = Codec::new(0x0102, 1, &schemas).expect("valid schemas");
+    let encoded = codec.writer().expect("a writer").encode(json.as_bytes());
+    let encoded = encoded.map_err(|misfit| misfit.to_string())?;
+    assert_eq!(encoded[..5], [0, 0, 0, 1, 2]);
+    Ok(encoded[5..].to_vec())
+}
+
+#[track_caller]
+fn read(schema: &str, json: &str) -> Value {
+    let bytes = encode(&[schema], json).unwrap_or_else(|misfit| panic!("{json}: {misfit}"));
+    let schema = Schema::parse_str(schema).expect("a schema");
+    let reader = GenericDatumReader::builder(&schema).build();
+    let mut rest = &bytes[..];
+    let value = reader.expect("a reader").read_value(&mut rest);
+    assert!(rest.is_empty(), "{json}");
+    value.expect("a datum")
+}
+
+#[track_caller]
+fn rejects(schema: &str, cases: &[(&str, &str)]) {
+    for (json, part) in cases {
+        let misfit = encode(&[schema], json).expect_err(json);
+        assert!(misfit.contains(part), "{json}: {misfit}");
+    }
+}
+
+fn logical(kind: &str, name: &str) -> String {
+    format!(r#"{{"type": "{kind}", "logicalType": "{name}"}}"#)
+}
+
+fn record(name: &str, fields: &str) -> String {
+    format!(r#"{{"type": "record", "name": "{name}", "fields": [{fields}]}}"#)
+}
+
+fn branch(schema: &str, json: &str) -> u32 {
+    match read(schema, json) {
+        Value::Union(index, _) => index,
+        other => panic!("{other:?}"),
+    }
+}
+
+fn nested(depth: usize, end: &str) -> String {
+    format!("{}{end}{}", r#"{"next":"#.repeat(depth), "}".repeat(depth))
+}
+
+#[test]
+fn integers_keep_every_digit() {
+    for json in [
+        "9007199254740993",
+        r#""9007199254740993""#,
+        "9007199254740993.0",
+    ] {
+        assert_eq!(read(r#""long""#, json), Value::Long(9_007_199_254_740_993));
+    }
+    assert_eq!(read(r#""int""#, "-2e3"), Value::Int(-2000));
+    rejects(
+        r#""int""#,
+        &[
+            ("2147483648", "out of range"),
+            ("1.5", "fraction"),
+            (r#""1""#, "a string"),
+        ],
+    );
+    rejects(
+        r#""long""#,
+        &[
+            ("9223372036854775808", "out of range"),
+            ("1e999999999", "more than 2000 digits"),
+            ("1e-999999999", "more than 2000 digits"),
+            (r#""1_000""#, "not a long"),
+        ],
+    );
+}
+
+#[test]
+fn floats_fit_if_they_print_as_the_same_number() {
+    for json in [
+        "0.1",
+        "0.10000000000000001",
+        "0.1000000000000000000000",
+        "1e-1",
+    ] {
+        assert_eq!(read(r#""double""#, json), Value::Double(0.1));
+    }
+    assert_eq!(read(r#""double""#, "0e0"), Value::Double(0.0));
+    assert_eq!(read(r#""float""#, "0.10000000149011612"), Value::Float(0.1));
+    assert_eq!(
+        read(r#""float""#, r#""-Infinity""#),
+        Value::Float(f32::NEG_INFINITY)
+    );
+    let lossy = ["9007199254740993", "1e400", "1e-400"].map(|json| (json, "without loss"));
+    rejects(r#""double""#, &lossy);
+    rejects(r#""float""#, &[("16777217", "without loss")]);
+}
+
+#[test]
+fn decimals_are_exact_from_text_and_numbers() {
+    let schema = r#"{"type": "bytes", "logicalType": "decimal", "precision": 22, "scale": 2}"#;
+    let fixed = schema.replace(r#""bytes""#, r#""fixed", "name": "Money", "size": 16"#);
+    for schema in [schema, &fixed] {
+        for (json, unscaled) in [
+            (
+                "12345678901234567890.12",
+                1_234_567_890_123_456_789_012_i128,
+            ),
+            (r#""-1.280""#, -128),
+            ("1.28", 128),
+            ("5e2", 50_000),
+            ("0", 0),
+        ] {
+            let expected = Decimal::new(unscaled.to_be_bytes()).expect("bytes");
+            assert_eq!(read(schema, json), Value::Decimal(expected), "{json}");
+        }
+        rejects(
+            schema,
+            &[("0.001", "after the point"), ("1e20", "before the point")],
+        );
+    }
+    let big = read(&logical("bytes", "big-decimal"), r#""1.250""#);
+    assert_eq!(big, Value::BigDecimal("1.250".parse().expect("a number")));
+}
+
+#[test]
+fn times_come_from_iso_text_or_numbers() {
+    for (kind, name, json, expected) in [
+        ("int", "date", r#""1969-12-31""#, Value::Date(-1)),
+        ("int", "date", "2", Value::Date(2)),
+        (
+            "int",
+            "time-millis",
+            r#""00:01:00.5""#,
+            Value::TimeMillis(60_500),
+        ),
+        ("long", "time-micros", "7", Value::TimeMicros(7)),
+        (
+            "long",
+            "timestamp-millis",
+            r#""1969-12-31T23:59:59.999000Z""#,
+            Value::TimestampMillis(-1),
+        ),
+        (
+            "long",
+            "timestamp-micros",
+            r#""1970-01-01 01:00:00.000001+01:00""#,
+            Value::TimestampMicros(1),
+        ),
+        ("long", "timestamp-nanos", "5", Value::TimestampNanos(5)),
+        (
+            "long",
+            "local-timestamp-millis",
+            r#""1970-01-01 00:00:01""#,
+            Value::LocalTimestampMillis(1000),
+        ),
+    ] {
+        assert_eq!(read(&logical(kind, name), json), expected);
+    }
+    rejects(
+        &logical("int", "date"),
+        &[(r#""2030-02-30""#, "not a date")],
+    );
+    rejects(
+        &logical("int", "time-millis"),
+        &[("86400000", "out of range")],
+    );
+    rejects(
+        &logical("long", "timestamp-nanos"),
+        &[
+            (r#""2030-01-01T00:00:00""#, "with an offset"),
+            (r#""2030-01-01T00:00:00.0000000001Z""#, "more than 9 digits"),
+            (r#""2016-12-31T23:59:60Z""#, "leap seconds"),
+            (r#""2300-01-01T00:00:00Z""#, "out of range"),
+        ],
+    );
+    let duration = r#"{"type": "fixed", "name": "D", "size": 12, "logicalType": "duration"}"#;
+    let expected = Duration::new(Months::new(0), Days::new(2), Millis::new(0));
+    assert_eq!(read(duration, r#"{"days": 2}"#), Value::Duration(expected));
+}
+
+#[test]
+fn strings_become_bytes_uuids_and_symbols() {
+    assert_eq!(
+        read(r#""string""#, r#""\u00e9\n""#),
+        Value::String("é\n".into())
+    );
+    let fixed = r#"{"type": "fixed", "name": "F", "size": 2}"#;
+    assert_eq!(read(fixed, r#""/wA=""#), Value::Fixed(2, vec![255, 0]));
+    rejects(
+        fixed,
+        &[(r#""/w==""#, "expected 2 bytes"), (r#""?""#, "base64")],
+    );
+    assert_eq!(encode(&[r#""bytes""#], r#""/wA=""#), Ok(vec![255, 0]));
+    let (uuid, id) = (logical("string", "uuid"), Uuid::from_u128(0xab));
+    assert_eq!(read(&uuid, &format!("\"{id}\"")), Value::Uuid(id));
+    rejects(&uuid, &[(r#""42""#, "not a UUID")]);
+    let state = r#"{"type": "enum", "name": "S", "symbols": ["A", "B"], "default": "A"}"#;
+    assert_eq!(read(state, r#""B""#), Value::Enum(1, "B".into()));
+    rejects(state, &[(r#""C""#, "no such symbol; it has A, B")]);
+}
+
+#[test]
+fn missing_fields_get_their_default_or_null() {
+    let schema = record(
+        "R",
+        r#"{"name": "a", "type": ["null", "int"]},
+           {"name": "b", "type": ["string", "null"], "default": "x", "aliases": ["old"]},
+           {"name": "c", "type": "bytes", "default": "\u00ff"},
+           {"name": "d", "default": "\u0001",
+            "type": {"type": "bytes", "logicalType": "decimal", "precision": 4, "scale": 2}},
+           {"name": "e", "type": "float", "default": 3.141592653589793}"#,
+    );
+    let explicit = r#"{"e": 3.1415927, "d": 0.01, "c": "/w==", "old": "x", "a": null}"#;
+    assert_eq!(read(&schema, "{}"), read(&schema, explicit));
+    rejects(
+        &schema,
+        &[(
+            r#"{"c": null}"#,
+            "$.c: expected a base64 string, found null",
+        )],
+    );
+}
+
+#[test]
+fn misfits_name_their_path_and_no_value() {
+    let line = record(
+        "Line",
+        r#"{"name": "n", "type": {"type": "map", "values": "int"}}"#,
+    );
+    let lines =
+        format!(r#"{{"name": "lines", "type": ["null", {{"type": "array", "items": {line}}}]}}"#);
+    let schema = record("shop.Order", &lines);
+    for (json, misfit) in [
+        (
+            r#"{"lines": [{"n": {}}, {"n": {"a b": "hush"}}]}"#,
+            r#"$.lines[1].n["a b"]: expected an int, found a string"#,
+        ),
+        (
+            r#"{"lines": [{}]}"#,
+            "$.lines[0].n: the field is missing and has no default",
+        ),
+        (
+            r#"{"extra": 1}"#,
+            "$.extra: record shop.Order has no such field",
+        ),
+        (
+            r#"{"lines": [], "lines": []}"#,
+            "$.lines: the field occurs twice",
+        ),
+        ("[]", "$: expected an object, found an array"),
+    ] {
+        assert_eq!(encode(&[&schema], json), Err(misfit.to_owned()));
+    }
+    rejects(
+        &schema,
+        &[("{} {}", "neither JSON nor"), ("", "neither JSON nor")],
+    );
+}
+
+#[test]
+fn union_takes_the_first_branch_that_loses_nothing() {
+    let scalars = r#"["int", "long", "bytes", "double", "string", "null"]"#;
+    for (json, index) in [
+        ("1", 0),
+        ("4294967296", 1),
+        ("1.5", 3),
+        (r#""1234""#, 4),
+        ("null", 5),
+    ] {
+        assert_eq!(branch(scalars, json), index, "{json}");
+    }
+    rejects(scalars, &[("true", "one of the union's types")]);
+    let placed = record(
+        "shop.Placed",
+        r#"{"name": "id", "type": "int"}, {"name": "by", "type": ["null", "string"]}"#,
+    );
+    let paid = record("shop.Paid", r#"{"name": "id", "type": "int"}"#);
+    let events = format!(r#"[{{"type": "map", "values": "string"}}, {placed}, {paid}]"#);
+    assert_eq!(branch(&events, r#"{"id": 1, "by": "a"}"#), 1);
+    assert_eq!(branch(&events, r#"{"shop.Paid": {"id": 1}}"#), 2);
+    assert_eq!(branch(&events, r#"{"id": "a"}"#), 0);
+    rejects(
+        &events,
+        &[(r#"{"id": 1}"#, "fits both shop.Placed and shop.Paid")],
+    );
+}
+
+#[test]
+fn recursion_and_references_resolve_within_bounds() {
+    let node = record("n.Node", r#"{"name": "next", "type": ["null", "Node"]}"#);
+    assert_eq!(encode(&[&node], &nested(3, "null")), Ok(vec![2, 2, 0]));
+    assert_eq!(
+        encode(&[&node, r#"["null", "n.Node"]"#], "{}"),
+        Ok(vec![2, 0])
+    );
+    rejects(&node, &[(&nested(5_000, "null"), "deeper than 64 levels")]);
+}
+
+#[test]
+fn long_search_through_nested_unions_ends() {
+    // Both branches descend at each level, so trying them all would take 2^60 steps.
+    let other = record("B", r#"{"name": "next", "type": ["null", "A", "B"]}"#);
+    let twins = record(
+        "A",
+        &format!(r#"{{"name": "next", "type": ["null", "A", {other}]}}"#),
+    );
+    let json = nested(60, &format!("\"{}\"", "x".repeat(1 << 16)));
+    rejects(&twins, &[(&json, "more than 4000000 values")]);
+}
