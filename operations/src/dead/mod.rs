@@ -7,6 +7,7 @@ pub mod trial;
 pub(crate) mod cause;
 pub(crate) mod detail;
 pub(crate) mod groups;
+mod numbers;
 mod patch;
 pub(crate) mod wanted;
 
