@@ -321,7 +321,9 @@ begin
           into failed_since
           from json_table(messages, '$[*]' columns (n bigint path '$[0]', seq bigint path '$[1]')) j
                straight_join outbox_message m force index (primary) on m.n = j.n
-         where j.seq in (select seq from outbox_attempt) or j.seq in (select seq from outbox_edited)
+         where (select count(*) from outbox_destination t straight_join outbox_attempt a force index (primary)
+                 where a.destination = t.name and a.seq = j.seq) > 0
+            or (select count(*) from outbox_edited e where e.seq = j.seq) > 0
             or (select count(d.last_error) from outbox_delivery d where d.seq = j.seq) > 0
             or m.id in (select message_id from outbox_inbox_final);
         delete from outbox_audit_detail where decided_at >= failed_since;

@@ -242,6 +242,7 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 set row_security = off
 set jit = off
+set plan_cache_mode = force_custom_plan
 as $$
 declare
     s constant record := {schema}.erase_subjects(subjects);
@@ -253,6 +254,8 @@ declare
     failed_since timestamptz;
     unsent bigint := 0;
     timers bigint;
+    timer_names text[];
+    timer_ids uuid[];
     prepared uuid[];
     edits bigint;
     dead_letters bigint;
@@ -267,14 +270,13 @@ begin
     end if;
 
     -- Timers and prepared messages come first: one that becomes a message meanwhile is found below.
-    with matched as materialized (
-        select * from {schema}.erase_find('{timer,prepared}', s.wanted, s.header_names, s.patterns, '{}')),
-    cancelled as (
-        delete from {schema}.timer t using matched f
-         where not dry_run and f.place = 'timer' and t.name = f.name collate "C" and t.id = f.id)
-    select count(*) filter (where f.place = 'timer'), array_agg(f.id) filter (where f.place = 'prepared')
-      into timers, prepared from matched f;
+    select count(*) filter (where f.place = 'timer'), array_agg(f.name) filter (where f.place = 'timer'),
+           array_agg(f.id) filter (where f.place = 'timer'), array_agg(f.id) filter (where f.place = 'prepared')
+      into timers, timer_names, timer_ids, prepared
+      from {schema}.erase_find('{timer,prepared}', s.wanted, s.header_names, s.patterns, '{}') f;
     if not dry_run then
+        delete from {schema}.timer t using unnest(timer_names, timer_ids) f (name, id)
+         where t.name = f.name collate "C" and t.id = f.id;
         perform from {schema}.prepared p where p.id = any (prepared) order by p.id for update;
     end if;
 

@@ -1,0 +1,148 @@
+//! Erasure.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use outbox_core::{DeliveryState, Erased, InboxAdmin, Message, PreparedStore, Subjects};
+use outbox_mysql::{Outbox, Role};
+use outbox_tests::conformance::Fixture;
+use outbox_tests::conformance::erasing::{Erasing, Held, INVALID, MARKER, personal, subjects};
+use outbox_tests::conformance::stage::{lead_all, read, row, settle_rows};
+use outbox_tests::mysql::Flavor;
+use serde_json::json;
+use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection, Row};
+
+use super::MySqlFixture;
+
+#[async_trait]
+impl Erasing for MySqlFixture {
+    async fn tables_with(&self, text: &str) -> Vec<String> {
+        let all = async |sql: String| {
+            let rows = self.db.pool().fetch_all(sqlx::raw_sql(AssertSqlSafe(sql)));
+            let mut cells = Vec::new();
+            for row in rows.await.expect("read") {
+                let cell = |at| {
+                    row.get_unchecked::<Option<&[u8]>, _>(at)
+                        .unwrap_or_default()
+                };
+                cells.extend(
+                    (0..row.len()).map(|at| String::from_utf8_lossy(cell(at)).into_owned()),
+                );
+            }
+            cells
+        };
+        let mut found = Vec::new();
+        for table in all("show tables".to_owned()).await {
+            let cells = all(format!("select * from {table}")).await;
+            if cells.iter().any(|cell| cell.contains(text)) {
+                found.push(table.replace("outbox_", ""));
+            }
+        }
+        found
+    }
+
+    fn inbox(&self) -> Arc<dyn InboxAdmin> {
+        self.store.inbox()
+    }
+
+    async fn hold(&self, message: &Message, held: Held) {
+        let defer = "call outbox_inbox_defer('c', ?, ?, 0, 0, ?, ?, null, ?, ?, 0, null, ?, ?, null, 9, 9, true)";
+        let envelope = json!({"topic": message.topic, "headers": message.headers});
+        let query = sqlx::query(defer)
+            .bind(message.id.simple().to_string().repeat(3))
+            .bind(&message.topic)
+            .bind(&message.key)
+            .bind(&message.payload[..])
+            .bind(envelope["headers"].to_string())
+            .bind(envelope.to_string())
+            .bind(&message.payload[..])
+            .bind((held == Held::Deferred).then_some(60_000_i64));
+        let mut tx = self.db.pool().begin().await.expect("begin");
+        query.execute(&mut *tx).await.expect("defer");
+        tx.commit().await.expect("commit");
+    }
+
+    fn prepared(&self) -> Option<&dyn PreparedStore> {
+        Some(&self.store)
+    }
+
+    async fn erase_rolled_back(&self, subjects: &Subjects) -> [Erased; 2] {
+        let mut tx = self.db.pool().begin().await.expect("begin");
+        let preview = Outbox::default().preview_erase(&mut tx, subjects).await;
+        let erased = Outbox::default().erase(&mut tx, subjects).await;
+        tx.rollback().await.expect("roll back");
+        [preview.expect("preview"), erased.expect("erase")]
+    }
+}
+
+macro_rules! suites {
+    ($($name:ident: $flavor:expr,)*) => {$(
+        mod $name {
+            use super::*;
+
+            async fn store() -> MySqlFixture {
+                MySqlFixture::new($flavor).await
+            }
+
+            outbox_tests::erasing_conformance!(store);
+
+            #[tokio::test]
+            async fn operator_erases_from_an_old_snapshot_and_blocks_no_writer() {
+                erase_from_an_old_snapshot(store().await).await;
+            }
+        }
+    )*};
+}
+
+suites! {
+    mysql: Flavor::MYSQL,
+    mariadb: Flavor::MariaDb,
+    long_oldest: Flavor::OLDEST,
+    long_newest: Flavor::NEWEST,
+}
+
+/// The message gets its seq and a delivery record after the caller's snapshot was taken.
+async fn erase_from_an_old_snapshot(f: MySqlFixture) {
+    f.store.create_roles().await.expect("roles");
+    let connect = async |role| {
+        let url = f.db.login(role).await;
+        MySqlConnection::connect(&url).await.expect("connect")
+    };
+    let (outbox, subject) = (Outbox::default(), subjects(json!({"keys": [MARKER]})));
+    let denied = outbox
+        .erase(&mut connect(Role::Writer).await, &subject)
+        .await;
+    assert!(denied.expect_err("a writer").to_string().contains("denied"));
+    let mut operator = connect(Role::Operator).await;
+    for (subjects, problem) in INVALID {
+        let call = sqlx::query("call outbox_erase(?, false)").bind(subjects);
+        let error = call
+            .execute(&mut operator)
+            .await
+            .expect_err(subjects)
+            .to_string();
+        assert!(
+            error.contains("22023") && error.contains(problem),
+            "{error}"
+        );
+    }
+
+    let mut session = lead_all(&f, "d").await;
+    f.enqueue(vec![personal()]).await.expect("enqueue");
+    let begin = "set transaction isolation level repeatable read; \
+                 start transaction with consistent snapshot";
+    operator.execute(sqlx::raw_sql(begin)).await.expect("begin");
+    let all = read(&mut *session, 1).await;
+    settle_rows(&mut *session, &all, vec![row(&all[0], DeliveryState::Dead)]).await;
+    let erased = outbox.erase(&mut operator, &subject).await;
+    assert_eq!(erased.expect("erase").unsent, 1);
+    let other = vec![Message::bytes("t", "babbage").key("charles")];
+    f.enqueue(other)
+        .await
+        .expect("no writer waits for the erasure");
+    operator
+        .execute(sqlx::raw_sql("commit"))
+        .await
+        .expect("commit");
+    assert_eq!(f.tables_with(MARKER).await, [""; 0]);
+}
