@@ -8,7 +8,8 @@ COPY . .
 ARG OUTBOX_COMMIT
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
-    cargo xtask dist && cp -r target/archive /archive
+    cargo xtask dist archive deb --into /archive
+RUN mkdir /unpacked && tar -xzf /archive/*.tar.gz --strip-components 1 -C /unpacked
 # Whatever configuration is mounted takes the place of this one. Only one daemon runs in a container, so both may have
 # the same address for `outbox health`.
 RUN mkdir -p /outbox/outbox-data \
@@ -19,8 +20,8 @@ FROM scratch AS archive
 COPY --from=build /archive/*.tar.gz /archive/*.deb /archive/SHA256SUMS /
 
 FROM gcr.io/distroless/cc-debian12:nonroot
-COPY --from=build /archive/*/LICENSE* /usr/share/doc/outbox/
-COPY --from=build /archive/*/outbox /usr/local/bin/
+COPY --from=build /unpacked/LICENSE* /usr/share/doc/outbox/
+COPY --from=build /unpacked/outbox /usr/local/bin/
 COPY --from=build --chown=65532:65532 /outbox /outbox
 # A number, for Kubernetes cannot tell by a name that it is not root.
 USER 65532:65532

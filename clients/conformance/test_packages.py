@@ -4,12 +4,19 @@ import contextlib
 import fcntl
 import shutil
 import signal
+from pathlib import Path
 
 import pytest
 
 from brokers import Kafka
 from database import Database, as_superuser, url
 from support import CLIENTS, DOWNLOADS, ROOT, outbox, run, unique, variable
+
+
+def dist(*arguments, **variables):
+    """Runs `cargo xtask dist` without Cargo, which would wait for other builds."""
+    xtask = Path(variable("OUTBOX_TEST_BINARY")).with_name("xtask")
+    run(xtask, "dist", *arguments, **variables, **DOWNLOADS)
 
 
 def test_own_checks_pass(package):
@@ -69,21 +76,30 @@ def orders(tmp_path_factory):
             yield broker
 
 
+@pytest.fixture
+def quickstart(owner_url, orders, spawn, tmp_path):
+    """Runs a client's quickstart with a binary. `source` and `file` go to the client's runner."""
+
+    def follow(binary, client, source, *file, **more):
+        variables = {"DATABASE_URL": owner_url, "BROKER_URL": orders.url}
+        run(binary, "init", "--store", owner_url, "--broker", orders.url, cwd=tmp_path, **variables)
+        relay = spawn(binary, "relay", OUTBOX_RELAY_LISTEN="127.0.0.1:0", **variables)
+        service = tmp_path / "service"
+        service.mkdir()
+        install = [client / "conformance/quickstart", source, service, *file]
+        run(*install, cwd=service, **more, **variables, **DOWNLOADS)
+        relay.until(lambda: orders.unacknowledged(unique("nobody")), "the message is in Kafka")
+        consumer = spawn(service / "consume", **variables)
+        consumer.until(lambda: "order 42" in consumer.output(), "the consumer applies it")
+        # A consumer that the signal kills stays in its group until its session expires. The JVM
+        # exits with 128 + SIGTERM after its shutdown hooks.
+        consumer.terminate()
+        assert consumer.exit_code() in (0, 128 + signal.SIGTERM)
+
+    return follow
+
+
 @pytest.mark.parametrize("source", ["package", pytest.param("git", marks=pytest.mark.long)])
-def test_quickstart_runs(built, source, owner_url, orders, spawn, tmp_path, request):
-    variables = {"DATABASE_URL": owner_url, "BROKER_URL": orders.url}
-    binary = variable("OUTBOX_TEST_BINARY")
-    run(binary, "init", "--store", owner_url, "--broker", orders.url, cwd=tmp_path, **variables)
-    relay = spawn(binary, "relay", OUTBOX_RELAY_LISTEN="127.0.0.1:0", **variables)
-    service = tmp_path / "service"
-    service.mkdir()
-    install = [built / "conformance/quickstart", source, service]
+def test_quickstart_runs(built, source, quickstart, request):
     git = {"OUTBOX_GIT": request.getfixturevalue("repository")} if source == "git" else {}
-    run(*install, cwd=service, **git, **variables, **DOWNLOADS)
-    relay.until(lambda: orders.unacknowledged(unique("nobody")), "the message is in Kafka")
-    consumer = spawn(service / "consume", **variables)
-    consumer.until(lambda: "order 42" in consumer.output(), "the consumer applies it")
-    # A consumer that the signal kills stays in its group until its session expires. The JVM exits
-    # with 128 + SIGTERM after its shutdown hooks.
-    consumer.terminate()
-    assert consumer.exit_code() in (0, 128 + signal.SIGTERM)
+    quickstart(variable("OUTBOX_TEST_BINARY"), built, source, **git)

@@ -10,7 +10,7 @@ import tarfile
 import pytest
 
 from support import CLIENTS, DOWNLOADS, ROOT, run, unique
-from test_packages import orders, owner_url, repository  # noqa: F401
+from test_packages import dist, orders, owner_url, repository  # noqa: F401
 
 # The long tests share one target directory.
 pytestmark = pytest.mark.xdist_group("rust")
@@ -35,15 +35,14 @@ def blocks(page):
 
 def command(page, start):
     """The first command on a page that starts with `start`."""
-    return re.search(rf"^(?:\$ )?({start} .*)", (ROOT / "docs" / page).read_text(), re.M)[1]
+    return re.search(rf"^(?:\$ | +)?({start} .*)", (ROOT / "docs" / page).read_text(), re.M)[1]
 
 
 @pytest.fixture(scope="module")
 def packages(tmp_path_factory):
-    """Every crate of the workspace, packaged and unpacked, by name."""
+    """The crates of `cargo xtask dist`, unpacked, by name."""
     directory = tmp_path_factory.mktemp("packages")
-    package = command(INSTALL, "cargo package").split()
-    run(*package, "--allow-dirty", "--offline", "--target-dir", directory, cwd=ROOT)
+    dist("crates", "--into", directory / "package")
     for crate in directory.glob("package/*.crate"):
         with tarfile.open(crate) as archive:
             archive.extractall(directory / "unpacked")
@@ -60,6 +59,18 @@ def test_packages_contain_every_file_that_they_include(packages):
                 found.add(path.name)
     assert "openapi.json" in found
     assert (packages["outbox-cli"] / "src/allocator.c").exists()
+
+
+def test_packages_need_no_crate_of_the_workspace_that_is_not_packaged(packages):
+    for package in packages.values():
+        manifest = (package / "Cargo.toml").read_text()
+        used = re.findall(r"^\[.*dependencies\.(outbox-[\w-]+)\]", manifest, re.M)
+        assert set(used) <= set(packages), package.name
+    assert "outbox-core" in packages and "xtask" not in packages
+
+
+def test_readme_has_the_install_command_that_is_tested():
+    assert command(INSTALL, "cargo install") == command("../README.md", "cargo install")
 
 
 @pytest.mark.parametrize(
@@ -126,15 +137,14 @@ def new_service(shell, directory):
 
 
 def check_binary(binary):
-    """The binary has the allocator's settings and both brokers."""
+    """The binary has the allocator's settings and Kafka."""
     confirm = dict.fromkeys(["MALLOC_CONF", "_RJEM_MALLOC_CONF"], "confirm_conf:true")
     printed = run("sh", "-c", '"$0" --version 2>&1', binary, **confirm)
     assert 'global variable malloc_conf): "background_thread:true' in printed
-    for scheme in ("kafka", "amqp"):
-        (binary.parent / "outbox.toml").write_text(
-            f'[[destination]]\nname = "d"\ntopics = ["*"]\nbroker = "{scheme}://127.0.0.1"\n'
-        )
-        run(binary, "config", "check", cwd=binary.parent)
+    (binary.parent / "outbox.toml").write_text(
+        '[[destination]]\nname = "d"\ntopics = ["*"]\nbroker = "kafka://127.0.0.1"\n'
+    )
+    run(binary, "config", "check", cwd=binary.parent)
 
 
 @pytest.fixture
@@ -191,12 +201,12 @@ def test_quickstart_runs_from_packages(packages, shell, quickstart, tmp_path):
     service = new_service(shell, tmp_path)
     shutil.copytree(packages["outbox-cli"], service / "cli")
     with (service / "Cargo.toml").open("a") as manifest:
-        manifest.write('commitsend = { version = "0.1", features = ["sqlx-postgres", "kafka"] }\n')
+        manifest.write('commitsend = { version = "1", features = ["sqlx-postgres", "kafka"] }\n')
         manifest.write('[workspace]\nmembers = ["cli"]\n[patch.crates-io]\n')
         for name, path in packages.items():
             if name != "outbox-cli":
                 manifest.write(f"{name} = {{ path = {json.dumps(str(path))} }}\n")
-    shell("cargo build --workspace --features outbox-cli/kafka,outbox-cli/rabbitmq", service)
+    shell("cargo build --workspace --features outbox-cli/kafka", service)
     shell('mkdir bin; cp "$CARGO_TARGET_DIR"/debug/{outbox,produce,billing} bin', tmp_path)
     check_binary(tmp_path / "bin/outbox")
     quickstart(tmp_path / "bin")

@@ -1,195 +1,249 @@
-//! `cargo xtask dist`: what people install, packed for the architecture of this machine.
+//! `cargo xtask dist`: builds what users install, for this machine's architecture.
 //!
-//! The program holds every kind of broker and all that it needs, OpenSSL included, except for the C library: a
-//! static one could not ask the machine's own name services. So it runs wherever the C library is not older than
-//! where it was built.
+//! Nothing is published. Every artifact goes into one directory, with a file of checksums.
 
+mod binary;
+mod clients;
+mod crates;
 mod licences;
+mod native;
 
-use std::env::consts::{ARCH, OS};
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 use outbox_test_servers::downloads::{installed, target_folder};
 
-use crate::cargo::{program, root, step};
+use binary::Binary;
+use native::Contents;
 
-/// Largest program that is still worth a download.
-const BYTES_MAX: u64 = 60 * 1024 * 1024;
+/// The version of the binary and of every package.
+const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// What the program may expect of a machine: the C library, and what the compiler's own run-time is in.
-const LIBRARIES: [&str; 4] = ["libc.so.6", "libm.so.6", "libgcc_s.so.1", "ld-linux"];
+/// The project's own licences, in the root of the repository.
+const LICENCES: [&str; 2] = ["LICENSE-APACHE", "LICENSE-MIT"];
 
-/// What lies beside the program in the archive.
-const FILES: [&str; 7] = [
-    "LICENSE-APACHE",
-    "LICENSE-MIT",
-    "packaging/outbox.toml",
-    "packaging/outbox-relay.service",
-    "packaging/outbox-broker.service",
-    "packaging/monitoring/prometheus-alerts.yaml",
-    "packaging/monitoring/grafana-dashboard.json",
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Artifact {
+    Archive,
+    Deb,
+    CliWheel,
+    Wheel,
+    Npm,
+    Jar,
+    Crates,
+}
+
+/// Each artifact, its name on the command line, and the tool that builds it with Debian's package.
+const ARTIFACTS: [(Artifact, &str, &str, &str); 7] = [
+    (Artifact::Archive, "archive", "tar", "tar"),
+    (Artifact::Deb, "deb", "dpkg-shlibdeps", "dpkg-dev"),
+    (Artifact::CliWheel, "cli-wheel", "python3", "python3-venv"),
+    (Artifact::Wheel, "wheel", "python3", "python3-venv"),
+    (Artifact::Npm, "npm", "npm", "npm"),
+    (Artifact::Jar, "jar", "mvn", "maven"),
+    (Artifact::Crates, "crates", "cargo", "cargo"),
 ];
 
-/// The file in the archive that holds the licences of the linked crates.
-const OTHER_LICENCES: &str = "LICENSES-OF-OTHERS.txt";
+#[derive(Debug, Default)]
+struct Arguments {
+    /// Empty for all.
+    artifacts: Vec<Artifact>,
+    binary: Option<PathBuf>,
+    into: Option<PathBuf>,
+}
 
-/// Shells, and how each wants its script to be called.
-const COMPLETIONS: [(&str, &str); 3] = [
-    ("bash", "outbox.bash"),
-    ("fish", "outbox.fish"),
-    ("zsh", "_outbox"),
-];
+impl Arguments {
+    fn parse(words: &[&str]) -> Result<Self> {
+        let mut parsed = Self::default();
+        let mut words = words.iter();
+        while let Some(&word) = words.next() {
+            let path = match word {
+                "--binary" => &mut parsed.binary,
+                "--into" => &mut parsed.into,
+                name => {
+                    let Some(row) = ARTIFACTS.iter().find(|row| row.1 == name) else {
+                        let names = ARTIFACTS.map(|row| row.1).join(", ");
+                        bail!("unknown artifact {name:?}. Hint: use {names}");
+                    };
+                    parsed.artifacts.push(row.0);
+                    continue;
+                }
+            };
+            let value = words.next();
+            let value = value.with_context(|| format!("{word} needs a path"))?;
+            *path = Some(std::path::absolute(value)?);
+        }
+        Ok(parsed)
+    }
 
-/// Builds the program, looks at it, and writes the archive and the Debian package to `target/archive`.
+    /// Returns the artifacts to build. A missing tool fails now, and not after the long build.
+    fn selected(&self) -> Result<Vec<Artifact>> {
+        let (is_all, mut selected) = (self.artifacts.is_empty(), Vec::new());
+        for (artifact, name, tool, package) in ARTIFACTS {
+            if is_all && artifact == Artifact::Deb && !Path::new("/etc/debian_version").exists() {
+                eprintln!("xtask: skipped the Debian package: it needs Debian or Ubuntu");
+            } else if is_all || self.artifacts.contains(&artifact) {
+                if let Err(error) = installed(tool, package) {
+                    bail!("cannot build {name}: {error}. Hint: or name only other artifacts");
+                }
+                selected.push(artifact);
+            }
+        }
+        Ok(selected)
+    }
+
+    /// Returns the empty directory for the artifacts. Only the default one is ever cleared.
+    fn output(&self) -> Result<PathBuf> {
+        let directory = match &self.into {
+            Some(directory) => directory.clone(),
+            None => target_folder()?.join("archive"),
+        };
+        if self.into.is_none() && directory.exists() {
+            fs::remove_dir_all(&directory)?;
+        }
+        let shown = directory.display();
+        fs::create_dir_all(&directory).with_context(|| format!("failed to create {shown}"))?;
+        ensure!(
+            fs::read_dir(&directory)?.next().is_none(),
+            "{shown} is not empty. Hint: pass a new directory to --into"
+        );
+        Ok(directory)
+    }
+}
+
+/// The directories of one run.
+struct Directories {
+    /// Receives the artifacts.
+    output: PathBuf,
+    /// Holds intermediate files, and is deleted at the end.
+    work: PathBuf,
+}
+
+/// Builds the artifacts that `words` name, or all of them.
 ///
 /// # Errors
-/// When it would not run elsewhere, is too large, or names a commit that it was not built from; `false` when it could
-/// not be built.
-pub fn run() -> Result<bool> {
-    expect_commit()?;
-    let mut build = Command::new(program());
-    build
-        .args(["build", "--locked", "--profile", "dist"])
-        .args(["--package", "outbox-cli", "--features", "full"])
-        .current_dir(root())
-        // Not the machine's own OpenSSL, which others do not have in this version.
-        .env_remove("OPENSSL_NO_VENDOR");
-    if !step("build what is installed", &mut build)? {
-        return Ok(false);
+/// When an argument is invalid, a tool is missing or fails, or the binary would not run elsewhere.
+pub fn run(words: &[&str]) -> Result<bool> {
+    let arguments = Arguments::parse(words)?;
+    let selected = arguments.selected()?;
+    let wants = |artifact| selected.contains(&artifact);
+    let native = [Artifact::Archive, Artifact::Deb, Artifact::CliWheel];
+    let binary = match &arguments.binary {
+        Some(file) => Some(Binary::inspect(file)?),
+        None if native.into_iter().any(wants) => Some(Binary::build()?),
+        None => None,
+    };
+    let output = arguments.output()?;
+    let work = tempfile::tempdir()?;
+    let directories = Directories {
+        output,
+        work: work.path().to_owned(),
+    };
+    if let Some(binary) = &binary {
+        let contents = Contents::collect(binary, &directories)?;
+        if wants(Artifact::Archive) {
+            contents.archive()?;
+        }
+        if wants(Artifact::Deb) {
+            contents.debian_package()?;
+        }
+        if wants(Artifact::CliWheel) {
+            contents.wheel()?;
+        }
     }
-    let target = target_folder()?;
-    let program = target.join("dist/outbox");
-    let glibc = expect_portable(&program)?;
-    let version = said(Command::new(&program).arg("--version"))?;
-    let version = version.split_whitespace().nth(1).context("no version")?;
-    let name = format!("outbox-{version}-{ARCH}-{OS}");
-    let archives = target.join("archive");
-    let mut files = vec![pack(&program, &archives, &name)?];
-    files.extend(debian_package(&archives.join(name), &archives)?);
-    let sums = said(
-        Command::new("sha256sum")
-            .args(&files)
-            .current_dir(&archives),
-    )?;
-    fs::write(archives.join("SHA256SUMS"), sums)?;
-    eprintln!(
-        "xtask: wrote {} to {}",
-        files.join(" and "),
-        archives.display()
-    );
-    eprintln!("xtask: the binary needs {glibc} or newer");
+    if wants(Artifact::Wheel) {
+        clients::wheel(&directories)?;
+    }
+    if wants(Artifact::Npm) {
+        clients::tarball(&directories)?;
+    }
+    if wants(Artifact::Jar) {
+        clients::jar(&directories)?;
+    }
+    if wants(Artifact::Crates) {
+        crates::package(&directories)?;
+    }
+    let files = write_checksums(&directories.output)?;
+    let output = directories.output.display();
+    eprintln!("xtask: wrote {files} artifacts and SHA256SUMS to {output}");
     Ok(true)
 }
 
-/// The program names the commit that it was built from, so there must be no more to it. A source without its history, or
-/// whoever names something else, is not asked.
-fn expect_commit() -> Result<()> {
-    if std::env::var_os("OUTBOX_COMMIT").is_some() || !root().join(".git").exists() {
-        return Ok(());
-    }
-    let changes = said(Command::new("git").args(["status", "--porcelain"]))?;
-    ensure!(
-        changes.is_empty(),
-        "these files are not as in the commit that `outbox --version` would name. Cure: commit them, or set \
-         OUTBOX_COMMIT to what it should say\n{changes}"
-    );
-    Ok(())
+/// Writes `SHA256SUMS`, and returns the number of files in it.
+fn write_checksums(directory: &Path) -> Result<usize> {
+    let names = fs::read_dir(directory)?.map(|entry| Ok(entry?.file_name()));
+    let mut names = names.collect::<Result<Vec<_>>>()?;
+    names.sort();
+    let mut command = Command::new("sha256sum");
+    let sums = output(command.args(&names).current_dir(directory))?;
+    fs::write(directory.join("SHA256SUMS"), sums)?;
+    Ok(names.len())
 }
 
-/// Looks whether the program runs on other machines, and answers with the oldest C library that it does with.
-fn expect_portable(program: &Path) -> Result<String> {
-    let bytes = fs::metadata(program)?.len();
-    ensure!(
-        bytes <= BYTES_MAX,
-        "{} has {bytes} bytes, and may have {BYTES_MAX}",
-        program.display()
-    );
-    eprintln!("xtask: the program has {bytes} bytes");
-    let headers = said(
-        Command::new("objdump")
-            .arg("--private-headers")
-            .arg(program),
-    )?;
-    let words = || headers.lines().map(|line| line.split_whitespace());
-    for mut line in words().filter(|line| line.clone().next() == Some("NEEDED")) {
-        let library = line.nth(1).unwrap_or_default();
-        ensure!(
-            LIBRARIES.iter().any(|known| library.starts_with(known)),
-            "{} needs {library}, which is not on every machine",
-            program.display()
-        );
-    }
-    let versions = words().filter_map(|mut line| line.nth(3)?.strip_prefix("GLIBC_"));
-    let newest = versions.max_by_key(|version| numbers(version));
-    let newest = newest.context("objdump names no version of the C library")?;
-    Ok(format!("glibc {newest}"))
-}
-
-/// `2.34` as 2 and 34, for 2.4 is older.
-fn numbers(version: &str) -> Vec<u32> {
-    let parts = version.split('.').map(str::parse);
-    parts.map(Result::unwrap_or_default).collect()
-}
-
-/// Fills the directory `name`, packs it into an archive, and returns the archive's file name.
-fn pack(program: &Path, archives: &Path, name: &str) -> Result<String> {
-    if archives.exists() {
-        fs::remove_dir_all(archives)?;
-    }
-    let folder = archives.join(name);
-    let completions = folder.join("completions");
-    fs::create_dir_all(&completions)?;
-    fs::copy(program, folder.join("outbox"))?;
-    for file in FILES.map(|file| root().join(file)) {
-        let name = file.file_name().context("a file without a name")?;
-        fs::copy(&file, folder.join(name)).with_context(|| file.display().to_string())?;
-    }
-    for (shell, file) in COMPLETIONS {
-        let script = said(Command::new(program).args(["completions", shell]))?;
-        fs::write(completions.join(file), script)?;
-    }
-    fs::write(folder.join(OTHER_LICENCES), licences::collect()?)?;
-    let archive = format!("{name}.tar.gz");
-    let owner = ["--owner=0", "--group=0", "--numeric-owner", "--sort=name"];
-    let mut tar = Command::new("tar");
-    said(
-        tar.args(owner)
-            .args(["-czf", &archive, name])
-            .current_dir(archives),
-    )?;
-    Ok(archive)
-}
-
-/// Builds the Debian package from the archive's `contents`, and returns its file name.
-///
-/// Returns `None` on other systems, because the package's dependencies come from dpkg's database.
-fn debian_package(contents: &Path, archives: &Path) -> Result<Option<String>> {
-    if !Path::new("/etc/debian_version").exists()
-        || installed("dpkg-shlibdeps", "dpkg-dev").is_err()
-    {
-        eprintln!("xtask: skipped the Debian package: it needs Debian or Ubuntu with dpkg-dev");
-        return Ok(None);
-    }
-    let name = said(
-        Command::new(root().join("packaging/debian/build"))
-            .args([contents.join("outbox"), contents.join(OTHER_LICENCES)])
-            .arg(archives),
-    )?;
-    Ok(Some(name.trim_end().to_owned()))
-}
-
-/// What a tool prints.
-fn said(command: &mut Command) -> Result<String> {
+/// Runs a tool, and returns its standard output.
+fn output(command: &mut Command) -> Result<String> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = command
         .output()
         .with_context(|| format!("failed to run {program}"))?;
     if !output.status.success() {
-        let error = String::from_utf8_lossy(&output.stderr).into_owned();
-        bail!("{program} ended with {}: {error}", output.status);
+        // Maven and the TypeScript compiler report errors on standard output.
+        let printed = [output.stdout, output.stderr].concat();
+        let printed = String::from_utf8_lossy(&printed);
+        bail!("{program} ended with {}: {printed}", output.status);
     }
     Ok(String::from_utf8(output.stdout)?)
+}
+
+/// Copies `file` into `directory`.
+fn copy_into(file: &Path, directory: &Path) -> Result<()> {
+    let name = file.file_name().context("a file without a name")?;
+    let copied = fs::copy(file, directory.join(name));
+    copied.with_context(|| format!("failed to copy {}", file.display()))?;
+    Ok(())
+}
+
+/// Returns the command that builds the Python project in `source` into a wheel.
+fn pip_wheel(source: &Path, directories: &Directories) -> Result<Command> {
+    let environment = directories.work.join("venv");
+    if !environment.exists() {
+        let mut python = Command::new("python3");
+        output(python.args(["-m", "venv"]).arg(&environment))?;
+    }
+    let mut pip = Command::new(environment.join("bin/pip"));
+    pip.args(["wheel", "--no-deps", "--disable-pip-version-check"])
+        .arg("--wheel-dir")
+        .args([&directories.output, source]);
+    Ok(pip)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn unknown_artifact_and_missing_path_are_named() {
+        for (word, cause) in [
+            ("rpm", "\"rpm\". Hint: use archive"),
+            ("--into", "needs a path"),
+        ] {
+            let error = Arguments::parse(&["jar", word]).expect_err("rejected");
+            assert!(error.to_string().contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn directory_with_files_is_rejected_and_kept() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("notes");
+        fs::write(&file, "").expect("written");
+        let arguments = Arguments {
+            into: Some(directory.path().to_owned()),
+            ..Arguments::default()
+        };
+        assert!(arguments.output().is_err());
+        assert!(file.exists());
+    }
 }

@@ -12,7 +12,7 @@
 //! - `cargo xtask fuzz [TARGET] [--seconds N]`: hostile bytes, for a while;
 //! - `cargo xtask api`: compares the public Rust API with every release;
 //! - `cargo xtask release add [COMMIT]`: records a release's data and interfaces for the tests;
-//! - `cargo xtask dist`: the program as people install it, in an archive.
+//! - `cargo xtask dist [ARTIFACT]…`: the binary and the packages, as users install them.
 
 mod api;
 mod bench;
@@ -71,8 +71,9 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask fuzz [TARGET] [--seconds N]
                                          hostile bytes for each fuzz target, 60 s unless told
        cargo xtask bench NAME [--json]   drain, latency, write-cost, held-xmin, gaps, idle, flights,
-                                         failing-keys, backlog, reconcile, ui, or consume, adapters
-                                         or broker with the rows to run; --messages N sizes some
+                                         failing-keys, backlog, reconcile, ui, avro, timers, or
+                                         consume, adapters or broker with the rows to run;
+                                         --messages N sizes some
        cargo xtask bench debezium [ROW]... [--loopback] [--ours] [--binary FILE] [--runs N]
                                          beside Debezium: drain, exactly-once, latency, write, idle
        cargo xtask bench mysql [ROW]...  on MySQL: drain, enqueue, snapshot, backlog
@@ -85,7 +86,9 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask api                   check the docs, and compare the Rust API with every release
        cargo xtask release add [COMMIT] [--binary FILE] [--into DIRECTORY]
                                          record a release's data and interfaces in tests/releases
-       cargo xtask dist                  the program as people install it, in target/archive";
+       cargo xtask dist [ARTIFACT]... [--binary FILE] [--into DIRECTORY]
+                                         what users install, in target/archive: archive, deb,
+                                         cli-wheel, wheel, npm, jar and crates";
 
 fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
@@ -127,7 +130,7 @@ fn main() -> ExitCode {
         },
         ["api"] => api::check(|command| command),
         ["release", "add", ref rest @ ..] => release::add(rest),
-        ["dist"] => dist::run(),
+        ["dist", ref rest @ ..] => dist::run(rest),
         ["bench", "chart"] => chart::run(),
         ["bench", "clients", ref rest @ ..] => clients::bench(rest),
         ["bench", name, ref rest @ ..] if !name.starts_with('-') => bench::run(name, rest),

@@ -4,16 +4,19 @@
 
 use anyhow::{Context, Result};
 use outbox_test_servers::{
-    Cluster, activemq, artemis, elasticmq, kafka, mosquitto, moto, nats, pubsub, rabbitmq, redis,
-    rocketmq,
+    Cluster, activemq, apicurio, artemis, elasticmq, kafka, mosquitto, moto, nats, pubsub,
+    rabbitmq, redis, rocketmq,
 };
 
 /// What can be started: its name, what it is, and how.
 type Service = (&'static str, &'static str, fn() -> Result<Cluster>);
 
-const SERVICES: [Service; 17] = [
+const SERVICES: [Service; 18] = [
     ("kafka", "Apache Kafka", || Ok(kafka::start()?.into())),
     ("kafka-cluster", "three of them", kafka::cluster),
+    ("apicurio", "a schema registry with Confluent's API", || {
+        Ok(apicurio::start()?.into())
+    }),
     ("rabbitmq", "RabbitMQ", || Ok(rabbitmq::start()?.into())),
     ("rabbitmq-cluster", "three of them", rabbitmq::cluster),
     ("redis", "Redis", || Ok(redis::start()?.into())),

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::Value;
 
-use super::said;
+use super::output;
 use crate::cargo::{program, root};
 
 /// How the files are called that say it.
@@ -21,7 +21,7 @@ const DEPTH: u32 = 2;
 pub fn collect() -> Result<String> {
     let linked = linked()?;
     let mut cargo = Command::new(program());
-    let metadata = said(
+    let metadata = output(
         cargo
             .args(["metadata", "--locked", "--format-version", "1"])
             .current_dir(root()),
@@ -59,7 +59,7 @@ pub fn collect() -> Result<String> {
 /// Names and versions of all crates that are in the program, or bring the source of what is in it.
 fn linked() -> Result<BTreeSet<String>> {
     let mut cargo = Command::new(program());
-    let tree = said(
+    let tree = output(
         cargo
             .args([
                 "tree",

@@ -1,0 +1,100 @@
+"""Each artifact of `cargo xtask dist` installs outside the checkout and runs a quickstart.
+
+test_rust.py does the same for the crates.
+"""
+
+import platform
+import re
+import shutil
+import sys
+import tomllib
+
+import pytest
+
+from support import CLIENTS, ROOT, run, variable
+from test_packages import dist, orders, owner_url, quickstart  # noqa: F401
+
+pytestmark = [pytest.mark.long, pytest.mark.xdist_group("dist")]
+
+VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
+
+
+@pytest.fixture(scope="module")
+def artifacts(tmp_path_factory):
+    """A directory with every artifact, built around the tests' binary."""
+    directory = tmp_path_factory.mktemp("dist")
+    run("strip", "-o", directory / "outbox", variable("OUTBOX_TEST_BINARY"))
+    # Compressing an unoptimized binary with xz would take minutes.
+    options = ["--binary", directory / "outbox", "--into", directory / "artifacts"]
+    dist(*options, DPKG_DEB_COMPRESSOR_TYPE="none")
+    yield directory / "artifacts"
+    shutil.rmtree(directory)
+
+
+def only(directory, pattern):
+    [file] = directory.glob(pattern)
+    return file
+
+
+def from_archive(artifacts, root):
+    run("tar", "-xzf", only(artifacts, f"outbox-{VERSION}-*.tar.gz"), "-C", root)
+    return only(root, "outbox-*/outbox")
+
+
+def from_deb(artifacts, root):
+    """packaging/tests checks the package's dependencies and services."""
+    for name in ["info", "updates"]:
+        (root / "var/lib/dpkg" / name).mkdir(parents=True)
+    (root / "var/lib/dpkg/status").touch()
+    dpkg = ["dpkg", f"--root={root}", f"--log={root}/dpkg.log"]
+    force = "--force-not-root,script-chrootless,depends,bad-path"
+    run(*dpkg, force, "--install", only(artifacts, f"outbox_{VERSION}+*.deb"))
+    return root / "usr/bin/outbox"
+
+
+def from_wheel(artifacts, root):
+    """pip has no index, and no compiler on its path."""
+    run(sys.executable, "-m", "venv", root)
+    wheel = only(artifacts, f"commitsend_cli-{VERSION}-*.whl")
+    run(root / "bin/pip", "install", "--no-index", wheel, PATH=str(root / "bin"))
+    return root / "bin/outbox"
+
+
+def test_checksums_cover_every_artifact(artifacts):
+    checked = run("sha256sum", "--check", "--strict", "SHA256SUMS", cwd=artifacts, LC_ALL="C")
+    names = {line.removesuffix(": OK") for line in checked.splitlines()}
+    assert names | {"SHA256SUMS"} == {file.name for file in artifacts.iterdir()}
+    assert {f"commitsend-{VERSION}.crate", f"outbox-cli-{VERSION}.crate"} <= names
+    assert all(VERSION in name for name in names)
+
+
+def test_wheel_is_tagged_with_what_the_binary_needs(artifacts):
+    dynamic = run("readelf", "--dynamic", "--version-info", variable("OUTBOX_TEST_BINARY"))
+    glibc = max(map(int, re.findall(r"GLIBC_2\.(\d+)", dynamic)))
+    system = "linux" if re.search(r"\[lib(ssl|crypto|z)\.", dynamic) else f"manylinux_2_{glibc}"
+    name = f"commitsend_cli-{VERSION}-py3-none-{system}_{platform.machine()}.whl"
+    assert only(artifacts, "commitsend_cli-*").name == name
+
+
+@pytest.mark.parametrize(
+    ("install", "language", "package"),
+    [
+        (from_wheel, "python", f"commitsend-{VERSION}-py3-none-any.whl"),
+        (from_deb, "typescript", f"commitsend-{VERSION}.tgz"),
+        (from_archive, "java", f"commitsend-{VERSION}.jar"),
+    ],
+)
+def test_quickstart_runs_from_artifacts(
+    artifacts,
+    install,
+    language,
+    package,
+    quickstart,  # noqa: F811
+    tmp_path,
+):
+    root = tmp_path / "root"
+    root.mkdir()
+    binary = install(artifacts, root)
+    assert run(binary, "--version").split()[1] == VERSION
+    quickstart(binary, CLIENTS / language, "package", artifacts / package)
+    shutil.rmtree(root)
