@@ -143,7 +143,7 @@ async fn doctor_finds_grants_that_a_restore_dropped(flavor: Flavor) {
         .iter()
         .flat_map(|m| m.creates("procedure"))
     {
-        db.run(&format!("drop procedure {name}")).await;
+        db.run(&format!("drop procedure if exists {name}")).await;
     }
     store.migrate().await.expect("migrate");
     assert!(!is_healthy().await);
