@@ -270,7 +270,9 @@ impl Arm {
     /// Whether the limit may end this arm early.
     fn needs_cut(&self, limit: PageLimit) -> bool {
         let rows = usize::try_from(self.rows_max).unwrap_or(usize::MAX);
-        rows > limit.rows || rows.saturating_mul(limits::PAYLOAD_BYTES_MAX) > limit.bytes
+        // The store's payload limit can rise at any time, and one row always fits.
+        let most = rows.saturating_mul(limits::PAYLOAD_BYTES_CEILING);
+        rows > limit.rows || rows > 1 && most > limit.bytes
     }
 
     /// The last seq within both limits, and whether that is all of it. The first row with a payload

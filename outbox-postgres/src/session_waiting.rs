@@ -360,7 +360,7 @@ async fn fetch(
     bytes: usize,
 ) -> Result<(BTreeMap<Seq, Pending>, usize), StoreError> {
     let mut taken = seqs.len();
-    if seqs.len().saturating_mul(limits::PAYLOAD_BYTES_MAX) > bytes {
+    if seqs.len() > 1 && seqs.len().saturating_mul(limits::PAYLOAD_BYTES_CEILING) > bytes {
         let sql = lengths_of_seqs(session.store.schema(), seqs);
         let known: BTreeMap<Seq, usize> = lengths(&mut session.connection, sql)
             .await?

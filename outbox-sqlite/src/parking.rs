@@ -1,22 +1,25 @@
 //! Parked messages: those with a row each, and the followers behind a marker.
 
 use futures_util::TryStreamExt;
-use outbox_core::store_rules::{Interner, PageFill};
+use outbox_core::store_rules::Interner;
 use outbox_core::{KeyRef, PageLimit, Parked, Seq, StoreError};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use crate::error::failed;
 use crate::limits::MARKER_SCAN_SEQS;
-use crate::row::{delivery_columns, get, message_columns, pending, with_row};
+use crate::row::{
+    Listing, delivery_columns, get, message_columns, pending, small_payload, with_row,
+};
 
 /// The followers of a key from a seq on that have no row of their own.
 fn followers_sql(covered: &str) -> AssertSqlSafe<String> {
     AssertSqlSafe(format!(
-        "SELECT {}, m.payload FROM outbox_message m \
+        "SELECT {}, {} FROM outbox_message m \
          WHERE m.seq >= ?2 AND m.seq <= ?3 AND m.topic = ?4 AND m.key = ?5 AND {covered} \
          AND NOT EXISTS (SELECT 1 FROM outbox_delivery d WHERE d.destination = ?1 AND d.seq = m.seq) \
          ORDER BY m.seq LIMIT ?6",
-        message_columns!()
+        message_columns!(),
+        small_payload!()
     ))
 }
 
@@ -24,7 +27,9 @@ fn followers_sql(covered: &str) -> AssertSqlSafe<String> {
 const PARKED: &str = concat!(
     "SELECT ",
     message_columns!(),
-    ", m.payload, ",
+    ", ",
+    small_payload!(),
+    ", ",
     delivery_columns!(),
     " FROM outbox_delivery d JOIN outbox_message m ON m.seq = d.seq \
      WHERE d.destination = ?1 AND d.topic = ?2 AND d.key = ?3 AND d.state = 'parked' \
@@ -42,25 +47,27 @@ pub(crate) async fn parked_rows(
     limit: PageLimit,
     strings: &mut Interner,
 ) -> Result<Parked, StoreError> {
-    let (mut parked, mut filling) = (Parked::default(), PageFill::new(limit));
+    let (mut parked, mut filling) = (Parked::default(), Listing::new(limit));
     let mut rows = sqlx::query(PARKED)
         .bind(destination.to_owned())
         .bind(key.topic.to_string())
         .bind(key.key.to_string())
         .bind(filling.rows_to_read())
-        .fetch(tx);
+        .fetch(&mut *tx);
     while let Some(row) = rows
         .try_next()
         .await
         .map_err(|e| failed("read parked messages", e))?
     {
         let (message, _) = with_row(&row, strings)?;
-        if !filling.takes(message.size()) {
+        if !filling.takes(&row, Some(&message)) {
             parked.more = true;
             break;
         }
         parked.messages.push(message);
     }
+    drop(rows);
+    filling.complete(tx, parked.messages.iter_mut()).await?;
     Ok(parked)
 }
 
@@ -105,7 +112,7 @@ pub(crate) async fn followers(
         more: end < behind.to,
         ..Parked::default()
     };
-    let mut filling = PageFill::new(limit);
+    let mut filling = Listing::new(limit);
     let mut rows = sqlx::query(followers_sql(behind.covered))
         .bind(behind.destination.to_owned())
         .bind(behind.from)
@@ -113,14 +120,14 @@ pub(crate) async fn followers(
         .bind(behind.key.topic.to_string())
         .bind(behind.key.key.to_string())
         .bind(filling.rows_to_read())
-        .fetch(tx);
+        .fetch(&mut *tx);
     while let Some(row) = rows
         .try_next()
         .await
         .map_err(|e| failed("read a parked key's later messages", e))?
     {
         let message = pending(&row, strings)?;
-        if !filling.takes(message.size()) {
+        if !filling.takes(&row, Some(&message)) {
             // Whatever lies between the last that fits and this one is not a follower.
             parked.through = Some(message.seq - 1);
             parked.more = true;
@@ -128,5 +135,7 @@ pub(crate) async fn followers(
         }
         parked.messages.push(message);
     }
+    drop(rows);
+    filling.complete(tx, parked.messages.iter_mut()).await?;
     Ok(parked)
 }

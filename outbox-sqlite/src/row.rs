@@ -1,5 +1,7 @@
 //! Rows to types and back. Times are microseconds since 1970, ids 16 bytes.
 
+mod large;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -11,6 +13,11 @@ use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
 use crate::error::{corrupt, failed};
+
+pub(crate) use large::{Listing, small_payload};
+
+/// The column of a message's payload, after [`message_columns`].
+const PAYLOAD: usize = 9;
 
 /// The columns that [`pending`] reads, in its order; `payload` comes first, for it may be an
 /// expression.
@@ -64,7 +71,9 @@ pub(crate) fn pending(row: &SqliteRow, strings: &mut Interner) -> Result<Pending
     (raw.seq, raw.id, raw.topic) = (get(row, 0)?, get(row, 1)?, get(row, 2)?);
     (raw.key, raw.content_type, raw.headers) = (get(row, 3)?, get(row, 4)?, get(row, 5)?);
     raw.times = [get(row, 6)?, get(row, 7)?, get(row, 8)?];
-    raw.payload = get(row, 9)?;
+    if large::omitted(row).is_none() {
+        raw.payload = get(row, PAYLOAD)?;
+    }
     Ok(raw.decode(strings))
 }
 

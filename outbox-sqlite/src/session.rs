@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use futures_util::TryStreamExt;
-use outbox_core::store_rules::{HeldKeys, Interner, PageFill};
+use outbox_core::store_rules::{HeldKeys, Interner};
 use outbox_core::{
     Due, KeyRef, Lease, Opened, Page, PageLimit, Parked, Request, Seq, Session, Settlement,
     StoreError, Waiting,
@@ -19,7 +19,8 @@ use crate::recovery::{Anchor, recover};
 use crate::requested::requests;
 use crate::routes::Routes;
 use crate::row::{
-    DELIVERY, delivery_columns, from_micros, get, message_columns, pending, to_micros, with_row,
+    DELIVERY, Listing, delivery_columns, from_micros, get, message_columns, pending, small_payload,
+    to_micros, with_row,
 };
 use crate::store::SqliteStore;
 use crate::unrouted::Uncovered;
@@ -103,9 +104,10 @@ const COVERED: usize = 10;
 /// The messages behind a seq, payloads of other destinations left out.
 fn page_sql(covered: &str) -> AssertSqlSafe<String> {
     AssertSqlSafe(format!(
-        "SELECT {}, CASE WHEN {covered} THEN m.payload ELSE x'' END, {covered} \
+        "SELECT {}, CASE WHEN {covered} THEN {} ELSE x'' END, {covered} \
          FROM outbox_message m WHERE m.seq > ?1 ORDER BY m.seq LIMIT ?2",
-        message_columns!()
+        message_columns!(),
+        small_payload!()
     ))
 }
 
@@ -113,7 +115,9 @@ fn page_sql(covered: &str) -> AssertSqlSafe<String> {
 const DUE: &str = concat!(
     "SELECT ",
     message_columns!(),
-    ", m.payload, ",
+    ", ",
+    small_payload!(),
+    ", ",
     delivery_columns!(),
     " FROM outbox_delivery d JOIN outbox_message m ON m.seq = d.seq \
      WHERE d.destination = ?1 AND d.next_attempt IS NOT NULL \
@@ -153,7 +157,7 @@ impl Session for SqliteSession {
             through: self.read_to,
             ..Page::default()
         };
-        let mut filling = PageFill::new(limit);
+        let mut filling = Listing::new(limit);
         let mut rows = sqlx::query(page_sql(&self.routes.condition(destination)))
             .bind(self.read_to)
             .bind(filling.rows_to_read())
@@ -161,7 +165,7 @@ impl Session for SqliteSession {
         while let Some(row) = rows.try_next().await.map_err(|e| failed(CONTEXT, e))? {
             let message = pending(&row, &mut self.strings)?;
             let covered: bool = get(&row, COVERED)?;
-            if !filling.takes(if covered { message.size() } else { 0 }) {
+            if !filling.takes(&row, covered.then_some(&message)) {
                 page.more = true;
                 break;
             }
@@ -173,6 +177,7 @@ impl Session for SqliteSession {
             }
         }
         drop(rows);
+        filling.complete(&mut tx, page.messages.iter_mut()).await?;
         let anchor = Anchor::at(&mut tx, page.through).await?;
         tx.rollback().await.map_err(|e| failed(CONTEXT, e))?;
         self.store.witness().hand_out(page.through)?;
@@ -184,7 +189,7 @@ impl Session for SqliteSession {
 
     async fn due(&mut self, now: DateTime<Utc>, limit: PageLimit) -> Result<Due, StoreError> {
         let (mut due, now) = (Due::default(), to_micros(now));
-        let mut filling = PageFill::new(limit);
+        let mut filling = Listing::new(limit);
         let mut rows = sqlx::query(DUE)
             .bind(self.lease.destination.clone())
             .bind(filling.rows_to_read())
@@ -196,7 +201,7 @@ impl Session for SqliteSession {
         {
             let at: i64 = get(&row, DELIVERY + 5)?;
             let (message, found) = with_row(&row, &mut self.strings)?;
-            if at > now || !filling.takes(message.size()) {
+            if at > now || !filling.takes(&row, Some(&message)) {
                 due.next = Some(from_micros(at)?);
                 break;
             }
@@ -208,6 +213,14 @@ impl Session for SqliteSession {
             });
         }
         drop(rows);
+        let messages: Vec<_> = due
+            .messages
+            .iter_mut()
+            .map(|due| &mut due.message)
+            .collect();
+        filling
+            .complete(&mut self.connection, messages.into_iter())
+            .await?;
         let destination = &self.lease.destination;
         edit::apply(&mut self.connection, destination, &mut due.messages).await?;
         Ok(due)

@@ -16,6 +16,9 @@ pub(crate) const PROBE_SPACING: Duration = Duration::from_micros(6_250);
 /// and the rate at which they drain.
 pub(crate) const DEFER_SPACING: Duration = Duration::from_micros(200);
 
+/// The same for large messages, in payload bytes a second: each is read again when it is due.
+pub(crate) const DEFER_BYTES_RATE: f64 = 64.0 * 1024.0 * 1024.0;
+
 /// Concurrent calls to independent targets. Troubled targets get half of them.
 pub(crate) const CALLS_MAX: usize = 512;
 

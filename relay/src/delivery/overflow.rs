@@ -9,7 +9,9 @@ use super::job::{Hold, Job};
 use super::ledger::UnitId;
 use super::machine::{Delivery, Now, hold_time};
 use super::target::{State, TargetId, lane};
-use crate::limits::{DEFER_SPACING, HELD_RETRY_MAX, PROBE_MESSAGES, TARGET_GRACE, WINDOW_START};
+use crate::limits::{
+    DEFER_BYTES_RATE, DEFER_SPACING, HELD_RETRY_MAX, PROBE_MESSAGES, TARGET_GRACE, WINDOW_START,
+};
 
 /// What becomes of a queued job whose key is not stopped.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -92,10 +94,14 @@ impl Delivery {
             Attempt::First if target.state != State::Held => WINDOW_START,
             _ => PROBE_MESSAGES,
         };
+        let is_ready = target.room(attempt, now.at) > 0;
         let jobs = target.jobs(attempt);
         let largest = jobs.iter().map(|job| job.message.payload.len()).max();
-        let fitting = share.rows.min(share.bytes / largest.unwrap_or(0).max(1)) / targets;
-        let (keep, count) = (fitting.clamp(1, most), jobs.len());
+        let per_page = share.bytes / largest.unwrap_or(0).max(1);
+        // A message above a page stays only for a call that can begin now.
+        let least = usize::from(per_page > 0 || is_ready);
+        let fitting = share.rows.min(per_page) / targets;
+        let (keep, count) = (fitting.clamp(least, most), jobs.len());
         let fate =
             |index: usize, _: &Job| match index < keep.div_ceil(2) || count - index <= keep / 2 {
                 true => Fate::Record,
@@ -147,7 +153,9 @@ impl Delivery {
                 let wait = match target.evidence.get(job.message.seq) {
                     Some(suspect) if !wait.is_zero() => hold_time(now.at - suspect.since),
                     _ => {
-                        let until = (target.deferred_until + DEFER_SPACING).max(now.at + wait);
+                        let reading = job.message.payload.len() as f64 / DEFER_BYTES_RATE;
+                        let spacing = DEFER_SPACING.max(Duration::from_secs_f64(reading));
+                        let until = (target.deferred_until + spacing).max(now.at + wait);
                         target.deferred_until = until;
                         until - now.at
                     }
