@@ -62,10 +62,6 @@ end$$
 -- outbox_check_message rejects every payload above 1 MiB. It cannot be replaced while writers run,
 -- because MySQL would drop it first and valid messages would fail meanwhile. No valid message
 -- reaches outbox_reject, so that is replaced instead, and applies the store's limit.
---
--- A transaction whose trigger has enqueued locks the procedure, and further ones would wait behind
--- this statement. So it waits briefly, and `outbox migrate` repeats it.
-set session lock_wait_timeout = 1$$
 drop procedure if exists outbox_reject$$
 
 -- Raises SQLSTATE 22023, unless the problem is a payload that the store's limit allows. MySQL allows
@@ -84,6 +80,5 @@ work: begin
     end if;
     signal sqlstate '22023' set message_text = shown;
 end$$
-set session lock_wait_timeout = default$$
 
 delimiter ;

@@ -162,7 +162,6 @@ mod tests {
             "create procedure if not exists outbox_",
             "insert ignore into outbox_",
             "drop procedure if exists outbox_reject",
-            "set session lock_wait_timeout = ",
         ];
         for statement in MYSQL.iter().flat_map(MySqlMigration::statements) {
             let is_repeatable = repeatable.iter().any(|start| statement.starts_with(start));

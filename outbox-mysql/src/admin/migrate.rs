@@ -2,22 +2,17 @@
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
 
 use outbox_core::StoreError;
 use outbox_migrations::{Compatibility, History, MYSQL_SETUP, MYSQL_VERSION, mysql};
 
-use crate::error::{LOCK_WAIT_TIMEOUT, MIGRATE, failed, is_denied, number, outage, refused};
+use crate::error::{MIGRATE, failed, is_denied, number, outage, refused};
 use crate::pool::Db;
 use crate::roles::Role;
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 
 const CONTEXT: &str = "migrate";
-
-/// How long a statement is repeated while its lock is taken, and the pause in between.
-const RETRY_MAX: Duration = Duration::from_secs(40);
-const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Calls a procedure that returns at once for this version.
 const PROBE: Sql =
@@ -60,7 +55,7 @@ async fn migrate(db: &mut Db) -> Result<u32, StoreError> {
             statements.push(Sql::trusted(migration.record()));
         }
         for statement in statements {
-            apply(db, statement).await.map_err(|error| {
+            db.try_fetch(statement).await.map_err(|error| {
                 denied(
                     error,
                     "migrate as a login that has ALL PRIVILEGES on the database",
@@ -69,21 +64,6 @@ async fn migrate(db: &mut Db) -> Result<u32, StoreError> {
         }
     }
     Ok(u32::try_from(found.max(MYSQL_VERSION)).unwrap_or(u32::MAX))
-}
-
-/// Runs a statement. One that has set a short lock timeout is repeated, and writers run in between.
-async fn apply(db: &mut Db, statement: Sql) -> sqlx::Result<()> {
-    let began = Instant::now();
-    loop {
-        match db.try_fetch(statement.clone()).await {
-            Err(error)
-                if number(&error) == Some(LOCK_WAIT_TIMEOUT) && began.elapsed() < RETRY_MAX =>
-            {
-                tokio::time::sleep(RETRY_PAUSE).await;
-            }
-            done => return done.map(drop),
-        }
-    }
 }
 
 /// `CREATE TABLE IF NOT EXISTS` would silently accept an application's own table.
