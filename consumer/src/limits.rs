@@ -96,9 +96,5 @@ const _: () = assert!(
     "a graceful stop takes at most 10 s"
 );
 const _: () = assert!(FETCH_BYTES <= QUEUE_BYTES_MAX);
-const _: () = assert!(
-    outbox_core::limits::PAYLOAD_BYTES_MAX <= QUEUE_BYTES_MAX,
-    "a queue holds any one record"
-);
 const _: () = assert!(BATCH_RECORDS <= QUEUE_RECORDS_MAX);
 const _: () = assert!(ATTEMPT_TIMEOUT.as_secs() < INBOX_TIMEOUT.as_secs());

@@ -37,7 +37,9 @@ pub fn reply<T: Serialize + ?Sized>(request: &Record, body: &T) -> Result<Messag
     let mut reply = reply.header(CORRELATION_ID, header(CORRELATION_ID)?);
     let key = request.key.as_deref().filter(|key| !key.is_empty());
     reply.key = key.map(|key| encode_key(key, &mut reply.headers));
-    reply.validate().map_err(HandlerError::permanent)?;
+    // The store applies its own payload limit when the reply is enqueued.
+    let checked = reply.validate_within(outbox_core::limits::PAYLOAD_BYTES_CEILING);
+    checked.map_err(HandlerError::permanent)?;
     Ok(reply)
 }
 

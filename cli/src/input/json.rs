@@ -2,13 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use outbox_core::limits::PAYLOAD_BYTES_MAX;
 use serde_json::value::RawValue;
 
 use super::{InputError, Text, paste_hint};
 
-/// Size limit of an array element or an indented object, including its whitespace.
-const VALUE_BYTES_MAX: usize = 4 * PAYLOAD_BYTES_MAX;
+/// Size limit of an array element or an indented object, with its whitespace, in payload limits.
+const VALUE_PAYLOADS_MAX: usize = 4;
 /// Deepest nesting. It bounds the recursion of [`Json::parse`].
 const DEPTH_MAX: usize = 128;
 
@@ -215,7 +214,7 @@ impl JsonReader {
         let mut bytes = Vec::new();
         loop {
             let line = self.text.line_number();
-            let Some(end) = self.text.line(&mut bytes, PAYLOAD_BYTES_MAX)? else {
+            let Some(end) = self.text.line(&mut bytes, self.text.payload_max())? else {
                 return Ok(None);
             };
             let text = self.text.string(&bytes, line)?;
@@ -237,10 +236,10 @@ impl JsonReader {
         }
         let line = self.text.line_number();
         let (mut bytes, mut strings, mut depth) = (Vec::new(), Strings::default(), 0_usize);
-        let mut is_cut = true;
+        let (mut is_cut, limit) = (true, VALUE_PAYLOADS_MAX * self.text.payload_max());
         while let Some(byte) = self.text.byte()? {
-            if bytes.len() == VALUE_BYTES_MAX {
-                let problem = format!("more than {VALUE_BYTES_MAX} bytes, the limit of a value");
+            if bytes.len() == limit {
+                let problem = format!("more than {limit} bytes, the limit of a value");
                 return Err(InputError::new(problem).at(line));
             }
             bytes.push(byte);

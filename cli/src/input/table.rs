@@ -206,7 +206,8 @@ impl Feed {
         let mut bytes = Vec::new();
         loop {
             let number = self.text.line_number();
-            let Some(end) = self.text.line(&mut bytes, PAYLOAD_BYTES_MAX)? else {
+            let limit = self.text.payload_max();
+            let Some(end) = self.text.line(&mut bytes, limit)? else {
                 return Ok(());
             };
             let line = self.text.string(&bytes, number)?;
@@ -217,9 +218,9 @@ impl Feed {
             if self.raw.is_empty() {
                 self.line = number;
             }
-            if self.raw.len() + line.len() > PAYLOAD_BYTES_MAX {
+            if self.raw.len() + line.len() > limit {
                 let mut error = unclosed_quote(self.line);
-                error.problem += &format!(" within {PAYLOAD_BYTES_MAX} bytes, the limit of a row");
+                error.problem += &format!(" within {limit} bytes, the limit of a row");
                 return Err(error);
             }
             self.raw.push_str(&line);

@@ -4,6 +4,7 @@ use std::io::{self, Read};
 use std::str::FromStr;
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE, WINDOWS_1252};
+use outbox_core::limits::PAYLOAD_BYTES_MAX;
 
 use super::InputError;
 
@@ -62,6 +63,7 @@ pub struct Text {
     malformed: Option<&'static str>,
     offset: u64,
     line: u64,
+    payload_max: usize,
 }
 
 impl Text {
@@ -89,9 +91,21 @@ impl Text {
             malformed: None,
             offset: mark as u64,
             line: 1,
+            payload_max: PAYLOAD_BYTES_MAX,
         };
         text.append(&head[mark..]);
         Ok(text)
+    }
+
+    /// Sets the size limit of a record to a store's payload limit.
+    pub fn with_payload_max(mut self, bytes: usize) -> Self {
+        self.payload_max = bytes;
+        self
+    }
+
+    /// Returns the size limit of a record.
+    pub fn payload_max(&self) -> usize {
+        self.payload_max
     }
 
     /// Returns the number of bytes consumed. For input that is not UTF-8, it counts decoded bytes.

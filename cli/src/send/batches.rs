@@ -59,7 +59,7 @@ pub struct Batches {
 impl Batches {
     /// Detects the format of `text`, and reads the header of a table.
     pub fn new(mut text: Text, args: &args::Send) -> Result<Self, InputError> {
-        let mapping = Mapping::new(args);
+        let mapping = Mapping::new(args, text.payload_max());
         let format = match args.delimiter.is_some() || args.header_line.is_some() {
             true => Format::Table,
             false => detect_format(&mut text, &args.file)?,

@@ -17,6 +17,7 @@ pub struct Mapping {
     key_field: Option<String>,
     key_none: Option<String>,
     id_field: Option<String>,
+    payload_max: usize,
 }
 
 #[derive(Clone, Debug)]
@@ -30,8 +31,8 @@ enum Topic {
 }
 
 impl Mapping {
-    /// As the command line says.
-    pub fn new(args: &args::Send) -> Self {
+    /// As the command line says, for a store whose payload limit is `payload_max`.
+    pub fn new(args: &args::Send, payload_max: usize) -> Self {
         let topic = match (&args.topic, &args.topic_field) {
             (_, Some(field)) => Topic::Field {
                 field: field.clone(),
@@ -45,6 +46,7 @@ impl Mapping {
             key_field: args.key_field.clone(),
             key_none: args.key_none.clone(),
             id_field: args.id_field.clone(),
+            payload_max,
         }
     }
 
@@ -114,7 +116,7 @@ impl Mapping {
                 .unwrap_or_else(|_| derived_id(&message.topic, id));
         }
         message
-            .validate()
+            .validate_within(self.payload_max)
             .map_err(|e| InputError::new(e.to_string()))?;
         Ok(message)
     }
@@ -219,6 +221,7 @@ mod tests {
             },
             key_field: Some("tailnum".to_owned()),
             key_none: Some("NA".to_owned()),
+            payload_max: 1 << 20,
             id_field: None,
         }
     }
@@ -253,6 +256,7 @@ mod tests {
             key_field: Some("/order/id".to_owned()),
             key_none: None,
             id_field: None,
+            payload_max: 1 << 20,
         };
         let message = mapping
             .of_line(br#"{"order":{"id":42}}"#)

@@ -17,6 +17,7 @@ use std::time::Instant;
 
 use indicatif::ProgressBar;
 use outbox_core::Admin;
+use outbox_core::limits::{PAYLOAD_BYTES_CEILING, PAYLOAD_BYTES_MAX};
 use tokio::sync::mpsc;
 
 pub use self::report::store_name;
@@ -53,7 +54,13 @@ pub async fn run(
         true if backend.is_to_be_made() => None,
         true => Some(backend.open(IfMissing::Fail).await?.admin),
     };
-    let (admin, target) = (admin.as_deref(), Mapping::new(args).target());
+    let admin = admin.as_deref();
+    let payload_max = match admin {
+        // A role from before the limit cannot read it.
+        Some(admin) => admin.payload_limit().await.unwrap_or(PAYLOAD_BYTES_MAX),
+        None => PAYLOAD_BYTES_MAX,
+    };
+    let target = Mapping::new(args, payload_max).target();
     let mut import = Import {
         args,
         admin,
@@ -83,7 +90,7 @@ pub async fn run(
     });
     // Reading a pipe blocks, and must not delay a signal.
     let owned = args.clone();
-    std::thread::spawn(move || read(stream, &owned, &sender));
+    std::thread::spawn(move || read(stream, &owned, payload_max, &sender));
     let bar = output.progress(len.unwrap_or(0), "send", Unit::Bytes);
     let ended = import.all(batches, &bar, output).await;
     bar.finish_and_clear();
@@ -127,9 +134,14 @@ impl io::Read for Complete {
 }
 
 /// Sends batches until the end of the input, an error, or the receiver is gone.
-fn read(stream: Box<dyn io::Read + Send>, args: &args::Send, sender: &mpsc::Sender<Read>) {
+fn read(
+    stream: Box<dyn io::Read + Send>,
+    args: &args::Send,
+    payload_max: usize,
+    sender: &mpsc::Sender<Read>,
+) {
     let text = Text::new(stream, args.encoding.unwrap_or(Charset::Unicode));
-    let mut batches = text.and_then(|text| Batches::new(text, args));
+    let mut batches = text.and_then(|text| Batches::new(text.with_payload_max(payload_max), args));
     loop {
         let batch = batches
             .as_mut()
@@ -149,7 +161,8 @@ fn fingerprints(path: &Path, args: &args::Send) -> impl Iterator<Item = u64> + u
             input::open(path)?,
             args.encoding.unwrap_or(Charset::Unicode),
         )?;
-        Batches::new(text, args)
+        // An earlier run may have had any limit.
+        Batches::new(text.with_payload_max(PAYLOAD_BYTES_CEILING), args)
     };
     let mut batches = open().ok();
     let entries = std::iter::from_fn(move || match batches.as_mut()?.batch() {
@@ -306,7 +319,12 @@ mod tests {
             unreachable!()
         };
         let (sender, mut said) = mpsc::channel(BATCHES_AHEAD);
-        read(Box::new(&b"{\"a\":1}\n"[..]), &args, &sender);
+        read(
+            Box::new(&b"{\"a\":1}\n"[..]),
+            &args,
+            PAYLOAD_BYTES_MAX,
+            &sender,
+        );
         assert!(matches!(said.try_recv(), Ok(Ok(Batch::Entries(all))) if all[0].end == 8));
         assert!(matches!(said.try_recv(), Ok(Ok(Batch::End(8)))));
     }

@@ -2,12 +2,14 @@
 
 use std::str::FromStr;
 
+use outbox_core::limits::PAYLOAD_BYTES_CEILING;
 use outbox_core::{Admin, Edit, Headers, MessageDetail};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
 
 use super::detail::Tally;
+use super::numbers::{has_wrapper, unwrapped, wrapped};
 use super::patch::{Step, difference, patch};
 use super::wanted::{Messages, picked, sampled};
 use crate::repair::Content;
@@ -62,7 +64,7 @@ impl FromStr for Patch {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        serde_json::from_str(text)
+        serde_json::from_str(wrapped(text.as_bytes()).as_deref().unwrap_or(text))
             .map(Self::new)
             .map_err(Error::InvalidPatch)
     }
@@ -293,15 +295,14 @@ impl Document {
     }
 
     fn read(id: Uuid, bytes: &[u8], headers: &Headers) -> Result<Self, Error> {
-        if let Some(number) = inexact(bytes) {
-            let text = format!(
-                "its payload has the number {number}, which an edit would round. Hint: enqueue a \
-                 corrected message, and discard this one"
-            );
-            return Err(cannot(id, &text));
+        if has_wrapper(&payload(bytes)) {
+            let text = "its payload has an object {\"$number\": …}, which an edit would turn into a \
+                        number. Hint: enqueue a corrected message, and discard this one";
+            return Err(cannot(id, text));
         }
+        let exact = wrapped(bytes);
         Ok(Self {
-            payload: payload(bytes),
+            payload: payload(exact.as_deref().map_or(bytes, str::as_bytes)),
             headers: headers.clone(),
         })
     }
@@ -313,6 +314,16 @@ fn patched(message: &MessageDetail, destination: &str, patch: &Patch) -> Result<
 
 /// Applies `patch` to the content of the message `id`, and checks the result against the limits.
 pub(crate) fn apply(id: Uuid, before: &Content, patch: &Patch) -> Result<Content, Error> {
+    apply_within(id, before, patch, PAYLOAD_BYTES_CEILING)
+}
+
+/// Like [`apply`], for a store whose payload limit is `payload_max`.
+pub(super) fn apply_within(
+    id: Uuid,
+    before: &Content,
+    patch: &Patch,
+    payload_max: usize,
+) -> Result<Content, Error> {
     let document = Document::read(id, &before.payload, &before.headers)?;
     let after = patch_document(id, document, patch)?;
     let edit = Edit {
@@ -320,7 +331,8 @@ pub(crate) fn apply(id: Uuid, before: &Content, patch: &Patch) -> Result<Content
         payload: bytes_of(&after.payload, &before.payload).into(),
         headers: after.headers,
     };
-    edit.validate().map_err(|e| cannot(id, &e.to_string()))?;
+    edit.validate_within(payload_max)
+        .map_err(|e| cannot(id, &e.to_string()))?;
     Ok(Content::new(&edit.payload, &edit.headers))
 }
 
@@ -343,9 +355,9 @@ fn bytes_of(edited: &Value, original: &[u8]) -> Vec<u8> {
         Value::String(text) if !was_json => text.clone().into_bytes(),
         Value::Object(object) if !was_json => match object.get("hex").and_then(Value::as_str) {
             Some(hex) => from_hex(hex).unwrap_or_else(|| edited.to_string().into_bytes()),
-            None => edited.to_string().into_bytes(),
+            None => unwrapped(edited).into_bytes(),
         },
-        edited => edited.to_string().into_bytes(),
+        edited => unwrapped(edited).into_bytes(),
     }
 }
 
@@ -355,53 +367,9 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
     (text.len().is_multiple_of(2)).then(|| digits.map(byte).collect())?
 }
 
-/// A number of a JSON text that is not the same once it was read.
-fn inexact(json: &[u8]) -> Option<String> {
-    serde_json::from_slice::<Value>(json).ok()?;
-    let text = std::str::from_utf8(json).ok()?;
-    let (mut number, mut is_text, mut is_escaped) = (String::new(), false, false);
-    for c in text.chars().chain([' ']) {
-        match c {
-            _ if is_escaped => is_escaped = false,
-            '\\' => is_escaped = true,
-            '"' => is_text = !is_text,
-            '0'..='9' | '-' | '+' | '.' | 'e' | 'E' if !is_text => {
-                number.push(c);
-                continue;
-            }
-            _ => {}
-        }
-        let digits = number.chars().filter(char::is_ascii_digit).count();
-        let is_whole = number.parse::<i64>().is_ok() || number.parse::<u64>().is_ok();
-        if digits > 15 && !is_whole {
-            return Some(number);
-        }
-        number.clear();
-    }
-    None
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_number_that_would_be_rounded_is_found() {
-        for (json, found) in [
-            (
-                r#"{"id":12345678901234567890123,"a":1}"#,
-                Some("12345678901234567890123"),
-            ),
-            (r#"[0.12345678901234567]"#, Some("0.12345678901234567")),
-            (
-                r#"{"id":18446744073709551615,"text":"12345678901234567890123 \" 1"}"#,
-                None,
-            ),
-            ("plain 12345678901234567890123", None),
-        ] {
-            assert_eq!(inexact(json.as_bytes()).as_deref(), found, "{json}");
-        }
-    }
 
     #[test]
     fn bytes_are_what_their_digits_say() {

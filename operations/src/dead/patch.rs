@@ -6,7 +6,8 @@ use serde_json::Value;
 
 /// Steps of one patch. Each can shift a whole array.
 const STEPS_MAX: usize = 10_000;
-/// Bytes that a patch copies and moves in one message. A binary payload doubles as hex.
+/// Bytes that a patch copies and moves in one message. A binary payload doubles as hex. A
+/// larger message may be copied once.
 const CARRIED_BYTES_MAX: usize = 2 * PAYLOAD_BYTES_MAX + 1024;
 /// Levels of a document: `payload`, and the 127 that serde_json reads. A much deeper one would
 /// overflow the stack.
@@ -67,7 +68,7 @@ pub(super) fn patch(document: &mut Value, steps: &[Step]) -> Result<(), String> 
             "the patch has more than {STEPS_MAX} steps. Hint: replace /payload in one step"
         ));
     }
-    let mut carried = 0;
+    let (mut carried, carried_max) = (0, CARRIED_BYTES_MAX.max(document.to_string().len()));
     for step in steps {
         match step {
             Step::Add { path, value } | Step::Replace { path, value } => check_depth(path, value)?,
@@ -75,10 +76,10 @@ pub(super) fn patch(document: &mut Value, steps: &[Step]) -> Result<(), String> 
                 let value = document.pointer(from).ok_or_else(|| nothing(from))?;
                 check_depth(path, value)?;
                 carried += value.to_string().len();
-                if carried > CARRIED_BYTES_MAX {
+                if carried > carried_max {
                     return Err(
-                        "the patch copies or moves more than 2 MiB, and a payload has at \
-                                most 1 MiB. Hint: copy smaller values"
+                        "the patch copies or moves more than 2 MiB, and more than the \
+                         message has. Hint: copy smaller values"
                             .to_owned(),
                     );
                 }

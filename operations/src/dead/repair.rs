@@ -18,8 +18,8 @@ use crate::{Error, OnProgress, Stage};
 
 /// The shortest pause between two checks of the relay's progress.
 const POLL: Duration = Duration::from_millis(250);
-/// Messages that are read at a time, each with up to 1 MiB of payload.
-const READ_AT_ONCE: usize = 100;
+/// Messages are read in parts that can have this many bytes of payload.
+const READ_BYTES: usize = 100 << 20;
 /// Edits are stored when they are this many, or have this many bytes. Each batch is one transaction
 /// and one record in the audit log.
 const EDITS_MAX: (usize, usize) = (1_000, 8 << 20);
@@ -118,8 +118,9 @@ impl RepairPlan {
     async fn checked(mut self, admin: &dyn Admin, progress: OnProgress<'_>) -> Result<Self, Error> {
         if let Action::Edit(patch) = &self.action {
             let (all, mut done) = (std::mem::take(&mut self.messages), 0);
-            for part in all.chunks(READ_AT_ONCE) {
-                let edits = edits(admin, &self.destination, part, patch).await?;
+            let payload_max = payload_max(admin).await;
+            for part in all.chunks(READ_BYTES / payload_max) {
+                let edits = edits(admin, &self.destination, part, patch, payload_max).await?;
                 let has_edit = |one: &&Selected| edits.iter().any(|(_, edit)| edit.seq == one.0);
                 self.messages.extend(part.iter().filter(has_edit));
                 if let (None, Some((before, edit))) = (&self.preview.change, edits.first()) {
@@ -233,10 +234,11 @@ impl RepairPlan {
                 count = admin.request(name, action, &selection).await?;
             }
             Action::Edit(patch) => {
-                let (mut batch, mut parts) = (Vec::new(), part.chunks(READ_AT_ONCE));
+                let payload_max = payload_max(admin).await;
+                let (mut batch, mut parts) = (Vec::new(), part.chunks(READ_BYTES / payload_max));
                 requested = 0;
                 while let Some(read) = parts.next().filter(|_| !stop.is_cancelled()) {
-                    let edits = edits(admin, name, read, patch).await?;
+                    let edits = edits(admin, name, read, patch, payload_max).await?;
                     batch.extend(edits.into_iter().map(|(_, edit)| edit));
                     let bytes: usize = batch.iter().map(|edit| edit.payload.len()).sum();
                     if batch.len() >= EDITS_MAX.0 || bytes >= EDITS_MAX.1 || parts.len() == 0 {
@@ -354,6 +356,7 @@ async fn edits(
     destination: &str,
     part: &[Selected],
     patch: &Patch,
+    payload_max: usize,
 ) -> Result<Vec<(Content, Edit)>, Error> {
     let seqs: Vec<Seq> = part.iter().map(|one| one.0).collect();
     let mut edits = Vec::new();
@@ -367,7 +370,7 @@ async fn edits(
             Some(edited) => Content::new(&edited.payload, &edited.headers),
             None => Content::new(&message.payload, &message.headers),
         };
-        let after = edit::apply(message.id, &before, patch)?;
+        let after = edit::apply_within(message.id, &before, patch, payload_max)?;
         let edit = Edit {
             seq: message.seq,
             payload: after.payload.into(),
@@ -376,4 +379,11 @@ async fn edits(
         edits.push((before, edit));
     }
     Ok(edits)
+}
+
+/// Returns the store's payload limit. A role from before the limit cannot read it, and gets the
+/// default.
+async fn payload_max(admin: &dyn Admin) -> usize {
+    let limit = admin.payload_limit().await;
+    limit.unwrap_or(outbox_core::limits::PAYLOAD_BYTES_MAX)
 }

@@ -1,0 +1,16 @@
+//! The arguments of `outbox payload-limit`.
+
+use outbox_core::limits::{PAYLOAD_BYTES_CEILING, PAYLOAD_BYTES_MAX};
+
+use crate::config::value::Size;
+
+type Limit = Size<usize, { PAYLOAD_BYTES_MAX as u64 }, { PAYLOAD_BYTES_CEILING as u64 }>;
+
+/// `outbox payload-limit`
+#[derive(Debug, clap::Args)]
+pub struct PayloadLimit {
+    /// The new limit, from 1MiB to 16MiB. Above 1MiB, releases before 1.0 reject the store
+    /// permanently
+    #[arg(value_name = "SIZE")]
+    pub size: Option<Limit>,
+}
