@@ -4,14 +4,17 @@ from pathlib import Path
 from uuid import uuid4
 
 import pytest
+import scenarios
 from django.core.management import call_command
 from django.db import NotSupportedError, connection, connections, transaction
 from django.db.migrations.loader import MigrationLoader
 from django.test import TestCase, override_settings
+from memory import blocking
 
 from commitsend import Message, NoTransactionError
+from commitsend import django as functions
 from commitsend.django import accept, apply_once, enqueue, enqueue_many
-from commitsend.testing import capture
+from commitsend.testing import capture, pending_timer
 
 pytestmark = pytest.mark.usefixtures("django_databases")
 
@@ -114,3 +117,17 @@ def test_quickstart_code_enqueues_an_order():
     with capture(connection) as sent:
         exec(code, {})
     assert [(m.topic, m.json()) for m in sent] == [("orders.placed", {"id": 42})]
+
+
+def test_timers_enqueue_once_and_erase_follow_the_alias():
+    async def call(name, *args, **options):
+        if name == "pending_timer":
+            return pending_timer(connections["other"], *args)
+        return getattr(functions, name)(*args, using="other", **options)
+
+    migrate("other")
+    with transaction.atomic(using="other"):
+        with pytest.raises(NoTransactionError, match=r'^cancel_timer .*using="other"'):
+            functions.cancel_timer("n")
+        blocking(scenarios.timers)(call)
+        blocking(scenarios.once_and_erase)(call)

@@ -12,6 +12,7 @@ import psycopg2
 import psycopg2.extras
 import psycopg_pool
 import pytest
+import scenarios
 import sqlalchemy
 from django.db import DatabaseError
 from django.db import connection as django_connection
@@ -24,7 +25,7 @@ from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
 import commitsend
 from commitsend import Message, NoTransactionError, TransactionAbortedError, aio
-from commitsend.testing import capture
+from commitsend.testing import capture, pending_timer, pending_timer_async
 
 DRIVER_ERRORS = (
     psycopg.Error,
@@ -128,7 +129,10 @@ def run(request, url, django_databases, monkeypatch):
             tx, begin, execute = await connect(stack, request.param, url, autocommit)
 
             def api(name):
-                function = getattr(aio if is_async else commitsend, name)
+                if name == "pending_timer":
+                    function = pending_timer_async if is_async else pending_timer
+                else:
+                    function = getattr(aio if is_async else commitsend, name)
                 return lambda *args, **options: done(function(tx, *args, **options))
 
             def apply_once(consumer, id, sql, swallow=False):
@@ -148,6 +152,7 @@ def run(request, url, django_databases, monkeypatch):
                     enqueue_many=api("enqueue_many"),
                     accept=api("accept"),
                     apply_once=apply_once,
+                    call=lambda name, *args, **options: api(name)(*args, **options),
                     execute=lambda sql: done(execute(sql)),
                     transaction=lambda: entered(begin()),
                     capture=lambda: entered(capture(tx)),
@@ -418,3 +423,68 @@ def test_session_is_flushed_first_and_flush_listeners_can_enqueue(engine, observ
         session.add(Effect())
         commitsend.enqueue(session, "explicit", 2)
     assert [m.topic for m in sent] == ["flushed", "explicit"]
+
+
+def test_timers_enqueue_once_and_erase(run):
+    async def scenario(db):
+        async with db.transaction():
+            await scenarios.timers(db.call)
+            await scenarios.once_and_erase(db.call)
+
+    run(scenario)
+
+
+def test_timer_needs_a_transaction_and_rolls_back_with_it(run, observer, name):
+    async def outside(db):
+        with pytest.raises(NoTransactionError, match=r"^cancel_timer .*allow_autocommit"):
+            await db.call("cancel_timer", name)
+        await db.call("set_timer", name, "t", 1, at=scenarios.AT, allow_autocommit=True)
+
+    async def inside(db):
+        with suppress(KeyError):
+            async with db.transaction():
+                assert await db.call("cancel_timer", name)
+                with pytest.raises(DRIVER_ERRORS, match="Atlantis"):
+                    await db.call("set_timer", name, "t", 2, cron="@daily", time_zone="Atlantis")
+                raise KeyError
+
+    run(outside, autocommit=True)
+    run(inside)
+    assert pending_timer(observer, name).json() == 1
+
+
+@pytest.mark.parametrize("run", ["psycopg", "psycopg2", "asyncpg"], indirect=True)
+def test_only_the_store_limits_the_payload(run):
+    payload = bytes(range(256)) * (1 << 13)
+
+    async def scenario(db):
+        with suppress(KeyError):
+            async with db.transaction():
+                await db.execute("select outbox.set_payload_limit(2097152)")
+                async with db.capture() as sent:
+                    await db.enqueue("t", payload)
+                with pytest.raises(DRIVER_ERRORS, match="2097153"):
+                    await db.enqueue("t", payload + b"!")
+                raise KeyError
+        assert [m.payload == payload for m in sent] == [True]
+
+    run(scenario)
+
+
+@pytest.mark.parametrize(
+    ("function", "arguments", "options", "error"),
+    [
+        ("set_timer", ["n", "t", 1], {}, "exactly one of"),
+        ("set_timer", ["n", "t", 1], {"at": scenarios.AT, "cron": "@daily"}, "exactly one of"),
+        ("set_timer", ["n", "t", 1], {"after": 5}, "after must be a timedelta"),
+        ("set_timer", ["n", "t", 1], {"cron": "@daily", "delay": scenarios.HOUR}, "'delay'"),
+        ("cancel_timer", [42], {}, "name must be a str"),
+        ("enqueue_once", ["t", 1], {"dedup_key": "k", "dedup_window": 5}, "must be a timedelta"),
+        ("erase", [], {"keys": "42"}, "keys must be a list"),
+        ("erase", [], {"headers": {"user": "42"}}, "'user' must be a list"),
+        ("erase", [], {"keys": [1], "topic": "t"}, "'topic'"),
+    ],
+)
+def test_invalid_argument_never_reaches_the_database(observer, function, arguments, options, error):
+    with pytest.raises((TypeError, ValueError), match=error):
+        getattr(commitsend, function)(observer, *arguments, **options)

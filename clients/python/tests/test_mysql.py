@@ -1,5 +1,6 @@
 """PyMySQL, SQLAlchemy and Django on a real MySQL or MariaDB."""
 
+import asyncio
 import os
 import re
 from concurrent.futures import ThreadPoolExecutor
@@ -11,12 +12,15 @@ from uuid import uuid4
 
 import pymysql
 import pytest
+import scenarios
 import sqlalchemy
 from django.db import DatabaseError, connections, transaction
-from memory import MILLISECOND, WAITING, MemorySource, message
+from memory import MILLISECOND, WAITING, MemorySource, blocking, message
 from pymysql.constants import CLIENT
 from sqlalchemy import orm
+from sqlalchemy.ext.asyncio import AsyncSession, create_async_engine
 
+import commitsend
 from commitsend import (
     Message,
     NoTransactionError,
@@ -28,7 +32,7 @@ from commitsend import (
 )
 from commitsend import django as commitsend_django
 from commitsend.consumer import ConsumerError, Database
-from commitsend.testing import capture
+from commitsend.testing import capture, pending_timer
 
 INSERT = "insert into effect (note) values ('{}')"
 ERRORS = (pymysql.MySQLError, sqlalchemy.exc.DBAPIError, DatabaseError)
@@ -58,6 +62,7 @@ def options():
     script = f"""create database {name}; use {name};
         set names utf8mb4 collate utf8mb4_bin, sql_mode = 'STRICT_ALL_TABLES';
         {schema.replace("$$", ";")}
+        create table outbox_migrations (version int, additive boolean);
         create table effect (id serial, note text);
         create table slot (id int primary key, n int);
         insert into slot values {", ".join(f"({id}, 0)" for id in range(1, 100))}"""
@@ -319,3 +324,60 @@ def test_missing_schema_stops_the_consumer(options, consume):
     database = Database.pymysql(**{**options, "database": "mysql"})
     with pytest.raises(ConsumerError, match="outbox init"):
         consume(database, [message()], print)
+
+
+def function_named(name):
+    return pending_timer if name == "pending_timer" else getattr(commitsend, name)
+
+
+def test_handler_sets_timers_enqueues_once_and_erases(database, consume, observer):
+    def handler(_, tx):
+        async def call(name, *args, **options):
+            return function_named(name)(tx, *args, **options)
+
+        blocking(scenarios.timers)(call)
+        blocking(scenarios.once_and_erase)(call)
+        run(tx, INSERT.format("done"))
+
+    consume(database, [message()], handler)
+    assert notes(observer) == ["done"]
+
+
+def test_async_session_runs_the_same_calls(options):
+    async def main():
+        login = {name: value for name, value in options.items() if name != "ssl_disabled"}
+        engine = create_async_engine("mysql+asyncmy://", connect_args=login)
+        async with AsyncSession(engine) as session, session.begin():
+
+            def call(name, *args, **options):
+                return session.run_sync(function_named(name), *args, **options)
+
+            await scenarios.timers(call)
+            await scenarios.once_and_erase(call)
+        await engine.dispose()
+
+    asyncio.run(main())
+
+
+def test_timer_needs_a_transaction_and_rolls_back_with_it(db, observer, name):
+    with db.connect(autocommit=True) as tx:
+        with pytest.raises(NoTransactionError):
+            commitsend.cancel_timer(tx, name)
+        commitsend.set_timer(tx, name, "t", 1, at=scenarios.AT, allow_autocommit=True)
+    with db.connect() as tx:
+        assert commitsend.cancel_timer(tx, name)
+        with pytest.raises(ERRORS, match="Europe/Atlantis"):
+            commitsend.set_timer(tx, name, "t", 2, cron="@daily", time_zone="Europe/Atlantis")
+        tx.rollback()
+    assert pending_timer(observer, name).json() == 1
+
+
+def test_only_the_store_limits_the_payload(options, observer):
+    payload = os.urandom(2 << 20)
+    run(observer, "call outbox_set_payload_limit(2097152)")
+    try:
+        with pymysql.connect(**options) as tx, capture(tx) as sent:
+            enqueue(tx, "t", payload)
+        assert [m.payload == payload for m in sent] == [True]
+    finally:
+        run(observer, "call outbox_set_payload_limit(1048576)")

@@ -4,21 +4,29 @@ These functions block. `commitsend.aio` has their asyncio versions, `commitsend.
 Django versions, and `commitsend.consumer` the consumer runtime.
 """
 
-from ._enqueue import enqueue, enqueue_many
+from ._calls import Erased
+from ._enqueue import enqueue, enqueue_many, enqueue_once
 from ._envelope import message_id
+from ._erase import erase
 from ._errors import NoTransactionError, TransactionAbortedError
 from ._inbox import accept, apply_once
 from ._json import portable_json
 from ._message import Message
+from ._timers import cancel_timer, set_timer
 
 __all__ = [
+    "Erased",
     "Message",
     "NoTransactionError",
     "TransactionAbortedError",
     "accept",
     "apply_once",
+    "cancel_timer",
     "enqueue",
     "enqueue_many",
+    "enqueue_once",
+    "erase",
     "message_id",
     "portable_json",
+    "set_timer",
 ]

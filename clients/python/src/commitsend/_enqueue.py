@@ -1,12 +1,13 @@
 """Enqueues on a blocking connection."""
 
 from collections.abc import Iterable
+from datetime import timedelta
 from typing import Unpack
 from uuid import UUID
 
-from . import _mysql, _sql
+from . import _calls, _mysql, _sql
 from ._drivers import SyncConnection, no_transaction, sync_driver
-from ._message import Message, MessageOptions, to_rows
+from ._message import Key, Message, MessageOptions, to_rows
 
 
 def enqueue(
@@ -55,3 +56,23 @@ def enqueue_many(
     if driver.mysql:
         return _mysql.enqueue(driver, rows)
     return [UUID(row[0]) for row in driver.fetch(query)]
+
+
+def enqueue_once(
+    tx: SyncConnection,
+    topic: str,
+    payload: object = None,
+    *,
+    dedup_key: Key,
+    dedup_window: timedelta,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+    **options: Unpack[MessageOptions],
+) -> UUID:
+    """Like `enqueue`, but stores only the first message of `topic` with this `dedup_key`.
+
+    Until that message's `dedup_window` has ended, a call stores nothing and returns that message's
+    ID. A concurrent call waits for the first one's transaction, whose rollback frees the key.
+    """
+    call = _calls.enqueue_once(Message(topic, payload, **options), dedup_key, dedup_window)
+    return call.run(sync_driver(tx), schema, allow_autocommit)

@@ -104,12 +104,12 @@ def to_row(message: Message) -> Row:
         topic=require_text("topic", message.topic),
         payload=payload,
         content_type=content_type,
-        key=_key(message.key),
+        key=None if message.key is None else key_text("key", message.key),
         headers=json.dumps(_headers(message)),
-        deliver_after=_time("deliver_after", message.deliver_after),
-        delay=_seconds("delay", message.delay),
-        expires_at=_time("expires_at", message.expires_at),
-        expires_in=_seconds("expires_in", message.expires_in),
+        deliver_after=to_time("deliver_after", message.deliver_after),
+        delay=to_seconds("delay", message.delay),
+        expires_at=to_time("expires_at", message.expires_at),
+        expires_in=to_seconds("expires_in", message.expires_in),
         id=None if message.id is None else str(require_uuid("id", message.id)),
     )
 
@@ -149,19 +149,18 @@ def _payload(message: Message) -> tuple[bytes, str]:
     return _json.encode(payload), "application/json"
 
 
-def _key(key: object) -> str | None:
+def key_text(name: str, key: object) -> str:
+    """Returns a key as the outbox stores it."""
     match key:
-        case None:
-            return None
         case str():
-            return require_text("key", key)
+            return require_text(name, key)
         case bytes():
             return base64.b64encode(key).decode()
         case UUID():
             return str(key)
         case int() if not isinstance(key, bool):
             return str(int(key))
-    raise TypeError(f"key must be a str, int, UUID or bytes, not {type(key).__name__}")
+    raise TypeError(f"{name} must be a str, int, UUID or bytes, not {type(key).__name__}")
 
 
 def _headers(message: Message) -> Mapping[str, str]:
@@ -179,7 +178,8 @@ def _headers(message: Message) -> Mapping[str, str]:
     return with_trace_context(headers)
 
 
-def _time(name: str, value: object) -> str | None:
+def to_time(name: str, value: object) -> str | None:
+    """Returns an aware `datetime` as RFC 3339 text."""
     if value is None:
         return None
     if not isinstance(value, datetime):
@@ -189,7 +189,8 @@ def _time(name: str, value: object) -> str | None:
     return value.astimezone(UTC).isoformat()
 
 
-def _seconds(name: str, value: object) -> float | None:
+def to_seconds(name: str, value: object) -> float | None:
+    """Returns a `timedelta` in seconds."""
     if value is None:
         return None
     if not isinstance(value, timedelta):

@@ -4,7 +4,7 @@ import json
 import os
 import time
 from base64 import b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
 from uuid import UUID, uuid4
@@ -18,38 +18,21 @@ _CLOCK = Query("select timestampdiff(microsecond, '1970-01-01', utc_timestamp(6)
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
-def call(procedure: str, *arguments: object) -> Query:
+def call(procedure: str, *arguments: object, role: str = "outbox_writer") -> Query:
     """Returns a CALL. Text and bytes travel as base64, which no character set changes."""
     values = [each.encode() if isinstance(each, str) else each for each in arguments]
     places = ", ".join("from_base64({})" if isinstance(each, bytes) else "{}" for each in values)
     params = [b64encode(each).decode() if isinstance(each, bytes) else each for each in values]
-    return Query(f"call outbox_{procedure}({places})", params)
+    return Query(f"call outbox_{procedure}({places})", params, role=role)
 
 
 def enqueue(driver: Driver, rows: Sequence[Row]) -> list[UUID]:
     """Enqueues `rows` with one call and returns their IDs."""
-    ids = [_uuid7() if row.id is None else UUID(row.id) for row in rows]
-    now = _EPOCH
-    if any(row.delay is not None or row.expires_in is not None for row in rows):
-        now += timedelta(microseconds=int(driver.fetch(_CLOCK)[0][0]))
-
-    def instant(absolute: str | None, seconds: float | None) -> str | None:
-        return absolute if seconds is None else (now + timedelta(seconds=seconds)).isoformat()
-
+    ids = [id_of(row) for row in rows]
     if len(rows) == 1:
-        row = rows[0]
-        query = call(
-            "enqueue_bytes",
-            row.topic,
-            row.payload,
-            row.content_type,
-            row.key,
-            None if row.headers == "{}" else row.headers,
-            instant(row.deliver_after, row.delay),
-            instant(row.expires_at, row.expires_in),
-            ids[0].bytes,
-        )
+        query = call("enqueue_bytes", *arguments(driver, rows[0], ids[0]))
     else:
+        instant = _clock(driver, rows)
         batch = [
             {
                 "topic": row.topic,
@@ -66,6 +49,43 @@ def enqueue(driver: Driver, rows: Sequence[Row]) -> list[UUID]:
         query = call("enqueue_many", json.dumps(batch, ensure_ascii=False))
     driver.fetch(query)
     return ids
+
+
+def arguments(driver: Driver, row: Row, id: UUID) -> tuple[object, ...]:
+    """Returns the arguments of `outbox_enqueue_bytes`."""
+    instant = _clock(driver, [row])
+    return (
+        row.topic,
+        row.payload,
+        row.content_type,
+        row.key,
+        headers_of(row),
+        instant(row.deliver_after, row.delay),
+        instant(row.expires_at, row.expires_in),
+        id.bytes,
+    )
+
+
+def id_of(row: Row) -> UUID:
+    """Returns the row's ID, or a new one."""
+    return _uuid7() if row.id is None else UUID(row.id)
+
+
+def headers_of(row: Row) -> str | None:
+    """Returns null for no headers, which spares the procedure their validation."""
+    return None if row.headers == "{}" else row.headers
+
+
+def _clock(driver: Driver, rows: Sequence[Row]) -> Callable[[str | None, float | None], str | None]:
+    """Returns a function that makes a time absolute. Reads the server's clock if `rows` need it."""
+    now = _EPOCH
+    if any(row.delay is not None or row.expires_in is not None for row in rows):
+        now += timedelta(microseconds=int(driver.fetch(_CLOCK)[0][0]))
+
+    def instant(absolute: str | None, seconds: float | None) -> str | None:
+        return absolute if seconds is None else (now + timedelta(seconds=seconds)).isoformat()
+
+    return instant
 
 
 @contextmanager

@@ -1,16 +1,27 @@
 """The asyncio versions of the functions in `commitsend`, for psycopg, asyncpg and SQLAlchemy."""
 
 from collections.abc import Awaitable, Callable, Iterable, Sequence
+from datetime import timedelta
 from typing import Any, TypeVar, Unpack
 from uuid import UUID
 
-from . import _sql
+from . import _calls, _sql
+from ._calls import Erased, Subjects, TimerOptions
 from ._drivers import AsyncConnection, AsyncDriver, async_driver, no_transaction
 from ._errors import TransactionAbortedError
 from ._inbox import detecting_abort
-from ._message import Message, MessageOptions, to_rows
+from ._message import Key, Message, MessageOptions, to_rows
 
-__all__ = ["accept", "apply_once", "enqueue", "enqueue_many"]
+__all__ = [
+    "accept",
+    "apply_once",
+    "cancel_timer",
+    "enqueue",
+    "enqueue_many",
+    "enqueue_once",
+    "erase",
+    "set_timer",
+]
 
 _Connection = TypeVar("_Connection", bound=AsyncConnection)
 
@@ -43,6 +54,58 @@ async def enqueue_many(
     if not allow_autocommit and await driver.autocommits():
         raise no_transaction("enqueue")
     return [UUID(row[0]) for row in await driver.fetch(query)] if batch else []
+
+
+async def enqueue_once(
+    tx: AsyncConnection,
+    topic: str,
+    payload: object = None,
+    *,
+    dedup_key: Key,
+    dedup_window: timedelta,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+    **options: Unpack[MessageOptions],
+) -> UUID:
+    """Enqueues a message unless it is a duplicate. See `commitsend.enqueue_once`."""
+    call = _calls.enqueue_once(Message(topic, payload, **options), dedup_key, dedup_window)
+    return await call.run_async(async_driver(tx), schema, allow_autocommit)
+
+
+async def set_timer(
+    tx: AsyncConnection,
+    name: str,
+    topic: str,
+    payload: object = None,
+    *,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+    **options: Unpack[TimerOptions],
+) -> UUID:
+    """Sets a timer, and returns its message's ID. See `commitsend.set_timer`."""
+    call = _calls.set_timer(name, topic, payload, **options)
+    return await call.run_async(async_driver(tx), schema, allow_autocommit)
+
+
+async def cancel_timer(
+    tx: AsyncConnection, name: str, *, schema: str = "outbox", allow_autocommit: bool = False
+) -> bool:
+    """Cancels a timer, and returns whether that was in time. See `commitsend.cancel_timer`."""
+    call = _calls.cancel_timer(name)
+    return await call.run_async(async_driver(tx), schema, allow_autocommit)
+
+
+async def erase(
+    tx: AsyncConnection,
+    *,
+    dry_run: bool = False,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+    **subjects: Unpack[Subjects],
+) -> Erased:
+    """Erases the subjects' data. See `commitsend.erase`."""
+    call = _calls.erase(dry_run, **subjects)
+    return await call.run_async(async_driver(tx), schema, allow_autocommit)
 
 
 async def accept(

@@ -1,7 +1,7 @@
-"""Shows a test what the code under test enqueued."""
+"""Shows a test what the code under test enqueued, and the timers that it set."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
@@ -9,10 +9,12 @@ from uuid import UUID
 
 from ._drivers import AsyncConnection, SyncConnection, async_driver, sync_driver
 from ._envelope import TOMBSTONE
+from ._message import require_text
 from ._sql import Query, Rows
 
-__all__ = ["EnqueuedMessage", "capture"]
+__all__ = ["EnqueuedMessage", "capture", "pending_timer", "pending_timer_async"]
 
+_ROLE = "outbox_reader"
 _MARK = "select coalesce(max(seq), 0) from {schema}.message"
 _SINCE = """
 select id::text, topic, key, payload, coalesce(content_type, 'application/json'), headers::text,
@@ -23,6 +25,15 @@ _MYSQL_MARK = "select coalesce(max(n), 0) from outbox_message"
 _MYSQL_SINCE = """
 select id, topic, message_key, payload, content_type, headers, deliver_after, expires_at
 from outbox_message where n > {} order by n
+"""
+_TIMER = """
+select id::text, topic, key, payload, coalesce(content_type, 'application/json'), headers::text,
+       fire_at, null
+from {schema}.timer where name = cast({} as text)
+"""
+_MYSQL_TIMER = """
+select id, topic, message_key, payload, content_type, headers, fire_at, null
+from outbox_timer where name = unhex({})
 """
 
 
@@ -81,52 +92,78 @@ class capture:  # noqa: N801 (reads like a function, as `contextlib.suppress` do
         self._messages: list[EnqueuedMessage] = []
 
     def __enter__(self) -> list[EnqueuedMessage]:
-        return self._start(self._read(_MARK, _MYSQL_MARK))
+        return self._start(_read(self._connection, self._query(_MARK), self._query(_MYSQL_MARK))[1])
 
     def __exit__(self, error_type: object, *_: object) -> None:
         if error_type is None:
-            self._finish(self._read(_SINCE, _MYSQL_SINCE, self._mark))
+            queries = (self._query(sql, self._mark) for sql in (_SINCE, _MYSQL_SINCE))
+            self._messages.extend(_to_messages(*_read(self._connection, *queries)))
 
     async def __aenter__(self) -> list[EnqueuedMessage]:
-        return self._start(await self._read_async(_MARK))
+        return self._start(await _read_async(self._connection, self._query(_MARK)))
 
     async def __aexit__(self, error_type: object, *_: object) -> None:
         if error_type is None:
-            self._finish(await self._read_async(_SINCE, self._mark))
+            rows = await _read_async(self._connection, self._query(_SINCE, self._mark))
+            self._messages.extend(_to_messages(False, rows))
 
-    # Each read has its own transaction or savepoint. A bare statement would leave an implicit
-    # transaction open, and the code under test could then not begin and commit its own.
-    def _read(self, postgres: str, mysql: str, *params: object) -> Rows:
-        driver = sync_driver(self._connection)
-        with driver.transaction():
-            sql = mysql if driver.mysql else postgres
-            rows = driver.fetch(Query(sql, params, self._schema, "outbox_reader"))
-            if sql == _MYSQL_SINCE:
-                rows = [_from_mysql(*row) for row in rows]
-        return rows
-
-    async def _read_async(self, sql: str, *params: object) -> Rows:
-        driver = async_driver(self._connection)
-        async with driver.transaction():
-            rows = await driver.fetch(Query(sql, params, self._schema, "outbox_reader"))
-        return rows
+    def _query(self, sql: str, *params: object) -> Query:
+        return Query(sql, params, self._schema, _ROLE)
 
     def _start(self, rows: Rows) -> list[EnqueuedMessage]:
         self._mark = rows[0][0]
         self._messages = []
         return self._messages
 
-    def _finish(self, rows: Rows) -> None:
-        self._messages.extend(
-            EnqueuedMessage(
-                id=UUID(id),
-                topic=topic,
-                key=key,
-                payload=bytes(payload),
-                content_type=content_type,
-                headers=json.loads(headers or "{}"),
-                deliver_after=deliver_after,
-                expires_at=expires_at,
-            )
-            for id, topic, key, payload, content_type, headers, deliver_after, expires_at in rows
+
+def pending_timer(
+    connection: SyncConnection, name: str, *, schema: str = "outbox"
+) -> EnqueuedMessage | None:
+    """Returns the message of a timer that is waiting, or `None`.
+
+    Its `deliver_after` is when the timer is due. The role needs the same privileges as `capture`.
+    """
+    postgres = Query(_TIMER, [require_text("name", name)], schema, _ROLE)
+    mysql = Query(_MYSQL_TIMER, [name.encode().hex()], schema, _ROLE)
+    return next(_to_messages(*_read(connection, postgres, mysql)), None)
+
+
+async def pending_timer_async(
+    connection: AsyncConnection, name: str, *, schema: str = "outbox"
+) -> EnqueuedMessage | None:
+    """`pending_timer` for an asyncio connection."""
+    rows = await _read_async(connection, Query(_TIMER, [require_text("name", name)], schema, _ROLE))
+    return next(_to_messages(False, rows), None)
+
+
+# Each read has its own transaction or savepoint. A bare statement would leave an implicit
+# transaction open, and the code under test could then not begin and commit its own.
+def _read(connection: object, postgres: Query, mysql: Query) -> tuple[bool, Rows]:
+    """Returns whether the server is MySQL, and the rows of its query."""
+    driver = sync_driver(connection)
+    with driver.transaction():
+        result = driver.mysql, driver.fetch(mysql if driver.mysql else postgres)
+    return result
+
+
+async def _read_async(connection: object, query: Query) -> Rows:
+    driver = async_driver(connection)
+    async with driver.transaction():
+        rows = await driver.fetch(query)
+    return rows
+
+
+def _to_messages(mysql: bool, rows: Rows) -> Iterator[EnqueuedMessage]:
+    if mysql:
+        rows = [_from_mysql(*row) for row in rows]
+    for id, topic, key, payload, content_type, headers, deliver_after, expires_at in rows:
+        yield EnqueuedMessage(
+            id=UUID(id),
+            topic=topic,
+            key=key,
+            payload=bytes(payload),
+            content_type=content_type,
+            headers=json.loads(headers or "{}"),
+            deliver_after=deliver_after,
+            expires_at=expires_at,
         )

@@ -106,7 +106,7 @@ def raw_autocommits(raw: Any, driver: Driver) -> bool:
 
 def no_transaction(function: str) -> NoTransactionError:
     """Returns the error for a call of `function` in autocommit mode."""
-    opt_out = ", or pass allow_autocommit=True" if function == "enqueue" else ""
+    opt_out = "" if function == "accept" else ", or pass allow_autocommit=True"
     return NoTransactionError(
         f"{function} was called outside a transaction, so it would commit separately from your "
         "data. Hint: call it inside psycopg's `connection.transaction()`, after PyMySQL's "

@@ -4,6 +4,7 @@ Add "commitsend.django" to INSTALLED_APPS. `using` is a database alias, as in `a
 """
 
 from collections.abc import Callable, Iterable
+from datetime import timedelta
 from typing import Unpack
 from uuid import UUID
 
@@ -11,11 +12,22 @@ from django.db import DEFAULT_DB_ALIAS, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.transaction import get_connection
 
-from .. import _enqueue, _inbox
+from .. import _calls, _enqueue, _inbox
+from .._calls import Call, Erased, Subjects, T, TimerOptions
+from .._drivers import sync_driver
 from .._errors import NoTransactionError
-from .._message import Message, MessageOptions
+from .._message import Key, Message, MessageOptions
 
-__all__ = ["accept", "apply_once", "enqueue", "enqueue_many"]
+__all__ = [
+    "accept",
+    "apply_once",
+    "cancel_timer",
+    "enqueue",
+    "enqueue_many",
+    "enqueue_once",
+    "erase",
+    "set_timer",
+]
 
 
 def enqueue(
@@ -44,6 +56,58 @@ def enqueue_many(
     return _enqueue.enqueue_many(tx, messages, schema=schema, allow_autocommit=allow_autocommit)
 
 
+def enqueue_once(
+    topic: str,
+    payload: object = None,
+    *,
+    dedup_key: Key,
+    dedup_window: timedelta,
+    using: str | None = None,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+    **options: Unpack[MessageOptions],
+) -> UUID:
+    """Enqueues a message unless it is a duplicate. See `commitsend.enqueue_once`."""
+    call = _calls.enqueue_once(Message(topic, payload, **options), dedup_key, dedup_window)
+    return _run(call, using, schema, allow_autocommit)
+
+
+def set_timer(
+    name: str,
+    topic: str,
+    payload: object = None,
+    *,
+    using: str | None = None,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+    **options: Unpack[TimerOptions],
+) -> UUID:
+    """Sets a timer, and returns its message's ID. See `commitsend.set_timer`."""
+    call = _calls.set_timer(name, topic, payload, **options)
+    return _run(call, using, schema, allow_autocommit)
+
+
+def cancel_timer(
+    name: str, *, using: str | None = None, schema: str = "outbox", allow_autocommit: bool = False
+) -> bool:
+    """Cancels a timer, and returns whether that was in time. See `commitsend.cancel_timer`."""
+    call = _calls.cancel_timer(name)
+    return _run(call, using, schema, allow_autocommit)
+
+
+def erase(
+    *,
+    dry_run: bool = False,
+    using: str | None = None,
+    schema: str = "outbox",
+    allow_autocommit: bool = False,
+    **subjects: Unpack[Subjects],
+) -> Erased:
+    """Erases the subjects' data. See `commitsend.erase`."""
+    call = _calls.erase(dry_run, **subjects)
+    return _run(call, using, schema, allow_autocommit)
+
+
 def accept(
     consumer: str, message_id: UUID | str, *, using: str | None = None, schema: str = "outbox"
 ) -> bool:
@@ -63,6 +127,11 @@ def apply_once(
     return _inbox.apply_once(
         get_connection(using), consumer, message_id, lambda _: handler(), schema=schema
     )
+
+
+def _run(call: Call[T], using: str | None, schema: str, allow_autocommit: bool) -> T:
+    tx = get_connection(using) if allow_autocommit else _unambiguous(call.name, using)
+    return call.run(sync_driver(tx), schema, allow_autocommit)
 
 
 def _unambiguous(function: str, using: str | None) -> BaseDatabaseWrapper:
