@@ -8,6 +8,14 @@ import { rowsOf } from "./mysql";
 /** The write did not run. */
 export class OutsideError extends Error {}
 
+/** A call that writes, for each database. `role` is the one that it needs. */
+export interface Write<T> {
+  onMySql(write: Query): Promise<T>;
+  onPostgres(
+    write: (statement: (transaction: string) => Statement, role?: string) => Promise<string>,
+  ): Promise<T>;
+}
+
 export const ANY_TRANSACTION = "%";
 const ASSIGNED_TRANSACTION = "_%";
 
@@ -25,9 +33,10 @@ export async function guardOnPostgres(
   query: Query,
   statement: (transaction: string) => Statement,
   expected: string | undefined,
+  role?: string,
 ): Promise<Guarded> {
   const run = async (pattern: string): Promise<{ value: string | null; xid: string }> => {
-    const [row] = await call<Guarded>(query, statement(pattern));
+    const [row] = await call<Guarded>(query, statement(pattern), role);
     if (row === undefined) throw new Error("the database library returned no row for a SELECT");
     return row;
   };

@@ -25,11 +25,21 @@ export function rowsOf(result: unknown): unknown[] {
   return Array.isArray(result[0]) ? (result[0] as unknown[]) : result;
 }
 
+/** Runs a statement that returns one value, which a driver may type as a number, text or bytes. */
+export async function text(query: Query, statement: Statement, role?: string): Promise<string> {
+  const [row] = await call<Record<string, unknown>>(query, statement, role);
+  if (row === undefined) throw new Error("the database library returned no row");
+  const [value] = Object.values(row);
+  return value instanceof Uint8Array ? Buffer.from(value).toString() : String(value);
+}
+
 /** Runs a statement that returns one number. */
 export async function number(query: Query, statement: Statement): Promise<number> {
-  const [row] = await call<Record<string, unknown>>(query, statement);
-  if (row === undefined) throw new Error("the database library returned no row");
-  return Number(Object.values(row)[0]);
+  return Number(await text(query, statement));
+}
+
+export function seconds(ms: number | null): number | null {
+  return ms === null ? null : ms / 1000;
 }
 
 export function uuidBytes(id: string): Buffer {
@@ -50,41 +60,71 @@ function uuid7(): string {
 
 const CLOCK = plain("select timestampdiff(microsecond, '1970-01-01', utc_timestamp(6)) as value");
 
-/** Enqueues the messages with one call through `write`, and returns their IDs. */
-export async function enqueue(
-  query: Query,
-  write: Query,
-  messages: EncodedMessage[],
-): Promise<string[]> {
-  const relative = messages.some((each) => (each.delay_ms ?? each.expires_in_ms) !== null);
-  const now = relative ? Math.ceil((await number(query, CLOCK)) / 1000) : 0;
+/** Returns the server's time in milliseconds. */
+export async function now(query: Query): Promise<number> {
+  return Math.ceil((await number(query, CLOCK)) / 1000);
+}
+
+export function isRelative(message: EncodedMessage): boolean {
+  return (message.delay_ms ?? message.expires_in_ms) !== null;
+}
+
+/** An element of the argument of `outbox_enqueue_many`. */
+interface Row {
+  topic: string;
+  payload_base64: string;
+  content_type: string;
+  key: string | null;
+  headers: Record<string, string> | null;
+  deliver_after: string | null;
+  expires_at: string | null;
+  id: string;
+}
+
+/** Gives a message its ID, and counts its relative times from `start`. */
+export function toRow(message: EncodedMessage, start: number): Row {
+  const { payload, headers, delay_ms, expires_in_ms, ...rest } = message;
   const after = (ms: number | null): string | null =>
-    ms === null ? null : new Date(now + ms).toISOString();
-  const rows = messages.map(({ payload, headers, delay_ms, expires_in_ms, ...rest }) => ({
+    ms === null ? null : new Date(start + ms).toISOString();
+  return {
     ...rest,
     payload_base64: payload,
     headers: Object.keys(headers).length > 0 ? headers : null,
     deliver_after: rest.deliver_after ?? after(delay_ms),
     expires_at: rest.expires_at ?? after(expires_in_ms),
     id: rest.id ?? uuid7(),
-  }));
+  };
+}
+
+/** Returns the arguments of `outbox_enqueue_bytes`. */
+export function argumentsOf(row: Row): Argument[] {
+  return [
+    row.topic,
+    Buffer.from(row.payload_base64, "base64"),
+    row.content_type,
+    row.key,
+    row.headers && JSON.stringify(row.headers),
+    row.deliver_after,
+    row.expires_at,
+    uuidBytes(row.id),
+  ];
+}
+
+/** Enqueues the messages with one call through `write`, and returns their IDs. */
+export async function enqueue(
+  query: Query,
+  write: Query,
+  messages: EncodedMessage[],
+): Promise<string[]> {
+  const start = messages.some(isRelative) ? await now(query) : 0;
+  const rows = messages.map((message) => toRow(message, start));
   const [first] = rows;
   if (first === undefined) return [];
   await call(
     write,
     rows.length > 1
       ? procedure("enqueue_many", JSON.stringify(rows))
-      : procedure(
-          "enqueue_bytes",
-          first.topic,
-          Buffer.from(first.payload_base64, "base64"),
-          first.content_type,
-          first.key,
-          first.headers && JSON.stringify(first.headers),
-          first.deliver_after,
-          first.expires_at,
-          uuidBytes(first.id),
-        ),
+      : procedure("enqueue_bytes", ...argumentsOf(first)),
   );
   return rows.map(({ id }) => id);
 }

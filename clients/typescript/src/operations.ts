@@ -1,11 +1,14 @@
 import { rejectUnknown } from "./checks";
 import { type Query, schemaOf, type SchemaOption, type Statement } from "./database";
+import { type DedupOptions, enqueueOnce } from "./dedup";
 import { enqueueBatch, enqueueOne } from "./enqueue";
-import { ANY_TRANSACTION, guardOnPostgres, OutsideError } from "./guard";
+import { erase, type Erased, type Subjects } from "./erase";
+import { ANY_TRANSACTION, guardOnPostgres, OutsideError, type Write } from "./guard";
 import { acceptOnMySql, acceptOnPostgres, type InboxEntry } from "./inbox";
 import * as mysql from "./mysql";
 import { encode, type MessageOptions, type OutgoingMessage } from "./outgoing";
-import { type EnqueuedMessage, lastSeq, messagesAfter, type Table } from "./testing";
+import { type EnqueuedMessage, lastSeq, messagesAfter, type Table, timerNamed } from "./testing";
+import { cancelTimer, setTimer, type TimerOptions } from "./timers";
 
 export interface CallOptions extends SchemaOption {
   /** Allows the call outside a transaction, where the messages commit by themselves. */
@@ -27,6 +30,35 @@ export interface Operations<Tx> {
     messages: Iterable<OutgoingMessage>,
     options?: CallOptions,
   ) => Promise<string[]>;
+  /**
+   * Like `enqueue`, but stores only the first message of `topic` with this `dedupKey`. Until its
+   * window has ended, a call stores nothing and returns that message's ID.
+   */
+  enqueueOnce: (
+    tx: Tx,
+    topic: string,
+    payload: unknown,
+    options: DedupOptions & MessageOptions & CallOptions,
+  ) => Promise<string>;
+  /**
+   * Sets a timer in `tx` and returns its message's ID. A relay enqueues the message when the timer
+   * is due. A timer replaces the one that has its name.
+   */
+  setTimer: (
+    tx: Tx,
+    name: string,
+    topic: string,
+    payload: unknown,
+    options: TimerOptions & CallOptions,
+  ) => Promise<string>;
+  /** Cancels a timer in `tx`. Returns false if it has fired already, or does not exist. */
+  cancelTimer: (tx: Tx, name: string, options?: CallOptions) => Promise<boolean>;
+  /** Erases the subjects' data in `tx`. `dryRun` only counts. Needs the role `outbox_operator`. */
+  erase: (
+    tx: Tx,
+    subjects: Subjects,
+    options?: CallOptions & { dryRun?: boolean | undefined },
+  ) => Promise<Erased>;
   /** Records a message in the inbox in `tx`. Returns false if it has been applied already. */
   accept: (tx: Tx, entry: InboxEntry) => Promise<boolean>;
   /** For tests: returns a mark for `enqueuedSince`. Needs no transaction. */
@@ -37,6 +69,12 @@ export interface Operations<Tx> {
     mark: bigint,
     options?: SchemaOption,
   ) => Promise<EnqueuedMessage[]>;
+  /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
+  pendingTimer: (
+    connection: Tx,
+    name: string,
+    options?: SchemaOption,
+  ) => Promise<EnqueuedMessage | undefined>;
 }
 
 /** What differs between database libraries. */
@@ -53,12 +91,6 @@ interface Driver<Tx> {
   hint: string;
 }
 
-/** A call that writes, for each database. */
-interface Write<T> {
-  onMySql(write: Query): Promise<T>;
-  onPostgres(write: (statement: (transaction: string) => Statement) => Promise<string>): Promise<T>;
-}
-
 export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx> {
   const on =
     (tx: Tx): Query =>
@@ -72,7 +104,7 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
   async function guarded<T>(
     tx: Tx,
     anywhere: boolean | undefined,
-    outside: string,
+    complaint: string,
     write: Write<T>,
   ): Promise<T> {
     try {
@@ -85,20 +117,23 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
             : driver.query(tx, statement),
         );
       }
-      return await write.onPostgres(async (statement) => {
+      return await write.onPostgres(async (statement, role) => {
         const expected = known === "yes" ? ANY_TRANSACTION : transactions.get(tx);
-        const { value, xid } = await guardOnPostgres(on(tx), statement, expected);
+        const { value, xid } = await guardOnPostgres(on(tx), statement, expected, role);
         if (driver.outlivesTransaction && !anywhere) transactions.set(tx, xid);
         return value;
       });
     } catch (error) {
-      throw error instanceof OutsideError ? new TypeError(outside) : error;
+      throw error instanceof OutsideError ? new TypeError(complaint) : error;
     }
   }
 
   const enqueueOutside =
     "enqueue was called outside a transaction, so the message would not commit together with " +
     `your data. Hint: ${driver.hint}, or set allowAutocommit: true`;
+  const outside = (name: string): string =>
+    `${name} was called outside a transaction, so it would commit separately from your data. ` +
+    `Hint: ${driver.hint}, or set allowAutocommit: true`;
   const acceptOutside =
     "accept was called outside a transaction, so the message would count as applied even if its " +
     `handler fails. Hint: ${driver.hint}`;
@@ -126,6 +161,25 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
         },
       });
     },
+    async enqueueOnce(tx, topic, payload, options) {
+      const { schema, allowAutocommit, ...rest } = { ...options };
+      const write = enqueueOnce(on(tx), schemaOf({ schema }), { ...rest, topic, payload });
+      return await guarded(tx, allowAutocommit, outside("enqueueOnce"), write);
+    },
+    async setTimer(tx, name, topic, payload, { schema, allowAutocommit, ...options } = {}) {
+      const write = setTimer(schemaOf({ schema }), name, { topic, payload }, options);
+      return await guarded(tx, allowAutocommit, outside("setTimer"), write);
+    },
+    async cancelTimer(tx, name, { schema, allowAutocommit, ...rest } = {}) {
+      rejectUnknown(rest);
+      const write = cancelTimer(schemaOf({ schema }), name);
+      return await guarded(tx, allowAutocommit, outside("cancelTimer"), write);
+    },
+    async erase(tx, subjects, { schema, allowAutocommit, dryRun = false, ...rest } = {}) {
+      rejectUnknown(rest);
+      const write = erase(schemaOf({ schema }), subjects, dryRun);
+      return await guarded(tx, allowAutocommit, outside("erase"), write);
+    },
     accept: (tx, entry) =>
       guarded(tx, false, acceptOutside, {
         onMySql: (write) => acceptOnMySql(write, entry),
@@ -137,6 +191,9 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
     },
     async enqueuedSince(connection, mark, options = {}) {
       return await messagesAfter(on(connection), tableOf(connection, options), mark);
+    },
+    async pendingTimer(connection, name, options = {}) {
+      return await timerNamed(on(connection), tableOf(connection, options), name);
     },
   };
 }

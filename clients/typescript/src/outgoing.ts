@@ -4,9 +4,11 @@ import { checkText, checkUuid, rejectUnknown } from "./checks";
 import { bytesOf, isBytes, portableJson, usualJson } from "./json";
 import { traceHeaders } from "./tracing";
 
+export type Key = string | number | bigint | Uint8Array;
+
 export interface MessageOptions {
   /** Messages of one topic with the same key keep their order. Default: no key, no order. */
-  key?: string | number | bigint | Uint8Array | null | undefined;
+  key?: Key | null | undefined;
   headers?: Readonly<Record<string, string>> | undefined;
   /** Delays delivery by this many milliseconds, by the database's clock. */
   delayMs?: number | undefined;
@@ -65,7 +67,7 @@ export function encode(message: OutgoingMessage): EncodedMessage {
     topic: checkText("topic", topic),
     payload: bytes.toString("base64"),
     content_type: checkText("contentType", contentType ?? defaultType),
-    key: encodeKey(key),
+    key: key == null ? null : encodeKey("key", key),
     headers: {
       ...withTrace(headers ?? {}),
       ...(types.isUint8Array(key) && { "outbox-key-encoding": "base64" }),
@@ -90,13 +92,13 @@ function encodePayload(payload: unknown, portable = false): [Buffer, string] {
   return [Buffer.from(portable ? portableJson(payload) : usualJson(payload)), "application/json"];
 }
 
-function encodeKey(key: unknown): string | null {
-  if (key === undefined || key === null) return null;
-  if (typeof key === "string") return checkText("key", key);
+/** Returns a key as the outbox stores it. */
+export function encodeKey(name: string, key: unknown): string {
+  if (typeof key === "string") return checkText(name, key);
   if (types.isUint8Array(key)) return Buffer.from(key).toString("base64");
   if (typeof key === "bigint") return key.toString();
   if (typeof key === "number" && Number.isSafeInteger(key)) return key.toString();
-  throw new TypeError("key must be a string, a safe integer, a bigint or a Uint8Array");
+  throw new TypeError(`${name} must be a string, a safe integer, a bigint or a Uint8Array`);
 }
 
 function withTrace(headers: Readonly<Record<string, string>>): Record<string, string> {
@@ -110,7 +112,7 @@ function withTrace(headers: Readonly<Record<string, string>>): Record<string, st
   return traced ? headers : { ...traceHeaders(), ...headers };
 }
 
-function duration(name: string, value: number | undefined): number | null {
+export function duration(name: string, value: number | undefined): number | null {
   if (value === undefined) return null;
   if (!Number.isFinite(value) || value < 0) {
     throw new RangeError(`${name} must be a finite number of milliseconds, 0 or more`);
@@ -118,7 +120,7 @@ function duration(name: string, value: number | undefined): number | null {
   return value;
 }
 
-function instant(name: string, value: Date | undefined): string | null {
+export function instant(name: string, value: Date | undefined): string | null {
   if (value === undefined) return null;
   const year = types.isDate(value) ? value.getUTCFullYear() : NaN;
   if (!(year >= 1 && year <= 9999)) {

@@ -23,6 +23,7 @@ interface Transaction {
 }
 
 interface Adapter {
+  queryRaw(query: { sql: string }): Promise<ResultSet>;
   startTransaction(...parameters: unknown[]): Promise<Transaction>;
 }
 
@@ -38,6 +39,7 @@ export function withProcedures<Factory extends { connect(): Promise<unknown> }>(
     async connect() {
       const adapter = (await factory.connect()) as Adapter;
       return replacing(adapter, {
+        queryRaw: (query: { sql: string }) => rowsOf(adapter, query),
         startTransaction: async (...parameters: unknown[]) =>
           adapt(await adapter.startTransaction(...parameters)),
       });
@@ -77,8 +79,7 @@ function adapt(transaction: Transaction): Transaction {
       );
       return { columnNames: [], columnTypes: [], rows: [] };
     }
-    const result = await transaction.queryRaw({ ...query, sql });
-    return sql.startsWith("call outbox_") ? firstResultSet(result) : result;
+    return await rowsOf(transaction, { ...query, sql });
   }
 
   async function end(verb: "commit" | "rollback"): Promise<void> {
@@ -115,6 +116,11 @@ function replacing<T extends object>(object: T, methods: Record<PropertyKey, unk
       return typeof value === "function" ? (value.bind(target) as unknown) : value;
     },
   });
+}
+
+async function rowsOf(target: Adapter | Transaction, query: { sql: string }): Promise<ResultSet> {
+  const result = await target.queryRaw(query);
+  return query.sql.startsWith("call outbox_") ? firstResultSet(result) : result;
 }
 
 /** The adapter takes each result set of a CALL for a row, and each of its rows for a value. */

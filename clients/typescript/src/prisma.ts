@@ -45,12 +45,22 @@ const api: Api = operations<PrismaConnection>({
 export const enqueue: Api["enqueue"] = api.enqueue;
 /** Enqueues messages with one statement and returns their IDs in the same order. */
 export const enqueueMany: Api["enqueueMany"] = api.enqueueMany;
+/** Enqueues a message unless its dedup key is taken, and returns the stored message's ID. */
+export const enqueueOnce: Api["enqueueOnce"] = api.enqueueOnce;
+/** Sets or replaces a named timer, and returns its message's ID. */
+export const setTimer: Api["setTimer"] = api.setTimer;
+/** Cancels a timer. Returns false if it has fired already, or does not exist. */
+export const cancelTimer: Api["cancelTimer"] = api.cancelTimer;
+/** Erases the subjects' data and returns the counts. Needs the role `outbox_operator`. */
+export const erase: Api["erase"] = api.erase;
 /** Records a message in the inbox. Returns false if it has been applied already. */
 export const accept: Api["accept"] = api.accept;
 /** For tests: returns a mark for `enqueuedSince`. */
 export const markOutbox: Api["markOutbox"] = api.markOutbox;
 /** For tests: returns the messages that were enqueued after the mark, oldest first. */
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
+/** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
+export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
 
 /** Returns a database for `consume` and `applyOnce`. Handlers receive a Prisma transaction. */
 export function database<Tx extends PrismaConnection>(
@@ -89,7 +99,10 @@ async function query(tx: PrismaConnection, statement: Statement): Promise<unknow
     throw mysqlErrno(error) === 1295 ? notWrapped() : error;
   }
   // The plain adapter returns a procedure's result sets as rows without column names.
-  if (/^call outbox_(?!enqueue)/.test(text) && rows.some((row) => "undefined" in row))
+  if (
+    /^call outbox_(?!enqueue_bytes|enqueue_many)/.test(text) &&
+    rows.some((row) => "undefined" in row)
+  )
     throw notWrapped();
   return rows;
 }

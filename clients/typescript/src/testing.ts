@@ -1,5 +1,6 @@
-/** Reads the message table, so that a test can assert what the code under test enqueued. */
-import { call, type Identifier, plain, type Query, scalar, sql } from "./database";
+/** Reads messages and timers, so that a test can assert what the code under test has stored. */
+import { checkText } from "./checks";
+import { call, type Identifier, plain, type Query, scalar, sql, type Statement } from "./database";
 import { uuidText } from "./mysql";
 
 /** Where the message table is: in a PostgreSQL schema, or in the connection's MySQL database. */
@@ -46,43 +47,68 @@ export async function messagesAfter(
   seq: bigint,
 ): Promise<EnqueuedMessage[]> {
   const rows =
-    schema === "mysql" ? await mysqlRows(query, seq) : await rowsAfter(query, schema, seq);
-  return rows.map((row) => {
-    const payload = Buffer.from(row.payload, "base64");
-    return {
-      id: row.id,
-      topic: row.topic,
-      key: row.key,
-      payload,
-      contentType: row.type,
-      headers: JSON.parse(row.headers) as Record<string, string>,
-      deliverAfter: row.after === null ? null : new Date(row.after),
-      expiresAt: row.expires === null ? null : new Date(row.expires),
-      json: (): unknown => JSON.parse(payload.toString()),
-    };
-  });
+    schema === "mysql"
+      ? await mysqlRows(query, ["outbox_message where n > ", " order by n"], String(seq))
+      : await rowsFrom(
+          query,
+          sql`${schema}.message where seq > ${String(seq)}::bigint order by seq`,
+        );
+  return rows.map(toMessage);
 }
 
-function rowsAfter(query: Query, schema: Identifier, seq: bigint): Promise<Row[]> {
-  const statement = sql`
+export async function timerNamed(
+  query: Query,
+  schema: Table,
+  name: string,
+): Promise<EnqueuedMessage | undefined> {
+  const hex = Buffer.from(checkText("name", name)).toString("hex");
+  const start = "(select t.*, fire_at as deliver_after, null as expires_at from outbox_timer t";
+  const rows =
+    schema === "mysql"
+      ? await mysqlRows(query, [`${start} where name = unhex(`, ")) timer"], hex)
+      : await rowsFrom(
+          query,
+          sql`(select *, fire_at as deliver_after, null::timestamptz as expires_at
+               from ${schema}.timer where name = ${name}) timer`,
+        );
+  return rows.map(toMessage)[0];
+}
+
+function toMessage(row: Row): EnqueuedMessage {
+  const payload = Buffer.from(row.payload, "base64");
+  return {
+    id: row.id,
+    topic: row.topic,
+    key: row.key,
+    payload,
+    contentType: row.type,
+    headers: JSON.parse(row.headers) as Record<string, string>,
+    deliverAfter: row.after === null ? null : new Date(row.after),
+    expiresAt: row.expires === null ? null : new Date(row.expires),
+    json: (): unknown => JSON.parse(payload.toString()),
+  };
+}
+
+function rowsFrom(query: Query, { strings: [first, ...rest], values }: Statement): Promise<Row[]> {
+  const select = `
     select id::text, topic, key, encode(payload, 'base64') as payload,
            coalesce(content_type, 'application/json') as type,
            coalesce(headers, '{}')::text as headers,
            to_json(deliver_after) #>> '{}' as after, to_json(expires_at) #>> '{}' as expires
-    from ${schema}.message where seq > ${String(seq)}::bigint order by seq`;
-  return call<Row>(query, statement, ROLE);
+    from ${first ?? ""}`;
+  return call<Row>(query, { strings: [select, ...rest], values }, ROLE);
 }
 
-/** Reads text as hex, which no character set changes. */
-async function mysqlRows(query: Query, mark: bigint): Promise<Row[]> {
+/** Reads text as hex, which no character set changes. `from` surrounds `value`. */
+async function mysqlRows(query: Query, from: [string, string], value: string): Promise<Row[]> {
   const select = `
     select hex(id) as id, hex(topic) as topic, hex(message_key) as \`key\`,
            to_base64(payload) as payload, hex(coalesce(content_type, 'application/json')) as type,
            hex(coalesce(headers, '{}')) as headers,
            concat(replace(deliver_after, ' ', 'T'), 'Z') as after,
            concat(replace(expires_at, ' ', 'T'), 'Z') as expires
-    from outbox_message where n > `;
-  const statement = { strings: [select, " order by n"], values: [String(mark)] };
+    from ${from[0]}`;
+  const statement = { strings: [select, from[1]], values: [value] };
   const text = (hex: string): string => Buffer.from(hex, "hex").toString();
   return (await call<Row>(query, statement, ROLE)).map((row) => ({
     ...row,

@@ -3,3 +3,7 @@ import "./enqueue.mjs";
 import "./transactions.mjs";
 import "./inbox.mjs";
 import "./consumer.mjs";
+import { testCalls } from "./calls.mjs";
+import { libraries } from "./support.mjs";
+
+testCalls("PostgreSQL", libraries, "do $$ begin perform outbox.set_payload_limit(2097152); end $$");

@@ -15,6 +15,7 @@ import { drizzle } from "drizzle-orm/mysql2";
 import knex from "knex";
 import mysql from "mysql2/promise";
 import { PrismaClient } from "../build/prisma-mysql/index.js";
+import { testCalls } from "./calls.mjs";
 import { consumeFromMemory, message } from "./source.mjs";
 
 const uri = process.env.OUTBOX_TEST_MYSQL_URL;
@@ -30,6 +31,7 @@ const admin = await mysql.createConnection({ uri, multipleStatements: true });
 await admin.query(`create database ${own}; use ${own};
   set names utf8mb4 collate utf8mb4_bin, sql_mode = 'STRICT_ALL_TABLES';
   ${schema.replace(/^delimiter .*/gm, "").replaceAll("$$", ";")}
+  create table outbox_migrations (version int, additive boolean);
   create table effect (name varchar(36));
   create table slot (id int primary key, n int);
   insert into slot values ${Array.from({ length: 99 }, (_, n) => `(${n + 1}, 0)`)}`);
@@ -95,6 +97,8 @@ const libraries = {
     run: (tx, text) => tx.$executeRawUnsafe(text),
   },
 };
+
+testCalls("MySQL", libraries, "call outbox_set_payload_limit(2097152)");
 
 const rows = async (text, ...values) => (await admin.query(text, values))[0];
 const effects = async (id) => (await rows("select 1 from effect where name = ?", id)).length;

@@ -81,6 +81,12 @@ it("a structured event keeps the exact bytes of its data", () => {
   assert.deepEqual([...binary.payload], [0, 255]);
 });
 
+it("a structured event holds the largest payload", () => {
+  const data = Buffer.alloc(16 << 20, 255);
+  const event = Buffer.from(`{"data_base64":"${data.toString("base64")}"}`);
+  assert.ok(open([], STRUCTURED, event, "ce_").payload.equals(data));
+});
+
 it("an unreadable structured event stays the payload", () => {
   for (const text of ["", "[]", '{"a":"', '{"data_base64":"*"}']) {
     assert.equal(open([], STRUCTURED, Buffer.from(text), "ce_").payload.toString(), text);
