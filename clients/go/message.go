@@ -12,8 +12,8 @@ import (
 	"github.com/google/uuid"
 )
 
-// ErrInvalidMessage is wrapped by the error for a message that cannot be encoded. Nothing was sent
-// to the database, so the transaction is still usable.
+// ErrInvalidMessage is wrapped by the error for a message or timer that cannot be encoded. Nothing
+// was sent to the database, so the transaction is still usable.
 var ErrInvalidMessage = errors.New("commitsend: invalid message")
 
 // ErrTransactionEnded is wrapped by the error for a transaction that a statement has ended without

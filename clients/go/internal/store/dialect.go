@@ -17,6 +17,11 @@ type Dialect interface {
 	Enqueue(context.Context, Query, commitsend.Message, TxCheck) (uuid.UUID, error)
 	EnqueueMany(context.Context, Query, []commitsend.Message, TxCheck) ([]uuid.UUID, error)
 	Accept(ctx context.Context, q Query, consumer string, id uuid.UUID) (bool, error)
+	// Each of these four stores its function's result in dest.
+	setTimer(ctx context.Context, tx Tx, dest any, t commitsend.Timer, e encoded) error
+	cancelTimer(ctx context.Context, tx Tx, dest any, name string) error
+	enqueueOnce(ctx context.Context, tx Tx, dest any, dedup commitsend.Dedup, e encoded) error
+	erase(ctx context.Context, tx Tx, dest any, subjects string, dryRun bool) error
 	// statement calls one of the outbox's functions.
 	statement(function string, args ...any) Statement
 	// hint adds the fix to an error about a missing schema or privilege.

@@ -106,10 +106,12 @@ func checkTimes(m commitsend.Message) error {
 	if m.ExpiresIn != 0 && !m.ExpiresAt.IsZero() {
 		return errors.New("both ExpiresIn and ExpiresAt are set")
 	}
-	for _, at := range []time.Time{m.DeliverAfter, m.ExpiresAt} {
-		if year := at.UTC().Year(); year < 1 || year > 9999 {
-			return fmt.Errorf("the year %d is not between 1 and 9999", year)
-		}
+	return cmp.Or(checkYear(m.DeliverAfter), checkYear(m.ExpiresAt))
+}
+
+func checkYear(at time.Time) error {
+	if year := at.UTC().Year(); year < 1 || year > 9999 {
+		return fmt.Errorf("the year %d is not between 1 and 9999", year)
 	}
 	return nil
 }

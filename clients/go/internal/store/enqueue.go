@@ -3,7 +3,6 @@ package store
 import (
 	"context"
 	"encoding/json"
-	"fmt"
 
 	"github.com/google/uuid"
 
@@ -62,16 +61,22 @@ func (s Schema) Enqueue(
 ) (uuid.UUID, error) {
 	e, err := encode(ctx, m)
 	if err != nil {
-		return uuid.Nil, fmt.Errorf("%w: %w", commitsend.ErrInvalidMessage, err)
+		return uuid.Nil, invalid(err)
 	}
-	ids, err := s.enqueue(ctx, q, enqueueSQL+check.sql(),
-		e.Topic, e.Payload, e.ContentType, orNull(e.Key), e.Headers,
-		orNull(e.DeliverAfter), orNull(e.DelayMicros), orNull(e.ExpiresAt), orNull(e.ExpiryMicros),
-		orNull(e.ID))
+	ids, err := s.enqueue(ctx, q, enqueueSQL+check.sql(), e.arguments()...)
 	if err != nil {
 		return uuid.Nil, err
 	}
 	return ids[0], nil
+}
+
+// arguments returns the parameters of enqueueSQL.
+func (e encoded) arguments() []any {
+	return []any{
+		e.Topic, e.Payload, e.ContentType, orNull(e.Key), e.Headers,
+		orNull(e.DeliverAfter), orNull(e.DelayMicros), orNull(e.ExpiresAt), orNull(e.ExpiryMicros),
+		orNull(e.ID),
+	}
 }
 
 // EnqueueMany writes messages in one statement and returns their ids in the same order.
@@ -84,7 +89,7 @@ func (s Schema) EnqueueMany(
 	}
 	document, err := json.Marshal(batch)
 	if err != nil {
-		return nil, fmt.Errorf("%w: %w", commitsend.ErrInvalidMessage, err)
+		return nil, invalid(err)
 	}
 	return s.enqueue(ctx, q, enqueueManySQL+check.sql()+hasRowsSQL, string(document))
 }
@@ -99,17 +104,29 @@ func (c TxCheck) sql() string {
 // enqueue returns at least one id, or an error.
 func (s Schema) enqueue(ctx context.Context, q Query, statement string, args ...any) ([]uuid.UUID, error) {
 	var ids []uuid.UUID
+	err := s.write(ctx, q, statement, args, func(rows Rows) error {
+		ids = append(ids, uuid.Nil)
+		return rows.Scan(&ids[len(ids)-1])
+	})
+	if err != nil {
+		return nil, s.hint(err, writerRole)
+	}
+	return ids, nil
+}
+
+// write runs a statement that may have verifiedSQL. It calls row at least once, or fails.
+func (s Schema) write(
+	ctx context.Context, q Query, statement string, args []any, row func(Rows) error,
+) error {
 	for range 2 {
+		found := false
 		err := q.each(ctx, s.sql(statement), args, func(rows Rows) error {
-			ids = append(ids, uuid.Nil)
-			return rows.Scan(&ids[len(ids)-1])
+			found = true
+			return row(rows)
 		})
-		if err != nil {
-			return nil, s.hint(err, writerRole)
-		}
-		if len(ids) > 0 {
-			return ids, nil
+		if found || err != nil {
+			return err
 		}
 	}
-	return nil, commitsend.ErrTransactionEnded
+	return commitsend.ErrTransactionEnded
 }

@@ -12,10 +12,13 @@ import (
 
 const readerRole = "outbox_reader"
 
-const enqueuedSQL = `select id::text, topic, coalesce(key, ''), payload,
-	coalesce(content_type, 'application/json'), coalesce(headers, '{}')::text,
-	deliver_after, expires_at
-from {schema}.message where seq > $1::bigint order by seq`
+const columnsSQL = `select id::text, topic, coalesce(key, ''), payload,
+	coalesce(content_type, 'application/json'), coalesce(headers, '{}')::text, `
+
+const enqueuedSQL = columnsSQL +
+	"deliver_after, expires_at from {schema}.message where seq > $1::bigint order by seq"
+
+const timerSQL = columnsSQL + "fire_at, null::timestamptz from {schema}.timer where name = $1::text"
 
 // Mark returns the position of the last message that q can see.
 func (s Schema) Mark(ctx context.Context, q Query) (commitsend.Mark, error) {
@@ -28,17 +31,31 @@ func (s Schema) Mark(ctx context.Context, q Query) (commitsend.Mark, error) {
 func (s Schema) EnqueuedSince(
 	ctx context.Context, q Query, mark commitsend.Mark,
 ) ([]commitsend.Enqueued, error) {
-	toTime := func(at sql.NullTime) time.Time { return at.Time }
-	messages, err := readEnqueued(ctx, q, s.sql(enqueuedSQL), mark, toTime)
+	messages, err := readEnqueued(ctx, q, s.sql(enqueuedSQL), int64(mark), fromNullTime)
 	return messages, s.hint(err, readerRole)
+}
+
+// PendingTimer returns the message of a timer that q can see, or nil.
+func (s Schema) PendingTimer(ctx context.Context, q Query, name string) (*commitsend.Enqueued, error) {
+	messages, err := readEnqueued(ctx, q, s.sql(timerSQL), name, fromNullTime)
+	return first(messages), s.hint(err, readerRole)
+}
+
+func fromNullTime(at sql.NullTime) time.Time { return at.Time }
+
+func first(messages []commitsend.Enqueued) *commitsend.Enqueued {
+	if len(messages) == 0 {
+		return nil
+	}
+	return &messages[0]
 }
 
 // readEnqueued runs a statement with the columns of enqueuedSQL, whose times have the type T.
 func readEnqueued[T any](
-	ctx context.Context, q Query, statement string, mark commitsend.Mark, toTime func(T) time.Time,
+	ctx context.Context, q Query, statement string, arg any, toTime func(T) time.Time,
 ) ([]commitsend.Enqueued, error) {
 	var messages []commitsend.Enqueued
-	err := q.each(ctx, statement, []any{int64(mark)}, func(rows Rows) error {
+	err := q.each(ctx, statement, []any{arg}, func(rows Rows) error {
 		var m commitsend.Enqueued
 		var headers string
 		var deliverAfter, expiresAt T

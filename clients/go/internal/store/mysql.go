@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"encoding/base64"
+	"encoding/hex"
 	"encoding/json"
 	"fmt"
 	"slices"
@@ -86,13 +87,21 @@ type mysqlMessage struct {
 	ID           uuid.UUID       `json:"id"`
 }
 
+// arguments returns those of outbox_enqueue_bytes.
+func (m mysqlMessage) arguments() []any {
+	return []any{
+		m.Topic, m.Payload, m.ContentType, orNull(m.Key), orNull(string(m.Headers)),
+		orNull(m.DeliverAfter), orNull(m.ExpiresAt), m.ID[:],
+	}
+}
+
 // Enqueue writes one message and returns its id.
 func (d MySQL) Enqueue(
 	ctx context.Context, q Query, m commitsend.Message, check TxCheck,
 ) (uuid.UUID, error) {
 	e, err := encode(ctx, m)
 	if err != nil {
-		return uuid.Nil, fmt.Errorf("%w: %w", commitsend.ErrInvalidMessage, err)
+		return uuid.Nil, invalid(err)
 	}
 	ids, err := d.enqueue(ctx, q, []encoded{e}, check)
 	if err != nil {
@@ -113,14 +122,43 @@ func (d MySQL) EnqueueMany(
 }
 
 func (d MySQL) enqueue(ctx context.Context, q Query, batch []encoded, check TxCheck) ([]uuid.UUID, error) {
-	if check == VerifyTx {
-		// Outside a transaction, a savepoint ends with its statement.
-		if err := q.exec(ctx, "savepoint commitsend_enqueue"); err != nil {
-			return nil, err
-		}
-		if err := releaseSavepoint(ctx, q, "commitsend_enqueue"); err != nil {
-			return nil, err
-		}
+	rows, err := d.prepare(ctx, q, batch, check)
+	if err != nil {
+		return nil, err
+	}
+	if len(rows) == 1 {
+		err = d.call(ctx, q, nil, "enqueue_bytes", rows[0].arguments()...)
+	} else if document, failure := json.Marshal(rows); failure != nil {
+		err = invalid(failure)
+	} else {
+		err = d.call(ctx, q, nil, "enqueue_many", document)
+	}
+	if err != nil {
+		return nil, d.hint(err, writerRole)
+	}
+	ids := make([]uuid.UUID, len(rows))
+	for i, row := range rows {
+		ids[i] = row.ID
+	}
+	return ids, nil
+}
+
+// verify fails with VerifyTx if the transaction has ended.
+func (MySQL) verify(ctx context.Context, q Query, check TxCheck) error {
+	if check == TrustTx {
+		return nil
+	}
+	// Outside a transaction, a savepoint ends with its statement.
+	if err := q.exec(ctx, "savepoint commitsend_enqueue"); err != nil {
+		return err
+	}
+	return releaseSavepoint(ctx, q, "commitsend_enqueue")
+}
+
+// prepare verifies the transaction, and gives each message an id and absolute times.
+func (d MySQL) prepare(ctx context.Context, q Query, batch []encoded, check TxCheck) ([]mysqlMessage, error) {
+	if err := d.verify(ctx, q, check); err != nil {
+		return nil, err
 	}
 	var now int64
 	if slices.ContainsFunc(batch, func(e encoded) bool { return e.DelayMicros|e.ExpiryMicros != 0 }) {
@@ -134,14 +172,14 @@ func (d MySQL) enqueue(ctx context.Context, q Query, batch []encoded, check TxCh
 		}
 		return time.UnixMicro(now + after).UTC()
 	}
-	ids, rows := make([]uuid.UUID, len(batch)), make([]mysqlMessage, len(batch))
+	rows := make([]mysqlMessage, len(batch))
 	for i, e := range batch {
-		if ids[i] = e.ID; e.ID == uuid.Nil {
+		if e.ID == uuid.Nil {
 			// The source of randomness never fails.
-			ids[i] = uuid.Must(uuid.NewV7())
+			e.ID = uuid.Must(uuid.NewV7())
 		}
 		rows[i] = mysqlMessage{
-			Topic: e.Topic, Payload: e.Payload, ContentType: e.ContentType, Key: e.Key, ID: ids[i],
+			Topic: e.Topic, Payload: e.Payload, ContentType: e.ContentType, Key: e.Key, ID: e.ID,
 			DeliverAfter: instant(e.DeliverAfter, e.DelayMicros),
 			ExpiresAt:    instant(e.ExpiresAt, e.ExpiryMicros),
 		}
@@ -149,19 +187,7 @@ func (d MySQL) enqueue(ctx context.Context, q Query, batch []encoded, check TxCh
 			rows[i].Headers = json.RawMessage(e.Headers)
 		}
 	}
-	var err error
-	if m := rows[0]; len(rows) == 1 {
-		err = d.call(ctx, q, nil, "enqueue_bytes", m.Topic, m.Payload, m.ContentType, orNull(m.Key),
-			orNull(string(m.Headers)), orNull(m.DeliverAfter), orNull(m.ExpiresAt), m.ID[:])
-	} else if document, invalid := json.Marshal(rows); invalid != nil {
-		err = fmt.Errorf("%w: %w", commitsend.ErrInvalidMessage, invalid)
-	} else {
-		err = d.call(ctx, q, nil, "enqueue_many", document)
-	}
-	if err != nil {
-		return nil, d.hint(err, writerRole)
-	}
-	return ids, nil
+	return rows, nil
 }
 
 // micros converts a time to a number, which the driver's parseTime and loc do not affect.
@@ -180,15 +206,25 @@ func (d MySQL) Mark(ctx context.Context, q Query) (commitsend.Mark, error) {
 func (d MySQL) EnqueuedSince(
 	ctx context.Context, q Query, mark commitsend.Mark,
 ) ([]commitsend.Enqueued, error) {
-	statement := `select id, topic, coalesce(message_key, ''), payload,
-		coalesce(content_type, 'application/json'), coalesce(headers, '{}'), ` +
-		micros("deliver_after") + ", " + micros("expires_at") +
+	statement := mysqlColumns + micros("deliver_after") + ", " + micros("expires_at") +
 		" from outbox_message where n > ? order by n"
-	messages, err := readEnqueued(ctx, q, statement, mark, func(at sql.NullInt64) time.Time {
-		if !at.Valid {
-			return time.Time{}
-		}
-		return time.UnixMicro(at.Int64).UTC()
-	})
+	messages, err := readEnqueued(ctx, q, statement, int64(mark), fromMicros)
 	return messages, d.hint(err, readerRole)
+}
+
+// PendingTimer returns the message of a timer that q can see, or nil.
+func (d MySQL) PendingTimer(ctx context.Context, q Query, name string) (*commitsend.Enqueued, error) {
+	statement := mysqlColumns + micros("fire_at") + ", null from outbox_timer where name = unhex(?)"
+	messages, err := readEnqueued(ctx, q, statement, hex.EncodeToString([]byte(name)), fromMicros)
+	return first(messages), d.hint(err, readerRole)
+}
+
+const mysqlColumns = `select id, topic, coalesce(message_key, ''), payload,
+	coalesce(content_type, 'application/json'), coalesce(headers, '{}'), `
+
+func fromMicros(at sql.NullInt64) time.Time {
+	if !at.Valid {
+		return time.Time{}
+	}
+	return time.UnixMicro(at.Int64).UTC()
 }

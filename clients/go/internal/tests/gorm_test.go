@@ -74,6 +74,13 @@ func expectGORM(t *testing.T, dialector gorm.Dialector, table string, messages f
 		_, err = gormoutbox.Enqueue(ctx, kept, simple)
 		equal(t, err, sql.ErrTxDone)
 
+		_, err = gormoutbox.CancelTimer(ctx, orm, name)
+		equal(t, err, gormoutbox.ErrNoTransaction)
+		tx := orm.Begin()
+		defer tx.Rollback()
+		expectCalls(t, gormCalls(tx))
+		equal(t, tx.Rollback().Error, nil)
+
 		var effects int64
 		must(0, orm.Table(table).Where("consumer = ?", name).Count(&effects).Error)
 		equal(t, []int{int(effects), messages() - before}, []int{3, 9})

@@ -48,6 +48,7 @@ func TestMySQL(t *testing.T) {
 	}
 	script = regexp.MustCompile("(?m)^delimiter .*").ReplaceAllString(script, "")
 	must(server.Exec(strings.ReplaceAll(script, "$$", ";") + `
+		create table outbox_migrations (version int, additive boolean);
 		create table effects (consumer text);
 		create table slot (id int auto_increment primary key, n int);
 		insert into slot (n) values (0)` + strings.Repeat(", (0)", 99)))
@@ -55,6 +56,7 @@ func TestMySQL(t *testing.T) {
 
 	db := openMySQL(t, name)
 	t.Run("enqueue", func(t *testing.T) { mysqlEnqueue(t, db) })
+	t.Run("timers, enqueue once and erase", func(t *testing.T) { mysqlTimers(t, db) })
 	t.Run("GORM", func(t *testing.T) { mysqlGORM(t, db) })
 	t.Run("ended transaction", func(t *testing.T) { mysqlEnded(t, db) })
 	t.Run("failures use attempts", func(t *testing.T) { mysqlFailures(t, db) })

@@ -1,0 +1,60 @@
+package mysqloutbox
+
+import (
+	"context"
+
+	"github.com/google/uuid"
+
+	"commitsend"
+	"commitsend/internal/store"
+)
+
+// EnqueueOnce is like [Enqueue], but stores only the first message of a topic with this dedup key.
+// Until that message's window has ended, it stores nothing and returns that message's id.
+func EnqueueOnce(
+	ctx context.Context, tx Tx, message commitsend.Message, dedup commitsend.Dedup,
+) (uuid.UUID, error) {
+	return within(tx).EnqueueOnce(ctx, message, dedup)
+}
+
+// SetTimer sets or replaces a timer in tx, and returns its message's id. A relay enqueues the
+// message when the timer is due.
+func SetTimer(
+	ctx context.Context, tx Tx, timer commitsend.Timer,
+) (uuid.UUID, error) {
+	return within(tx).SetTimer(ctx, timer)
+}
+
+// CancelTimer cancels a timer in tx. After true and a commit, the timer never fires. False means
+// that it has fired already, or that no timer has this name.
+func CancelTimer(
+	ctx context.Context, tx Tx, name string,
+) (bool, error) {
+	return within(tx).CancelTimer(ctx, name)
+}
+
+// Erase removes the subjects' data in tx. It requires the role outbox_operator.
+func Erase(
+	ctx context.Context, tx Tx, subjects commitsend.Subjects,
+) (commitsend.Erased, error) {
+	return within(tx).Erase(ctx, subjects, false)
+}
+
+// PreviewErase is a dry run of [Erase]: it returns the counts and changes nothing.
+func PreviewErase(
+	ctx context.Context, tx Tx, subjects commitsend.Subjects,
+) (commitsend.Erased, error) {
+	return within(tx).Erase(ctx, subjects, true)
+}
+
+// PendingTimer returns the message of a waiting timer, or nil. Its DeliverAfter is when the timer
+// is due. It is meant for tests, like [EnqueuedSince].
+func PendingTimer(
+	ctx context.Context, db Querier, name string,
+) (*commitsend.Enqueued, error) {
+	return store.MySQL{}.PendingTimer(ctx, store.SQLQuery(db), name)
+}
+
+func within(tx Tx) store.Tx {
+	return store.Tx{Dialect: store.MySQL{}, Query: store.SQLQuery(tx), Check: store.VerifyTx}
+}
