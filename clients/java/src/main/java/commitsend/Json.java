@@ -7,6 +7,7 @@ import tools.jackson.core.JsonGenerator;
 import tools.jackson.core.JsonParser;
 import tools.jackson.core.ObjectReadContext;
 import tools.jackson.core.ObjectWriteContext;
+import tools.jackson.core.StreamReadConstraints;
 import tools.jackson.core.json.JsonFactory;
 
 /** JSON that the library itself reads and writes, independent of the user's serializer. */
@@ -25,7 +26,12 @@ final class Json {
         }
       };
 
-  private static final JsonFactory FACTORY = new JsonFactory();
+  /** The base64 of a 16 MiB payload in a structured event exceeds Jackson 3.0's default limit. */
+  private static final JsonFactory FACTORY =
+      JsonFactory.builder()
+          .streamReadConstraints(
+              StreamReadConstraints.builder().maxStringLength(Integer.MAX_VALUE).build())
+          .build();
 
   private Json() {}
 

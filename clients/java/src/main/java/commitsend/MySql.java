@@ -37,6 +37,13 @@ final class MySql {
   /** Calls a procedure. Text and bytes travel as base64, which no character set changes. */
   static <T> T read(Connection tx, String procedure, Schema.Reader<T> reader, Object[] arguments)
       throws SQLException {
+    return read(tx, procedure, "outbox_writer", reader, arguments);
+  }
+
+  /** Calls a procedure that needs {@code role}. */
+  static <T> T read(
+      Connection tx, String procedure, String role, Schema.Reader<T> reader, Object[] arguments)
+      throws SQLException {
     var sql = new StringJoiner(", ", "call outbox_" + procedure + "(", ")");
     Object[] values = arguments.clone();
     for (int i = 0; i < values.length; i++) {
@@ -45,7 +52,7 @@ final class MySql {
       sql.add(plain ? "?" : "from_base64(?)");
       values[i] = plain ? values[i] : Base64.getEncoder().encodeToString(bytes(values[i]));
     }
-    return query(tx, sql.toString(), "outbox_writer", reader, values);
+    return query(tx, sql.toString(), role, reader, values);
   }
 
   /** Runs a statement. The reader gets null if it has no result. */

@@ -17,33 +17,43 @@ final class MySqlEnqueue {
       "select timestampdiff(microsecond, '1970-01-01', utc_timestamp(6))";
 
   /** A message with its serialized payload, and its headers including the trace context. */
-  record Encoded(Message message, byte[] payload, Map<String, String> headers) {}
+  record Encoded(Message message, byte[] payload, Map<String, String> headers) {
+    /** Returns null for no headers, which spares the procedure their validation. */
+    String headersOrNull() {
+      return headers.isEmpty() ? null : Json.object(headers);
+    }
+  }
 
   private MySqlEnqueue() {}
 
   static List<UUID> enqueue(Connection tx, List<Encoded> batch) throws SQLException {
-    List<Message> messages = batch.stream().map(Encoded::message).toList();
-    List<UUID> ids = messages.stream().map(m -> m.id != null ? m.id : Ids.version7()).toList();
-    Instant now =
-        messages.stream().anyMatch(m -> m.delay != null || m.expiresIn != null) ? now(tx) : null;
+    List<UUID> ids = batch.stream().map(each -> id(each.message())).toList();
     if (batch.size() > 1) {
-      MySql.call(tx, "enqueue_many", document(batch, ids, now));
-      return ids;
+      MySql.call(tx, "enqueue_many", document(batch, ids, now(tx, batch)));
+    } else {
+      MySql.call(tx, "enqueue_bytes", arguments(tx, batch.get(0), ids.get(0)));
     }
-    Encoded only = batch.get(0);
-    Message message = only.message();
-    MySql.call(
-        tx,
-        "enqueue_bytes",
-        message.topic,
-        only.payload(),
-        message.contentType,
-        message.key,
-        only.headers().isEmpty() ? null : Json.object(only.headers()),
-        time(message.deliverAfter, now, message.delay),
-        time(message.expiresAt, now, message.expiresIn),
-        ids.get(0));
     return ids;
+  }
+
+  static UUID id(Message message) {
+    return message.id != null ? message.id : Ids.version7();
+  }
+
+  /** Returns the arguments of {@code outbox_enqueue_bytes}. */
+  static Object[] arguments(Connection tx, Encoded encoded, UUID id) throws SQLException {
+    Message message = encoded.message();
+    Instant now = now(tx, List.of(encoded));
+    return new Object[] {
+      message.topic,
+      encoded.payload(),
+      message.contentType,
+      message.key,
+      encoded.headersOrNull(),
+      time(message.deliverAfter, now, message.delay),
+      time(message.expiresAt, now, message.expiresIn),
+      id
+    };
   }
 
   private static String document(List<Encoded> batch, List<UUID> ids, Instant now) {
@@ -72,7 +82,13 @@ final class MySqlEnqueue {
         });
   }
 
-  private static Instant now(Connection tx) throws SQLException {
+  /** Returns the server's time, or null if no message has a relative time. */
+  private static Instant now(Connection tx, List<Encoded> batch) throws SQLException {
+    if (batch.stream()
+        .map(Encoded::message)
+        .allMatch(m -> m.delay == null && m.expiresIn == null)) {
+      return null;
+    }
     long micros = MySql.query(tx, CLOCK, "outbox_writer", row -> row.next() ? row.getLong(1) : 0L);
     return Instant.EPOCH.plus(micros, ChronoUnit.MICROS);
   }

@@ -1,21 +1,26 @@
 package commitsend;
 
+import commitsend.MySqlEnqueue.Encoded;
 import java.sql.Connection;
 import java.sql.SQLException;
+import java.time.Duration;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
 
-/** Enqueues messages in the caller's JDBC transaction. Immutable and thread-safe. */
+/**
+ * Enqueues messages and sets timers in the caller's JDBC transaction. Immutable and thread-safe.
+ */
 public final class Outbox {
-  private static final String ENQUEUE =
+  static final String MESSAGE_PARAMETERS =
       """
-      enqueue_bytes(?::text, ?::bytea, ?::text, ?::text, ?::text::jsonb,
+      ?::text, ?::bytea, ?::text, ?::text, ?::text::jsonb,
         coalesce(?::text::timestamptz, clock_timestamp() + ?::text::interval),
-        coalesce(?::text::timestamptz, clock_timestamp() + ?::text::interval), ?::text::uuid)\
+        coalesce(?::text::timestamptz, clock_timestamp() + ?::text::interval), ?::text::uuid\
       """;
+  private static final String ENQUEUE = "enqueue_bytes(" + MESSAGE_PARAMETERS + ")";
   private static final String TIMES =
       """
       array(select coalesce(t::timestamptz, clock_timestamp() + d::interval)
@@ -69,23 +74,23 @@ public final class Outbox {
    * @throws IllegalArgumentException if the payload cannot be serialized
    */
   public UUID enqueue(Connection tx, Message message) throws SQLException {
-    requireTransaction(tx);
+    requireTransaction(tx, "enqueue");
     if (MySql.is(tx)) {
       return enqueueOnMySql(tx, List.of(message)).get(0);
     }
-    return schema.call(tx, ENQUEUE, row -> row.getObject(1, UUID.class), values(message));
+    return schema.call(tx, ENQUEUE, row -> row.getObject(1, UUID.class), values(encode(message)));
   }
 
   /** Enqueues all messages or none in one statement, and returns their ids in the same order. */
   public List<UUID> enqueueMany(Connection tx, List<Message> messages) throws SQLException {
-    requireTransaction(tx);
+    requireTransaction(tx, "enqueue");
     if (messages.isEmpty()) {
       return List.of();
     }
     if (MySql.is(tx)) {
       return enqueueOnMySql(tx, messages);
     }
-    List<Object[]> rows = messages.stream().map(this::values).toList();
+    List<Object[]> rows = messages.stream().map(this::encode).map(Outbox::values).toList();
     Object[] arrays = new Object[rows.get(0).length];
     for (int i = 0; i < arrays.length; i++) {
       int column = i;
@@ -99,17 +104,64 @@ public final class Outbox {
         tx, ENQUEUE_MANY, row -> List.of((UUID[]) row.getArray(1).getArray()), arrays);
   }
 
-  private void requireTransaction(Connection tx) throws SQLException {
+  /**
+   * Like {@link #enqueue}, but stores only the first message of a topic with this {@code dedupKey}.
+   * Until that message's window has ended, a call stores nothing and returns that message's id. A
+   * concurrent call waits for the first one's transaction, whose rollback frees the key.
+   */
+  public UUID enqueueOnce(Connection tx, Message message, String dedupKey, Duration dedupWindow)
+      throws SQLException {
+    return calls(tx, "enqueue")
+        .enqueueOnce(
+            encode(message),
+            Checks.text("dedupKey", dedupKey),
+            Checks.positive("dedupWindow", dedupWindow));
+  }
+
+  /** Sets or replaces a timer, and returns its message's id. */
+  public UUID setTimer(Connection tx, Timer timer) throws SQLException {
+    return calls(tx, "set a timer").setTimer(timer, encode(timer.message));
+  }
+
+  /**
+   * Cancels a timer. After {@code true} and a commit, the timer never fires. {@code false} means
+   * that it has fired already, or that no timer has this name.
+   */
+  public boolean cancelTimer(Connection tx, String name) throws SQLException {
+    return calls(tx, "cancel a timer").cancelTimer(Checks.text("name", name));
+  }
+
+  /** Erases the subjects' data. The role needs {@code outbox_operator}. */
+  public Erased erase(Connection tx, Subjects subjects) throws SQLException {
+    return calls(tx, "erase").erase(subjects, false);
+  }
+
+  /** A dry run of {@link #erase}: returns the counts and changes nothing. */
+  public Erased previewErase(Connection tx, Subjects subjects) throws SQLException {
+    return calls(tx, "erase").erase(subjects, true);
+  }
+
+  private Calls calls(Connection tx, String action) throws SQLException {
+    requireTransaction(tx, action);
+    return new Calls(schema, tx);
+  }
+
+  private void requireTransaction(Connection tx, String action) throws SQLException {
     if (!autoCommitAllowed && tx.getAutoCommit()) {
       throw new NoTransactionException(
-          "cannot enqueue outside a transaction: the connection is in auto-commit mode. Hint: call"
+          "cannot "
+              + action
+              + " outside a transaction: the connection is in auto-commit mode. Hint: call"
               + " setAutoCommit(false) on it, or use Outbox.withoutTransactionCheck()");
     }
   }
 
   private List<UUID> enqueueOnMySql(Connection tx, List<Message> messages) throws SQLException {
-    var batch = messages.stream().map(m -> new MySqlEnqueue.Encoded(m, payload(m), headers(m)));
-    return MySqlEnqueue.enqueue(tx, batch.toList());
+    return MySqlEnqueue.enqueue(tx, messages.stream().map(this::encode).toList());
+  }
+
+  private Encoded encode(Message message) {
+    return new Encoded(message, payload(message), headers(message));
   }
 
   private static Map<String, String> headers(Message message) {
@@ -122,13 +174,14 @@ public final class Outbox {
   }
 
   /** Returns the statement's parameters: bytes for the payload, and text for all others. */
-  private Object[] values(Message message) {
+  static Object[] values(Encoded encoded) {
+    Message message = encoded.message();
     return new Object[] {
       message.topic,
-      payload(message),
+      encoded.payload(),
       message.contentType,
       message.key,
-      Json.object(headers(message)),
+      Json.object(encoded.headers()),
       Objects.toString(message.deliverAfter, null),
       Objects.toString(message.delay, null),
       Objects.toString(message.expiresAt, null),

@@ -1,10 +1,13 @@
 package commitsend;
 
+import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.sql.ResultSet;
 import java.sql.SQLException;
 import java.util.ArrayList;
+import java.util.HexFormat;
 import java.util.List;
+import java.util.Optional;
 
 /**
  * A test helper that returns what was enqueued since it was started. The connection's role must own
@@ -12,20 +15,32 @@ import java.util.List;
  */
 public final class OutboxRecorder {
   private static final String ROLE = "outbox_reader";
-  private static final String MESSAGES =
+  private static final String SELECT =
       """
       select id, topic, key, payload, content_type, deliver_after, expires_at,
         array(select array[h.key, h.value] from jsonb_each_text(headers) h) as headers
-      from {schema}.message where seq > ?::bigint order by seq\
+      from
       """;
+  private static final String MESSAGES =
+      SELECT + "{schema}.message where seq > ?::bigint order by seq";
+  private static final String TIMER =
+      SELECT
+          + "(select *, fire_at as deliver_after, null::timestamptz as expires_at"
+          + " from {schema}.timer where name = ?::text) timer";
 
-  private static final String MYSQL_MESSAGES =
+  private static final String MYSQL_SELECT =
       """
       select hex(id) as id, topic, message_key, payload, content_type, headers,
         concat(replace(deliver_after, ' ', 'T'), 'Z') as deliver_after,
         concat(replace(expires_at, ' ', 'T'), 'Z') as expires_at
-      from outbox_message where n > ? order by n\
+      from
       """;
+  private static final String MYSQL_MESSAGES =
+      MYSQL_SELECT + "outbox_message where n > ? order by n";
+  private static final String MYSQL_TIMER =
+      MYSQL_SELECT
+          + "(select t.*, fire_at as deliver_after, null as expires_at"
+          + " from outbox_timer t where name = unhex(?)) timer";
 
   private final Outbox outbox;
   private final Connection connection;
@@ -53,6 +68,20 @@ public final class OutboxRecorder {
     return MySql.is(connection)
         ? MySql.query(connection, MYSQL_MESSAGES, ROLE, this::read, mark)
         : outbox.schema.query(connection, MESSAGES, ROLE, this::read, mark);
+  }
+
+  /**
+   * Returns the message of a waiting timer, whenever that was set. Its {@code deliverAfter} is when
+   * the timer is due.
+   */
+  public Optional<EnqueuedMessage> pendingTimer(String name) throws SQLException {
+    byte[] bytes = Checks.text("name", name).getBytes(StandardCharsets.UTF_8);
+    List<EnqueuedMessage> found =
+        MySql.is(connection)
+            ? MySql.query(
+                connection, MYSQL_TIMER, ROLE, this::read, HexFormat.of().formatHex(bytes))
+            : outbox.schema.query(connection, TIMER, ROLE, this::read, name);
+    return found.stream().findFirst();
   }
 
   private List<EnqueuedMessage> read(ResultSet rows) throws SQLException {

@@ -6,6 +6,7 @@ import static org.junit.jupiter.api.Assertions.assertNotEquals;
 import static org.junit.jupiter.api.Assertions.assertNull;
 
 import java.time.Instant;
+import java.util.Base64;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
@@ -38,6 +39,13 @@ class EnvelopeTest {
     assertEquals("a/b", envelope.contentType);
     assertArrayEquals(new byte[] {-1}, envelope.payload);
     assertEquals(Map.of("ce_n", "5"), envelope.headers);
+  }
+
+  @Test
+  void structuredDocumentHoldsTheLargestPayload() {
+    byte[] data = new byte[16 << 20];
+    String base64 = Base64.getEncoder().encodeToString(data);
+    assertArrayEquals(data, structured("{\"data_base64\":\"" + base64 + "\"}").payload);
   }
 
   @Test

@@ -61,6 +61,7 @@ class MySqlTest {
             Files.readString(file).replaceAll("(?m)^delimiter .*", "").replace("$$", ";"));
       }
     }
+    script.append("create table outbox_migrations (version int, additive boolean);");
     script.append("create table effect (id serial, test text, value text);");
     script.append("create table slot (id int auto_increment primary key, n int);");
     script.append("insert into slot (n) values (0)").append(", (0)".repeat(99));
@@ -102,6 +103,21 @@ class MySqlTest {
       } finally {
         waiting.get();
       }
+    }
+  }
+
+  @Test
+  void setsTimersEnqueuesOnceAndErases() throws SQLException {
+    CallsTest.expectTimers(pool);
+    CallsTest.expectOnceAndErase(pool);
+  }
+
+  @Test
+  void onlyTheStoreLimitsThePayload() throws SQLException {
+    try (Connection tx = pool.getConnection()) {
+      tx.setAutoCommit(false);
+      execute(tx, "call outbox_set_payload_limit(2097152)");
+      CallsTest.expectLargePayload(tx);
     }
   }
 

@@ -1,9 +1,12 @@
 package commitsend.spring;
 
+import commitsend.Erased;
 import commitsend.Message;
 import commitsend.NoTransactionException;
 import commitsend.Outbox;
-import java.sql.Connection;
+import commitsend.Subjects;
+import commitsend.Timer;
+import java.time.Duration;
 import java.util.List;
 import java.util.Objects;
 import java.util.UUID;
@@ -53,20 +56,47 @@ public class SpringOutbox {
    *     finished
    */
   public UUID enqueue(Message message) {
-    return execute((Connection tx) -> outbox.enqueue(tx, message));
+    return execute("enqueue", tx -> outbox.enqueue(tx, message));
   }
 
   /** Enqueues all messages or none in one statement, and returns their ids in the same order. */
   public List<UUID> enqueueMany(List<Message> messages) {
-    return execute((Connection tx) -> outbox.enqueueMany(tx, messages));
+    return execute("enqueue", tx -> outbox.enqueueMany(tx, messages));
   }
 
-  private <T> T execute(ConnectionCallback<T> callback) {
+  /** Enqueues a message unless its dedup key is taken. See {@link Outbox#enqueueOnce}. */
+  public UUID enqueueOnce(Message message, String dedupKey, Duration dedupWindow) {
+    return execute("enqueue", tx -> outbox.enqueueOnce(tx, message, dedupKey, dedupWindow));
+  }
+
+  /** Sets or replaces a timer, and returns its message's id. */
+  public UUID setTimer(Timer timer) {
+    return execute("set a timer", tx -> outbox.setTimer(tx, timer));
+  }
+
+  /** Cancels a timer, and returns whether that was in time. See {@link Outbox#cancelTimer}. */
+  public boolean cancelTimer(String name) {
+    return execute("cancel a timer", tx -> outbox.cancelTimer(tx, name));
+  }
+
+  /** Erases the subjects' data. The role needs {@code outbox_operator}. */
+  public Erased erase(Subjects subjects) {
+    return execute("erase", tx -> outbox.erase(tx, subjects));
+  }
+
+  /** A dry run of {@link #erase}: returns the counts and changes nothing. */
+  public Erased previewErase(Subjects subjects) {
+    return execute("erase", tx -> outbox.previewErase(tx, subjects));
+  }
+
+  private <T> T execute(String action, ConnectionCallback<T> callback) {
     if (transactionRequired) {
       if (!TransactionSynchronizationManager.isActualTransactionActive()
           || !transaction.isBound()) {
         throw new NoTransactionException(
-            "cannot enqueue outside a transaction: Spring has no active transaction on this"
+            "cannot "
+                + action
+                + " outside a transaction: Spring has no active transaction on this"
                 + " DataSource. Hint: call from a @Transactional method of another bean, or use"
                 + " SpringOutbox.withoutTransactionCheck()");
       }
