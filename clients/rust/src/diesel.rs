@@ -1,14 +1,18 @@
 //! The outbox in a Diesel transaction on PostgreSQL.
 
 use diesel::connection::{Connection, LoadConnection, TransactionManager};
+use diesel::deserialize::{self, QueryableByName};
 use diesel::dsl::sql;
 use diesel::pg::Pg;
 use diesel::query_builder::{BoxedSqlQuery, SqlQuery};
+use diesel::row::NamedRow;
 use diesel::sql_types::{Array, BigInt, Binary, Nullable, Text};
 use diesel::{RunQueryDsl, sql_query};
 use outbox_core::Message;
+use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
+use crate::calls::{Call, define_calls};
 use crate::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
 use crate::recorded;
 use crate::schema::Schema;
@@ -24,6 +28,7 @@ impl From<diesel::result::Error> for Error {
 }
 
 define_outbox!();
+define_calls!(&mut impl LoadConnection<Backend = Pg>);
 
 impl Outbox {
     /// Enqueues a message and returns its id.
@@ -53,6 +58,17 @@ impl Outbox {
         let sent = enqueue_query(statements::enqueue(&self.schema, &batch), &batch).execute(conn);
         sent.map_err(|error| with_hint(error, GRANT_WRITER))?;
         Ok(batch.ids)
+    }
+
+    fn call<T: DeserializeOwned>(
+        &self,
+        conn: &mut impl LoadConnection<Backend = Pg>,
+        call: &Call<T>,
+    ) -> Result<T, Error> {
+        check_transaction(conn)?;
+        let row = call_query(call.sql(&self.schema), call).get_result(conn);
+        let Value(value) = row.map_err(|error| with_hint(error, call.grant))?;
+        Ok(Call::parse(&value))
     }
 
     /// Records `id` in the inbox. Returns `false` if `consumer` has already applied this message.
@@ -141,6 +157,19 @@ impl Recorder {
     ) -> Result<Vec<Message>, Error> {
         to_messages(sql::<(Text, Binary)>(&self.schema.messages_after(self.seq)).load(conn))
     }
+
+    /// Returns the message of a waiting timer. Its `deliver_after` is when the timer is due.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub fn pending_timer(
+        &self,
+        conn: &mut impl LoadConnection<Backend = Pg>,
+        name: &str,
+    ) -> Result<Option<Message>, Error> {
+        let query = sql::<(Text, Binary)>(&self.schema.timer_named());
+        Ok(to_messages(query.bind::<Text, _>(name).load(conn))?.pop())
+    }
 }
 
 /// Diesel takes this status from the server after each statement.
@@ -159,6 +188,22 @@ pub(crate) fn enqueue_query(sql: String, batch: &Batch) -> Query<'_> {
         query = query.bind::<Array<Nullable<Text>>, _>(column);
     }
     query
+}
+
+pub(crate) fn call_query<T>(sql: String, call: &Call<T>) -> Query<'_> {
+    sql_query(sql)
+        .into_boxed()
+        .bind::<Binary, _>(&call.payload)
+        .bind::<Array<Nullable<Text>>, _>(&call.texts)
+}
+
+/// The row of a [`Call`].
+pub(crate) struct Value(pub(crate) String);
+
+impl QueryableByName<Pg> for Value {
+    fn build<'a>(row: &impl NamedRow<'a, Pg>) -> deserialize::Result<Self> {
+        NamedRow::get::<Text, _>(row, "value").map(Self)
+    }
 }
 
 pub(crate) fn accept_query(schema: &Schema, consumer: &str, id: Uuid) -> Query<'static> {

@@ -1,5 +1,6 @@
 //! The outbox in a diesel-async transaction on PostgreSQL.
 
+use diesel::OptionalExtension;
 use diesel::dsl::sql;
 use diesel::result::{DatabaseErrorKind, Error as DieselError};
 use diesel::sql_types::{BigInt, Binary, Text};
@@ -8,9 +9,11 @@ use diesel_async::{
     TransactionManager,
 };
 use outbox_core::Message;
+use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
-use crate::diesel::{accept_query, enqueue_query, to_messages, with_hint};
+use crate::calls::{Call, define_calls};
+use crate::diesel::{Value, accept_query, call_query, enqueue_query, to_messages, with_hint};
 use crate::error::{GRANT_READER, GRANT_WRITER};
 use crate::schema::Schema;
 use crate::statements::{self, Batch, CHECK_MARK, CHECK_TRANSACTION, MARK, define_outbox};
@@ -18,6 +21,7 @@ use crate::statements::{self, Batch, CHECK_MARK, CHECK_TRANSACTION, MARK, define
 pub use crate::diesel::Error;
 
 define_outbox!();
+define_calls!(&mut AsyncPgConnection, async, await);
 
 impl Outbox {
     /// Enqueues a message and returns its id.
@@ -45,16 +49,37 @@ impl Outbox {
         check_transaction(conn)?;
         let batch = Batch::new(messages, &self.trace_context)?;
         let hint = |error| with_hint(error, GRANT_WRITER);
-        let sql = statements::enqueue_after_write(&self.schema, &batch);
-        let rows = enqueue_query(sql, &batch).execute(conn).await;
+        let sql = statements::enqueue(&self.schema, &batch);
+        let rows = enqueue_query(statements::after_write(&sql), &batch)
+            .execute(conn)
+            .await;
         if rows.map_err(hint)? == 0 {
             let checked = conn.batch_execute(CHECK_TRANSACTION).await;
             checked.map_err(not_open)?;
-            let sql = statements::enqueue(&self.schema, &batch);
             let rows = enqueue_query(sql, &batch).execute(conn).await;
             rows.map_err(hint)?;
         }
         Ok(batch.ids)
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        conn: &mut AsyncPgConnection,
+        call: &Call<T>,
+    ) -> Result<T, Error> {
+        check_transaction(conn)?;
+        let hint = |error| with_hint(error, call.grant);
+        let sql = call.sql(&self.schema);
+        let row = call_query(statements::after_write(&sql), call)
+            .get_result(conn)
+            .await;
+        if let Some(Value(value)) = row.optional().map_err(hint)? {
+            return Ok(Call::parse(&value));
+        }
+        let checked = conn.batch_execute(CHECK_TRANSACTION).await;
+        checked.map_err(not_open)?;
+        let Value(value) = call_query(sql, call).get_result(conn).await.map_err(hint)?;
+        Ok(Call::parse(&value))
     }
 
     /// Records `id` in the inbox. Returns `false` if `consumer` has already applied this message.
@@ -150,6 +175,19 @@ impl Recorder {
     pub async fn messages(&self, conn: &mut AsyncPgConnection) -> Result<Vec<Message>, Error> {
         let query = sql::<(Text, Binary)>(&self.schema.messages_after(self.seq));
         to_messages(query.load(conn).await)
+    }
+
+    /// Returns the message of a waiting timer. Its `deliver_after` is when the timer is due.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn pending_timer(
+        &self,
+        conn: &mut AsyncPgConnection,
+        name: &str,
+    ) -> Result<Option<Message>, Error> {
+        let query = sql::<(Text, Binary)>(&self.schema.timer_named());
+        Ok(to_messages(query.bind::<Text, _>(name).load(conn).await)?.pop())
     }
 }
 

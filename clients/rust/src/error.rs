@@ -6,7 +6,7 @@ use outbox_core::InvalidMessage;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error<E> {
-    /// A message breaks a limit. Nothing was sent to the database, and the transaction is intact.
+    /// An argument breaks a limit. Nothing was sent to the database, and the transaction is intact.
     #[error("invalid message: {0}")]
     Invalid(#[from] InvalidMessage),
     /// The connection is not in a transaction. Nothing was written.
@@ -33,4 +33,5 @@ pub enum Error<E> {
 
 pub(crate) const INSTALL_SCHEMA: &str = "run `outbox init`, or check the schema's name";
 pub(crate) const GRANT_WRITER: &str = "run `grant outbox_writer to ROLE` for this role";
+pub(crate) const GRANT_OPERATOR: &str = "run `grant outbox_operator to ROLE` for this role";
 pub(crate) const GRANT_READER: &str = "run `grant outbox_reader to ROLE` for this role";

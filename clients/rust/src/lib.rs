@@ -28,6 +28,8 @@ pub mod sqlx_sqlite;
 pub mod tokio_postgres;
 
 #[cfg(any(feature = "tokio-postgres", feature = "diesel"))]
+mod calls;
+#[cfg(any(feature = "tokio-postgres", feature = "diesel"))]
 mod error;
 mod identity;
 #[cfg(any(
@@ -51,7 +53,8 @@ mod trace;
 
 pub use identity::message_id;
 pub use outbox_core::{
-    Headers, Inbox, InboxError, InvalidMessage, Message, Record, RetryPolicy, Source, StoreError,
+    Dedup, Erased, Headers, Inbox, InboxError, InvalidMessage, Message, Record, RetryPolicy,
+    Source, StoreError, Subjects, Timer, When,
 };
 pub use uuid::Uuid;
 

@@ -38,4 +38,13 @@ impl Schema {
                from {self}.message where seq > {seq} order by seq"
         )
     }
+
+    /// Selects the same for a timer. The caller appends a parameter for its name.
+    pub(crate) fn timer_named(&self) -> String {
+        format!(
+            "select json_build_array(id, topic, key, content_type, headers,
+                        (extract(epoch from fire_at) * 1000000)::bigint, null)::text, payload
+               from {self}.timer where name = "
+        )
+    }
 }

@@ -20,6 +20,15 @@ const MESSAGES_AFTER: &str = "
            payload
       from outbox_message where n > ? order by n";
 
+/// Selects the same for a timer.
+const TIMER_NAMED: &str = "
+    select cast(json_array(hex(id), convert(topic using utf8mb4),
+                           convert(message_key using utf8mb4), convert(content_type using utf8mb4),
+                           json_extract(convert(headers using utf8mb4), '$'),
+                           timestampdiff(microsecond, '1970-01-01', fire_at), null) as binary),
+           payload
+      from outbox_timer where name = ?";
+
 /// Records `id` in the inbox and runs `handler`, in one new transaction. Returns `None` without
 /// running the handler if `consumer` has already applied this message.
 ///
@@ -63,9 +72,23 @@ impl Recorder {
     pub async fn messages(&self, conn: &mut MySqlConnection) -> sqlx::Result<Vec<Message>> {
         let query = sqlx::query_as(MESSAGES_AFTER).bind(self.row);
         let rows = query.fetch_all(conn).await?;
-        let message = |(fields, payload): (Vec<u8>, Vec<u8>)| {
-            recorded::message(&String::from_utf8_lossy(&fields), payload)
-        };
         Ok(rows.into_iter().map(message).collect())
     }
+
+    /// Returns the message of a waiting timer. Its `deliver_after` is when the timer is due.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn pending_timer(
+        &self,
+        conn: &mut MySqlConnection,
+        name: &str,
+    ) -> sqlx::Result<Option<Message>> {
+        let query = sqlx::query_as(TIMER_NAMED).bind(name.as_bytes());
+        Ok(query.fetch_optional(conn).await?.map(message))
+    }
+}
+
+fn message((fields, payload): (Vec<u8>, Vec<u8>)) -> Message {
+    recorded::message(&String::from_utf8_lossy(&fields), payload)
 }

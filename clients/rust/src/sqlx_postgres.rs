@@ -77,4 +77,18 @@ impl Recorder {
         let message = |(fields, payload): (String, Vec<u8>)| recorded::message(&fields, payload);
         Ok(rows.into_iter().map(message).collect())
     }
+
+    /// Returns the message of a waiting timer. Its `deliver_after` is when the timer is due.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn pending_timer(
+        &self,
+        conn: &mut PgConnection,
+        name: &str,
+    ) -> sqlx::Result<Option<Message>> {
+        let query = sqlx::query_as(AssertSqlSafe(self.schema.timer_named() + "$1")).bind(name);
+        let row: Option<(String, Vec<u8>)> = query.persistent(false).fetch_optional(conn).await?;
+        Ok(row.map(|(fields, payload)| recorded::message(&fields, payload)))
+    }
 }

@@ -16,6 +16,11 @@ const MESSAGES_AFTER: &str = "
            payload
       from outbox_message where seq > ? order by seq";
 
+/// Selects the same for a timer.
+const TIMER_NAMED: &str = "
+    select json_array(hex(id), topic, key, content_type, json(headers), fire_at, null), payload
+      from outbox_timer where name = ?";
+
 /// Records `id` in the inbox and runs `handler`, in one new transaction. Returns `None` without
 /// running the handler if `consumer` has already applied this message.
 ///
@@ -65,5 +70,19 @@ impl Recorder {
         let rows = query.fetch_all(conn).await?;
         let message = |(fields, payload): (String, Vec<u8>)| recorded::message(&fields, payload);
         Ok(rows.into_iter().map(message).collect())
+    }
+
+    /// Returns the message of a waiting timer. Its `deliver_after` is when the timer is due.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn pending_timer(
+        &self,
+        conn: &mut SqliteConnection,
+        name: &str,
+    ) -> sqlx::Result<Option<Message>> {
+        let query = sqlx::query_as(TIMER_NAMED).bind(name);
+        let row: Option<(String, Vec<u8>)> = query.fetch_optional(conn).await?;
+        Ok(row.map(|(fields, payload)| recorded::message(&fields, payload)))
     }
 }

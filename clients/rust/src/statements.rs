@@ -3,6 +3,7 @@
 //! Every parameter is text or bytea, so the drivers need no uuid, JSON or time features.
 
 use chrono::{DateTime, SecondsFormat, Utc};
+use outbox_core::limits::PAYLOAD_BYTES_CEILING;
 use outbox_core::{InvalidMessage, Message, TraceContext};
 use uuid::Uuid;
 
@@ -19,12 +20,11 @@ pub(crate) const CHECK_MARK: &str = "release savepoint outbox_once";
 pub(crate) const CHECK_TRANSACTION: &str =
     "savepoint outbox_enqueue; release savepoint outbox_enqueue";
 
-/// Like [`enqueue`], but returns no row and writes nothing unless the transaction has written
-/// before. That proves that it is open, without a round trip for [`CHECK_TRANSACTION`].
+/// Makes a statement return no row and write nothing unless the transaction has written before.
+/// That proves that it is open, without a round trip for [`CHECK_TRANSACTION`].
 #[cfg(any(feature = "tokio-postgres", feature = "diesel-async"))]
-pub(crate) fn enqueue_after_write(schema: &Schema, batch: &Batch) -> String {
-    let enqueue = enqueue(schema, batch);
-    format!("{enqueue} where pg_catalog.pg_current_xact_id_if_assigned() is not null")
+pub(crate) fn after_write(select: &str) -> String {
+    format!("{select} where pg_catalog.pg_current_xact_id_if_assigned() is not null")
 }
 
 /// Takes [`Batch::payloads`], then [`Batch::texts`].
@@ -54,7 +54,7 @@ pub(crate) fn accept(schema: &Schema) -> String {
 pub(crate) struct Batch {
     pub(crate) ids: Vec<Uuid>,
     pub(crate) payloads: Vec<Vec<u8>>,
-    /// Topics, content types, keys, headers, `deliver_after`, `expires_at` and ids.
+    /// One array for each text of [`columns`].
     pub(crate) texts: [Vec<Option<String>>; 7],
 }
 
@@ -63,34 +63,44 @@ impl Batch {
         messages: impl IntoIterator<Item = Message>,
         trace_context: &TraceContext,
     ) -> Result<Self, InvalidMessage> {
-        let time = |time: DateTime<Utc>| time.to_rfc3339_opts(SecondsFormat::Micros, true);
         let mut batch = Self::default();
         for message in messages {
-            message.validate()?;
-            let message = trace_context.add_to(message)?;
-            let texts = [
-                Some(message.topic),
-                Some(message.content_type),
-                message.key,
-                Some(serde_json::json!(message.headers).to_string()),
-                message.deliver_after.map(time),
-                message.expires_at.map(time),
-                Some(message.id.to_string()),
-            ];
+            message.validate_within(PAYLOAD_BYTES_CEILING)?;
+            batch.ids.push(message.id);
+            let (payload, texts) = columns(trace_context.add_to(message)?);
             for (column, text) in batch.texts.iter_mut().zip(texts) {
                 column.push(text);
             }
-            batch.payloads.push(message.payload.into());
-            batch.ids.push(message.id);
+            batch.payloads.push(payload);
         }
         Ok(batch)
     }
 }
 
+/// Returns the payload, and the topic, content type, key, headers, `deliver_after`, `expires_at`
+/// and id.
+pub(crate) fn columns(message: Message) -> (Vec<u8>, [Option<String>; 7]) {
+    let texts = [
+        Some(message.topic),
+        Some(message.content_type),
+        message.key,
+        Some(serde_json::json!(message.headers).to_string()),
+        message.deliver_after.map(time),
+        message.expires_at.map(time),
+        Some(message.id.to_string()),
+    ];
+    (message.payload.into(), texts)
+}
+
+pub(crate) fn time(time: DateTime<Utc>) -> String {
+    time.to_rfc3339_opts(SecondsFormat::Micros, true)
+}
+
 /// Defines a driver's `Outbox` with its settings.
 macro_rules! define_outbox {
     () => {
-        /// Enqueues and accepts messages in your transaction. The role needs only `outbox_writer`.
+        /// Enqueues, sets timers and accepts messages in your transaction. The role needs only
+        /// `outbox_writer`, except to erase.
         ///
         /// The default uses the schema `outbox`. Cheap to clone.
         #[derive(Clone, Debug, Default)]

@@ -3,11 +3,13 @@
 //! No statement is prepared by name, so all of it works behind a transaction pooler.
 
 use outbox_core::Message;
+use serde::de::DeserializeOwned;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{GenericClient, Transaction};
+use tokio_postgres::{GenericClient, Row, Transaction};
 use uuid::Uuid;
 
+use crate::calls::{Call, define_calls};
 use crate::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
 use crate::recorded;
 use crate::schema::Schema;
@@ -25,6 +27,7 @@ impl From<tokio_postgres::Error> for Error {
 type Parameter<'a> = (&'a (dyn ToSql + Sync), Type);
 
 define_outbox!();
+define_calls!(&Transaction<'_>, async, await);
 
 impl Outbox {
     /// Enqueues a message and returns its id.
@@ -50,19 +53,22 @@ impl Outbox {
         for column in &batch.texts {
             parameters.push((column, Type::TEXT_ARRAY));
         }
-        let sql = statements::enqueue_after_write(&self.schema, &batch);
-        let hint = |error| with_hint(error, GRANT_WRITER);
-        let rows = tx.query_typed(&sql, &parameters).await.map_err(hint)?;
-        if rows.is_empty() {
-            let checked = tx.batch_execute(CHECK_TRANSACTION).await;
-            checked.map_err(|error| match error.code() {
-                Some(&SqlState::NO_ACTIVE_SQL_TRANSACTION) => Error::NoTransaction,
-                _ => Error::Database(error),
-            })?;
-            let sql = statements::enqueue(&self.schema, &batch);
-            tx.query_typed(&sql, &parameters).await.map_err(hint)?;
-        }
+        let sql = statements::enqueue(&self.schema, &batch);
+        write(tx, &sql, &parameters, GRANT_WRITER).await?;
         Ok(batch.ids)
+    }
+
+    async fn call<T: DeserializeOwned>(
+        &self,
+        tx: &Transaction<'_>,
+        call: &Call<T>,
+    ) -> Result<T, Error> {
+        let parameters: [Parameter<'_>; 2] = [
+            (&call.payload, Type::BYTEA),
+            (&call.texts, Type::TEXT_ARRAY),
+        ];
+        let rows = write(tx, &call.sql(&self.schema), &parameters, call.grant).await?;
+        Ok(Call::parse(rows[0].try_get(0)?))
     }
 
     /// Records `id` in the inbox. Returns `false` if `consumer` has already applied this message.
@@ -145,10 +151,49 @@ impl Recorder {
         let sql = self.schema.messages_after(self.seq);
         let rows = client.query_typed(&sql, &[]).await;
         let rows = rows.map_err(|error| with_hint(error, GRANT_READER))?;
-        rows.iter()
-            .map(|row| Ok(recorded::message(row.try_get(0)?, row.try_get(1)?)))
-            .collect()
+        rows.iter().map(to_message).collect()
     }
+
+    /// Returns the message of a waiting timer. Its `deliver_after` is when the timer is due.
+    ///
+    /// # Errors
+    /// The database's error.
+    pub async fn pending_timer(
+        &self,
+        client: &impl GenericClient,
+        name: &str,
+    ) -> Result<Option<Message>, Error> {
+        let sql = self.schema.timer_named() + "$1";
+        let parameters: [Parameter<'_>; 1] = [(&name, Type::TEXT)];
+        let rows = client.query_typed(&sql, &parameters).await;
+        let rows = rows.map_err(|error| with_hint(error, GRANT_READER))?;
+        rows.first().map(to_message).transpose()
+    }
+}
+
+/// Runs a `select` that writes, unless a statement has ended the transaction.
+async fn write(
+    tx: &Transaction<'_>,
+    select: &str,
+    parameters: &[Parameter<'_>],
+    grant: &'static str,
+) -> Result<Vec<Row>, Error> {
+    let hint = |error| with_hint(error, grant);
+    let guarded = statements::after_write(select);
+    let rows = tx.query_typed(&guarded, parameters).await.map_err(hint)?;
+    if !rows.is_empty() {
+        return Ok(rows);
+    }
+    let checked = tx.batch_execute(CHECK_TRANSACTION).await;
+    checked.map_err(|error| match error.code() {
+        Some(&SqlState::NO_ACTIVE_SQL_TRANSACTION) => Error::NoTransaction,
+        _ => Error::Database(error),
+    })?;
+    tx.query_typed(select, parameters).await.map_err(hint)
+}
+
+fn to_message(row: &Row) -> Result<Message, Error> {
+    Ok(recorded::message(row.try_get(0)?, row.try_get(1)?))
 }
 
 fn with_hint(source: tokio_postgres::Error, grant: &'static str) -> Error {

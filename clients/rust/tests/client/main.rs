@@ -3,6 +3,7 @@
 use commitsend::relay::Admin;
 use commitsend::sqlx_postgres::{PostgresOptions, PostgresStore};
 
+mod calls;
 mod manual;
 mod messages;
 mod support;
