@@ -24,8 +24,12 @@ mod row;
 mod server;
 mod sql;
 
+mod dedup;
 mod enqueue;
+mod erase;
+mod payload_limit;
 mod roles;
+mod timers;
 
 mod gaps;
 mod head;

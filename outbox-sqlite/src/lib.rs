@@ -30,12 +30,16 @@
 //! holds a read transaction open.
 
 mod connect;
+mod dedup;
 mod enqueue;
+mod erase;
 mod error;
 mod identity;
 mod library;
 pub mod limits;
+mod payload_limit;
 mod row;
+mod timers;
 mod transaction;
 mod witness;
 

@@ -1,5 +1,9 @@
 //! The store and inbox conformance suites, on each server.
 
+mod with_erase;
+mod with_payloads;
+mod with_timers;
+
 use std::sync::Arc;
 
 use async_trait::async_trait;

@@ -24,6 +24,9 @@ mod transactions;
 mod unreadable;
 mod upgrading;
 mod visits;
+mod with_erase;
+mod with_payloads;
+mod with_timers;
 
 /// A store in a folder of its own.
 pub struct SqliteFixture {
