@@ -31,6 +31,8 @@ pub fn record(place: Place, facts: &mut Facts) {
     relay.stop();
     session.operate(&delivered);
     session.capture();
+    session.timers();
+    session.data();
     session.fail();
     broker.stop();
     for line in ["log verify", "log repair"] {
@@ -346,6 +348,28 @@ impl Session<'_> {
         );
         self.step("capture", capture::COMMAND);
         self.step("capture --remove", "capture events --remove");
+    }
+
+    fn timers(&mut self) {
+        let set = "timer set due --topic pg.orders --key a --header b=c --delay 1h";
+        self.step("timer set", set);
+        let recurring = "timer set daily --topic pg.orders --cron @daily --time-zone UTC";
+        self.step("timer set --cron", recurring);
+        self.steps(&["timer list", "timer list --prefix d --limit 1"], "");
+        self.steps(&["timer show due", "timer show daily"], "");
+        self.step("status, with timers", "status");
+        self.step("timer cancel", "timer cancel due");
+        self.step("timer cancel, twice", "timer cancel due");
+    }
+
+    /// Runs the commands for dedup keys, erasure and the payload limit.
+    fn data(&mut self) {
+        if self.supports("dedup show") {
+            self.sql("select outbox.enqueue_once('k', '1 hour', 'pg.orders', '{}'::jsonb)");
+        }
+        self.steps(&["dedup show", "dedup release"], "pg.orders k");
+        self.steps(&["erase --key b --dry-run", "erase --key b --yes"], "");
+        self.steps(&["payload-limit", "payload-limit 1MiB"], "");
     }
 
     fn fail(&mut self) {
