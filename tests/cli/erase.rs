@@ -63,6 +63,7 @@ fn configure(place: &Place, store: &str, webhooks: &[(&str, &str)]) {
     for (name, url) in webhooks {
         config +=
             &format!("[[destination]]\nname = {name:?}\ntopics = [\"*\"]\nbroker = {url:?}\n");
+        config += "options = { allow_private = true }\n";
     }
     place.write("outbox.toml", config);
     place.run(&["migrate"]).ended_with(0);
@@ -98,10 +99,12 @@ async fn erase_a_blocker(place: &Place, store: &str, admin: &dyn Admin) {
     let (url, bodies) = webhook();
     configure(place, store, &[("first", &url)]);
     let relay = place.start(&["relay"]);
-    let show = || place.run(&["dead", "show", &id, "--json"]).stdout;
-    wait_for("a dead message", || {
-        show().contains("\"dead\"").then_some(())
-    });
+    let show = || place.run(&["dead", "show", &id, "--json"]);
+    let is_in = |state, destinations| {
+        let statuses = show().json()["statuses"].to_string();
+        (statuses.matches(state).count() == destinations).then_some(())
+    };
+    wait_for("a dead message", || is_in("dead", 1));
     assert!(bodies.try_iter().all(|body| body.contains(MARKER)));
 
     let header = format!("user={MARKER}");
@@ -117,12 +120,11 @@ async fn erase_a_blocker(place: &Place, store: &str, admin: &dyn Admin) {
     configure(place, store, &[("first", &url), ("new", &new_url)]);
     let relay = place.start(&["relay"]);
     assert_eq!(new_bodies.recv_timeout(PATIENCE).as_deref(), Ok("follower"));
-    let is_discarded = || show().matches("\"discarded\"").count() >= 2;
-    wait_for("two discards", || is_discarded().then_some(()));
+    wait_for("two discards", || is_in("discarded", 2));
     relay.terminate().ended_with(0);
-    let rest = bodies.try_iter().chain(new_bodies.try_iter());
-    assert!(rest.into_iter().all(|body| body == "follower"));
-    for shown in [show(), erased.stdout, place.run(&["audit"]).stdout] {
+    let mut rest = bodies.try_iter().chain(new_bodies.try_iter());
+    assert!(rest.all(|body| body == "follower"));
+    for shown in [show().stdout, erased.stdout, place.run(&["audit"]).stdout] {
         assert!(!shown.contains(MARKER), "{shown}");
     }
 }
