@@ -44,6 +44,7 @@ def record(key, n, **behavior):
 
 class Kafka:
     PARTITIONS = 3
+    MAX_BYTES = 17 << 20
     # The group still has members, or a new cluster's group coordinator is starting.
     GROUP_BUSY = (
         KafkaError.NON_EMPTY_GROUP,
@@ -60,8 +61,11 @@ class Kafka:
         self.create()
 
     def create(self):
-        self.admin.create_topics([NewTopic(self.source, self.PARTITIONS, 1)])[self.source].result()
-        self.producer = Producer(self.config | {"enable.idempotence": True})
+        config = {"max.message.bytes": str(self.MAX_BYTES)}
+        topic = NewTopic(self.source, self.PARTITIONS, 1, config=config)
+        self.admin.create_topics([topic])[self.source].result()
+        settings = {"enable.idempotence": True, "message.max.bytes": self.MAX_BYTES}
+        self.producer = Producer(self.config | settings)
 
     def delete_records(self):
         """Does what retention does."""

@@ -2,6 +2,8 @@
 
 import dataclasses
 
+import pytest
+
 from brokers import Record, record
 from scenario import dead_letters, letter_of, metric, on, problems, runs, until_reported
 from support import outbox
@@ -41,6 +43,21 @@ def test_poison_is_dead_lettered_and_its_key_continues(db, broker, consume):
     called = sorted(f"{one.id} {attempts[result]}" for result, one in poison.items())
     assert sorted(consumer.lines("dead")) == called
     assert metric(consumer, "dead") == 2
+
+
+@pytest.mark.long
+def test_largest_payload_is_retried_applied_and_dead_lettered(db, broker, consume):
+    retried, dead = record("k", 0, result="fail", times=1), record("k", 1, result="permanent")
+    for one in (retried, dead):
+        one.payload = one.payload.ljust(16 << 20)
+    broker.publish([retried, dead, record("k", 2)])
+    consumer = consume()
+    consumer.until(lambda: db.applied() >= 2, "the key continues")
+    consumer.stop()
+    assert db.by_key() == {"k": [0, 2]}
+    stored = ["select payload from effect where n = 0", "select payload from outbox.inbox_dead"]
+    is_intact = [db.value(query) for query in stored] == [retried.payload, dead.payload]
+    assert is_intact
 
 
 def test_dead_letter_is_applied_only_when_an_operator_sends_it(db, broker, consume):
