@@ -31,13 +31,26 @@ impl Reading {
         from: &TopicPartition,
         max_bytes: usize,
     ) -> Result<Stretch, SourceError> {
-        let offset = self.next;
-        // Any one message must fit.
         let max_bytes = max_bytes.max(2 * limits::PAYLOAD_BYTES_MAX);
+        match self.fetch(from, FETCHED_MAX, max_bytes).await? {
+            Ok(stretch) => Ok(stretch),
+            // The next message may be larger than that. A limit of 0 bytes is none.
+            Err(_) => self.fetch(from, 1, 0).await?,
+        }
+    }
+
+    /// The inner error is the server's answer in place of the first message.
+    async fn fetch(
+        &mut self,
+        from: &TopicPartition,
+        max_messages: usize,
+        max_bytes: usize,
+    ) -> Result<Result<Stretch, SourceError>, SourceError> {
+        let offset = self.next;
         let fetched = self
             .consumer
             .fetch()
-            .max_messages(FETCHED_MAX)
+            .max_messages(max_messages)
             .max_bytes(max_bytes);
         let mut fetched = fetched.messages().await.map_err(outage)?;
         let (mut records, mut pending) = (Vec::new(), 0);
@@ -49,7 +62,7 @@ impl Reading {
                     pending = 1;
                     break;
                 }
-                Err(error) => return Err(outage(error)),
+                Err(error) => return Ok(Err(outage(error))),
             };
             let info = message.info().map_err(outage)?;
             self.read += 1;
@@ -78,6 +91,6 @@ impl Reading {
         let mut stretch = Stretch::new(offset, records);
         stretch.ended = pending == 0;
         self.next = stretch.next;
-        Ok(stretch)
+        Ok(Ok(stretch))
     }
 }
