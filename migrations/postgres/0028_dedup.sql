@@ -156,3 +156,17 @@ begin
     perform {schema}.grant_if('outbox_relay', 'execute on function {schema_in_text}.maintain_dedup(integer)');
 end
 $$;
+
+-- Relays whose privileges were granted by hand keep running maintenance.
+do $$
+declare
+    grantee regrole;
+begin
+    for grantee in
+        select a.grantee from pg_proc p, aclexplode(p.proacl) a
+         where p.oid = '{schema_in_text}.maintain_keys()'::regprocedure and a.grantee not in (0, p.proowner)
+    loop
+        execute 'grant execute on function {schema_in_text}.maintain_dedup(integer) to ' || grantee;
+    end loop;
+end
+$$;

@@ -481,3 +481,25 @@ begin
         ('outbox_relay', 'fire_timer(text, uuid, text, timestamptz, timestamptz, text)')) g(r, f);
 end
 $$;
+
+-- Logins whose privileges were granted by hand keep working: relays fire timers, and doctor reads them.
+do $$
+declare
+    statement text;
+begin
+    for statement in
+        select distinct 'grant select on {schema_in_text}.timer to ' || a.grantee::regrole
+          from pg_class c, aclexplode(c.relacl) a
+         where c.oid = '{schema_in_text}.message'::regclass and a.privilege_type = 'SELECT'
+           and a.grantee not in (0, c.relowner)
+        union
+        select 'grant execute on function {schema_in_text}.lock_timers, {schema_in_text}.fire_timer to '
+               || a.grantee::regrole
+          from pg_proc p, aclexplode(p.proacl) a
+         where p.pronamespace = '{schema_in_text}'::regnamespace and p.proname = 'settle'
+           and a.grantee not in (0, p.proowner)
+    loop
+        execute statement;
+    end loop;
+end
+$$;

@@ -99,6 +99,13 @@ async fn login_with_direct_grants_can_check_the_upgraded_schema() {
         .expect("migrate");
     let store = connect(&login, "outbox").await;
     store.destinations().await.expect("both history tables");
+    run(url, "select outbox.set_timer('n', 't', '1', now())")
+        .await
+        .expect("a timer");
+    assert_eq!(store.fire_timers().await.expect("fire").fired, 1);
+    run(&login, "select outbox.maintain_dedup(1)")
+        .await
+        .expect("prune");
 }
 
 /// Its relay reads the highest version of `_migrations`, and its `migrate` compares every row.
