@@ -24,22 +24,23 @@ create table {schema}.destination (
 
 -- A destination as the library writes it (outbox-core/src/destination.rs): its relays could read no other one, and
 -- would stop. jsonb shows each value in one form, with the same spaces and order of keys, so its text can be compared.
+-- Literals with a backslash are E strings: a script may be parsed with standard_conforming_strings off.
 alter table {schema}.destination add constraint destination_config_readable check ((
     jsonb_typeof(config -> 'name') = 'string' and config ->> 'name' = name
-    and (config -> 'patterns')::text ~ '^\[("[A-Za-z0-9._*-]{1,249}"(, )?)*\]$'
+    and (config -> 'patterns')::text ~ E'^\\[("[A-Za-z0-9._*-]{1,249}"(, )?)*\\]$'
     and jsonb_typeof(config -> 'broker') = 'string'
     and config ->> 'order' in ('key', 'none')
     and config ->> 'on_dead' in ('block_key', 'skip')
     and (config -> 'start')::text
-        ~ '^("beginning"|"end"|{"at": "\d{4}-\d\d-\d\dT([01]\d|2[0-3]):\d\d:\d\d(\.\d{1,9})?Z"})$'
+        ~ E'^("beginning"|"end"|{"at": "\\d{4}-\\d\\d-\\d\\dT([01]\\d|2[0-3]):\\d\\d:\\d\\d(\\.\\d{1,9})?Z"})$'
     and isfinite((config #>> '{start,at}')::timestamptz) is not false
     and jsonb_typeof(config -> 'paused') = 'boolean'
-    and (config #> '{retry,initial}')::text ~ '^{"secs": \d{1,12}, "nanos": \d{1,9}}$'
-    and (config #> '{retry,max}')::text ~ '^{"secs": \d{1,12}, "nanos": \d{1,9}}$'
-    and (config #> '{retry,max_age}')::text ~ '^(null|{"secs": \d{1,12}, "nanos": \d{1,9}})$'
-    and (config #> '{retry,multiplier}')::text ~ '^-?\d{1,250}(\.\d+)?$'
-    and (config #> '{retry,jitter}')::text ~ '^-?\d{1,250}(\.\d+)?$'
-    and (config #> '{retry,max_attempts}')::text ~ '^(null|\d+)$'
+    and (config #> '{retry,initial}')::text ~ E'^{"secs": \\d{1,12}, "nanos": \\d{1,9}}$'
+    and (config #> '{retry,max}')::text ~ E'^{"secs": \\d{1,12}, "nanos": \\d{1,9}}$'
+    and (config #> '{retry,max_age}')::text ~ E'^(null|{"secs": \\d{1,12}, "nanos": \\d{1,9}})$'
+    and (config #> '{retry,multiplier}')::text ~ E'^-?\\d{1,250}(\\.\\d+)?$'
+    and (config #> '{retry,jitter}')::text ~ E'^-?\\d{1,250}(\\.\\d+)?$'
+    and (config #> '{retry,max_attempts}')::text ~ E'^(null|\\d+)$'
     and config #> '{retry,max_attempts}' <= '4294967295'
 ) is true);
 
@@ -59,7 +60,7 @@ create table {schema}.route (
     to_seq       bigint,
     constraint route_pattern_plain check (pattern !~ '[^A-Za-z0-9._*-]'),
     constraint route_like_pattern_of_pattern
-        check (like_pattern = replace(replace(pattern, '_', '\_'), '*', '%'))
+        check (like_pattern = replace(replace(pattern, '_', E'\\_'), '*', '%'))
 );
 create index route_destination_idx on {schema}.route (destination, from_seq);
 
