@@ -6,13 +6,14 @@ use std::time::Duration;
 use outbox_core::{
     Admin, Dedup, DedupAdmin, Message, Store, StoreError, Timer, TimerAdmin, TimerQuery,
 };
-use outbox_postgres::{Outbox, STATEMENTS};
+use outbox_postgres::Outbox;
 use outbox_tests::condition::until;
 use outbox_tests::conformance::stage::keep_nothing;
 use outbox_tests::postgres::PgBouncer;
 use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection, Postgres, Row, Transaction};
 
 use crate::stage::{Stage, connect};
+use crate::visits::visitor;
 
 const HOUR: Duration = Duration::from_hours(1);
 
@@ -246,15 +247,19 @@ async fn idle_reads_probe_an_index_and_take_no_xid() {
     stage.run(fill).await;
     let summary = stage.store.summary().await.expect("summary");
     assert_eq!((summary.waiting, summary.more), (10_000, true));
-    let mut tx = begin(&stage, "set local plan_cache_mode = force_generic_plan").await;
-    let reads = ["timer_next", "admin_timers_summary"];
-    for (name, text) in STATEMENTS.iter().filter(|(name, _)| reads.contains(name)) {
-        let explain = outbox_migrations::in_schema(&format!("explain analyze {text}"), "outbox");
-        let plan = sqlx::query_scalar::<_, String>(AssertSqlSafe(explain));
-        let plan = plan.fetch_all(&mut *tx).await.expect(name).join("\n");
-        let scans = ["Seq Scan", "Sort", "timer_pkey"];
-        assert!(!scans.iter().any(|scan| plan.contains(scan)), "{plan}");
-    }
+    stage.store.fire_timers().await.expect("fire");
+    let visitor = visitor(stage.database.url(), "outbox");
+    visitor.visit("relay", HOUR).await.expect("visit");
+    // A backend reports its statistics when it exits.
+    stage.store.close().await;
+    let scans = "select idx_scan from pg_stat_user_tables where relname = 'timer'";
+    let are_reported = async || Ok(stage.number(scans).await >= 5);
+    let reported = until("five index scans are reported", HOUR / 60, are_reported).await;
+    reported.expect("each read uses an index");
+    let rows =
+        "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'timer'";
+    assert!(stage.number(rows).await < 10_100);
+    let mut tx = stage.pool().begin().await.expect("begin");
     let idle = "select count(*), outbox.maintain_dedup(10) from outbox.lock_timers(); \
          select pg_current_xact_id_if_assigned() is null";
     assert!(tx.fetch_all(idle).await.expect("idle")[1].get::<bool, _>(0));

@@ -7,7 +7,7 @@ use outbox_core::{
 };
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
-use sqlx::{PgConnection, Row};
+use sqlx::{AssertSqlSafe, Executor, PgConnection, Row};
 
 use super::bind;
 use crate::PostgresStore;
@@ -99,7 +99,14 @@ pub(crate) async fn summary(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
 ) -> Result<TimerSummary, StoreError> {
-    let row = desk.query(ADMIN_TIMERS_SUMMARY).fetch_one(tx).await;
+    // Until a table that has just grown is analyzed, the planner would rather read all of it.
+    let sql = format!(
+        "savepoint summary; set local enable_seqscan = off; set local enable_sort = off; {}; \
+         rollback to summary; release summary",
+        desk.statements.get(ADMIN_TIMERS_SUMMARY).as_str()
+    );
+    let rows = tx.fetch_all(AssertSqlSafe(sql)).await;
+    let row = rows.and_then(|mut rows| rows.pop().ok_or(sqlx::Error::RowNotFound));
     let summary = row.and_then(|row| {
         let mut summary = TimerSummary::default();
         let waiting = row.try_get::<i64, _>(0)?.unsigned_abs();
