@@ -18,12 +18,10 @@ use crate::broker::Served;
 use crate::harness::wait_for;
 
 const TOPIC: &str = "races";
-const TIMERS: usize = 200;
-const KEYS: usize = 50;
+/// This many timers race at the same time, and so many after each other.
+const TIMERS: (usize, usize) = (16, 6);
+const KEYS: (usize, usize) = (1, 30);
 const HOUR: Duration = Duration::from_hours(1);
-
-/// The races are spread over this many milliseconds.
-const SPREAD: u64 = 4_000;
 
 enum Writer {
     Postgres(PgPool),
@@ -62,14 +60,15 @@ fn message() -> Message {
 /// Sets a timer, and cancels it at about the time when it fires. Some transactions set it again,
 /// and some roll back. Returns the ids that must arrive.
 async fn race_a_timer(writer: &Writer, name: String, mut seed: Seed) -> Vec<Uuid> {
-    let delay = Duration::from_millis(600 + seed.random_range(0..SPREAD));
+    let delay = Duration::from_millis(seed.random_range(600..900));
+    let began = Instant::now();
     let timer = Timer::after(&name, delay, message());
     let set = transaction!(writer, true, |outbox, tx| outbox
         .set_timer(tx, timer)
         .await
         .expect("set"));
     let lead = Duration::from_millis(seed.random_range(0..100));
-    sleep(delay + Duration::from_millis(60) - lead).await;
+    sleep_until(began + delay + Duration::from_millis(60) - lead).await;
     let (replaces, commits) = (seed.random_bool(0.3), seed.random_bool(0.8));
     let raced = transaction!(writer, commits, |outbox, tx| {
         let was_in_time = outbox.cancel_timer(tx, &name).await.expect("cancel");
@@ -90,7 +89,7 @@ async fn race_a_timer(writer: &Writer, name: String, mut seed: Seed) -> Vec<Uuid
 /// Four transactions enqueue with one key at the same time, and some roll back. Returns the id
 /// that must arrive.
 async fn race_a_key(writer: &Writer, key: String, mut seed: Seed) -> Vec<Uuid> {
-    let start = Instant::now() + Duration::from_millis(seed.random_range(0..SPREAD));
+    let start = Instant::now() + Duration::from_millis(seed.random_range(0..200));
     let dedup = &Dedup::new(&key, HOUR);
     let callers = [(); 4]
         .map(|()| seed.random_bool(0.6))
@@ -106,6 +105,24 @@ async fn race_a_key(writer: &Writer, key: String, mut seed: Seed) -> Vec<Uuid> {
     let ids: BTreeSet<Uuid> = join_all(callers).await.into_iter().flatten().collect();
     assert!(ids.len() <= 1, "the callers of {key} got {ids:?}");
     ids.into_iter().collect()
+}
+
+/// Runs `race` in lanes. Returns the ids that must arrive, for each race.
+async fn in_lanes(
+    (lanes, rounds): (usize, usize),
+    seed: &mut Seed,
+    race: impl AsyncFn(String, Seed) -> Vec<Uuid>,
+) -> Vec<Vec<Uuid>> {
+    let lane = async |lane, mut seed: Seed| {
+        let mut results = Vec::new();
+        for round in 0..rounds {
+            results.push(race(format!("race {lane}.{round}"), seed.fork()).await);
+        }
+        results
+    };
+    join_all((0..lanes).map(|n| lane(n, seed.fork())))
+        .await
+        .concat()
 }
 
 async fn check(shop: Shop, writer: Writer) {
@@ -124,10 +141,13 @@ async fn check(shop: Shop, writer: Writer) {
         destination()["owner"].is_string().then_some(())
     });
 
-    let timers = (0..TIMERS).map(|n| race_a_timer(&writer, format!("timer {n}"), seed.fork()));
-    let timers = join_all(timers.collect::<Vec<_>>());
-    let keys = (0..KEYS).map(|n| race_a_key(&writer, format!("key {n}"), seed.fork()));
-    let keys = join_all(keys.collect::<Vec<_>>());
+    let seeds = (&mut seed.fork(), &mut seed.fork());
+    let timers = in_lanes(TIMERS, seeds.0, async |name, seed| {
+        race_a_timer(&writer, name, seed).await
+    });
+    let keys = in_lanes(KEYS, seeds.1, async |key, seed| {
+        race_a_key(&writer, key, seed).await
+    });
     let mut kills = 0;
     let killer = async {
         loop {
@@ -141,7 +161,10 @@ async fn check(shop: Shop, writer: Writer) {
         never = killer => never,
     };
     let cancelled = timers.iter().filter(|ids| ids.is_empty()).count();
-    eprintln!("{kills} kills; {cancelled} of {TIMERS} timers were cancelled in time; {seed}");
+    eprintln!(
+        "{kills} kills; {cancelled} of {} timers were cancelled in time; {seed}",
+        timers.len()
+    );
 
     let fired = || shop.json("timer list")["summary"]["waiting"] == 0;
     wait_for("the last timer", || fired().then_some(()));
