@@ -98,7 +98,7 @@ fn ignores_rename(adapter: &str, address: &Address) -> Option<String> {
             return (!is_used).then(|| text.to_owned());
         }
         "rabbitmq" if address.option("exchange").is_some_and(expands) => return None,
-        "kafka" if address.option("subject").is_some_and(expands) => return None,
+        "kafka" if address.option("schema_subject").is_some_and(expands) => return None,
         "rabbitmq" => "routing_key",
         "nats" => "subject",
         "redis" => "stream",

@@ -106,6 +106,7 @@ pub fn names_stores(address: &Address) -> Result<bool, AddressError> {
     let templates = [
         "topic",
         "subject",
+        "schema_subject",
         "stream",
         "address",
         "exchange",

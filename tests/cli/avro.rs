@@ -48,9 +48,16 @@ fn deserialized(broker: &str, registry: &Server, topic: &str, count: usize) -> V
 /// Waits until the output of a command contains `text`.
 #[track_caller]
 fn wait_for_output(place: &Place, arguments: &[&str], text: &str) {
+    let mut last = String::new();
     wait_for(&format!("{text:?} from {arguments:?}"), || {
         let ran = place.run(arguments);
-        (ran.stdout + &ran.stderr).contains(text).then_some(())
+        let output = ran.stdout + &ran.stderr;
+        if output != last {
+            // The test's output is shown if it fails.
+            eprintln!("{arguments:?}: {output}");
+            last = output;
+        }
+        last.contains(text).then_some(())
     });
 }
 

@@ -18,7 +18,8 @@ pub(crate) async fn check(options: &Options) -> Result<(), CheckError> {
     }
 }
 
-async fn check_cluster(options: &Options) -> Result<(), CheckError> {
+/// Like [`check`], without the schema registry, which readers do not need.
+pub(crate) async fn check_cluster(options: &Options) -> Result<(), CheckError> {
     let (mut cluster, topics) = (options.cluster(), options.naming.known());
     let names: BTreeSet<&str> = topics.iter().map(String::as_str).collect();
     let described = cluster.describe(&names).await;

@@ -71,9 +71,6 @@ struct KafkaAddress {
 impl KafkaAddress {
     fn options(&self) -> Result<Options, ConnectError> {
         self.options.tls.expect_files()?;
-        if let Some(avro) = &self.options.avro {
-            avro.expect_files()?;
-        }
         Ok(self.options.clone())
     }
 }
@@ -82,6 +79,9 @@ impl KafkaAddress {
 impl Endpoint for KafkaAddress {
     async fn broker(&self) -> Result<Arc<dyn Broker>, ConnectError> {
         let options = self.options()?;
+        if let Some(avro) = &options.avro {
+            avro.expect_files()?;
+        }
         Ok(match self.exactly_once {
             true => Arc::new(OnceBroker::new(options)),
             false => Arc::new(KafkaBroker::new(options)),

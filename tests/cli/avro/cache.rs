@@ -166,7 +166,10 @@ fn outage_holds_only_messages_that_need_the_registry() {
 fn subject_template_divides_targets_and_a_pinned_version_stays() {
     let place = Place::new();
     let world = World::start(&place);
-    let broker = world.connect("topic=t&subject={store}/{topic}&schema_version=1", false);
+    let broker = world.connect(
+        "topic=t&schema_subject={store}/{topic}&schema_version=1",
+        false,
+    );
     let broker = SharedBroker::new(broker).for_store("eu");
     let target = |topic: &str| broker.targets().of(&topic.into(), None);
     assert_ne!(target("paid"), target("placed"));

@@ -20,7 +20,7 @@ struct World {
 impl World {
     async fn start(settings: &str) -> Self {
         let (db, place) = (TestDb::new().await, Place::new());
-        let kafka = kafka::start().expect("Kafka");
+        let kafka = kafka::start_with(&[]).expect("Kafka");
         let registry = apicurio::start().expect("a registry");
         let mut client = ClientConfig::new();
         let client = client.set("bootstrap.servers", kafka.address());
@@ -56,6 +56,14 @@ impl World {
         let records = deserialized(&self.kafka.address(), &self.registry, topic, count);
         let records = records.as_array().expect("records").iter();
         records.map(|record| record["value"].clone()).collect()
+    }
+}
+
+impl Drop for World {
+    fn drop(&mut self) {
+        // The test's output is shown if it fails.
+        let log = std::fs::read_to_string(self.place.path().join("relay.log"));
+        eprintln!("{}", log.unwrap_or_default());
     }
 }
 

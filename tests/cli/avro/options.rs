@@ -1,9 +1,13 @@
 //! What `outbox config check` says about a registry's options.
 
+use std::process::Command;
+
+use outbox_broker_kit::conformance::certificates;
 use serde_json::json;
 
 use super::stand_in::StandIn;
 use super::{broker, wait_for_output};
+use crate::broker::logged_in;
 use crate::harness::{Place, wait_for};
 
 const CONFIG: i32 = 3;
@@ -28,8 +32,8 @@ fn senseless_options_are_rejected_without_showing_secrets() {
             "format = 'debezium', value_converter = 'json'",
             "value_converter = json puts",
         ),
-        ("subject = '{key}'", "cannot contain {key}"),
-        ("subject = '{store}'", "store.name"),
+        ("schema_subject = '{key}'", "cannot contain {key}"),
+        ("schema_subject = '{store}'", "store.name"),
         (
             "schema_version = '0'",
             "latest or a number from 1, not \"0\"",
@@ -48,8 +52,8 @@ fn senseless_options_are_rejected_without_showing_secrets() {
     ];
     let invalid = invalid.map(|url| (format!("schema_registry = '{url}'"), "must be one http://"));
     let alone = (
-        "subject = 's'".to_owned(),
-        "subject requires schema_registry",
+        "schema_subject = 's'".to_owned(),
+        "schema_subject requires schema_registry",
     );
     for (options, error) in valid
         .map(with_url)
@@ -100,4 +104,36 @@ fn check_logs_in_and_reads_the_subjects_of_listed_topics() {
     );
     registry.register("t-value", &["a"]);
     passes();
+}
+
+/// Serves its directory over TLS, and logs its port.
+const TLS_SERVER: &str = "
+import http.server, ssl, sys
+server = http.server.HTTPServer(('127.0.0.1', 0), http.server.SimpleHTTPRequestHandler)
+tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+tls.load_cert_chain('server.pem', 'server.key')
+server.socket = tls.wrap_socket(server.socket, server_side=True)
+print(f'port={server.server_port}', file=sys.stderr, flush=True)
+server.serve_forever()
+";
+
+#[test]
+fn registry_is_trusted_only_with_its_ca() {
+    let (home, place, folder) = (Place::new(), Place::new(), certificates());
+    let kafka = broker(&home, &[]);
+    std::fs::write(folder.path().join("subjects"), "[]").expect("written");
+    let mut server = Command::new("python3");
+    server.args(["-c", TLS_SERVER]).current_dir(folder.path());
+    let _server = place.start_logging_command(server, "server.log");
+    let port = logged_in(&place, "server.log", "port=");
+    place.run(&["migrate"]).ended_with(0);
+    let url = format!("schema_registry = 'https://localhost:{port}'");
+    let trusted = format!(
+        "{url}, schema_registry_ca = {:?}",
+        folder.path().join("ca.pem")
+    );
+    for (options, result) in [(url, "invalid peer certificate"), (trusted, "d: ok")] {
+        configure(&place, &kafka.addr, "*", &options);
+        wait_for_output(&place, &["config", "check", "--connect"], result);
+    }
 }

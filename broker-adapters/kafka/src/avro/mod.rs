@@ -46,7 +46,7 @@ pub(crate) struct Avro {
 enum Subjects {
     /// `TOPIC-value` for each Kafka topic.
     OfTopics(Naming),
-    /// The option `subject`.
+    /// The option `schema_subject`.
     Named(Naming),
 }
 

@@ -32,7 +32,7 @@ pub(crate) const OPTIONS: [OptionHelp; 5] = [
         text: "A PEM file with the CA certificates for the registry.",
     },
     OptionHelp {
-        name: "subject",
+        name: "schema_subject",
         default: "the Kafka topic and `-value`",
         text: "The registry's subject: a name, or a template with `{topic}`.",
     },
@@ -67,7 +67,7 @@ impl Avro {
         if let Some(name) = address.option("value_converter").filter(|c| *c != "string") {
             return Err(wraps_payloads(&format!("value_converter = {name}")));
         }
-        let subjects = match address.option("subject") {
+        let subjects = match address.option("schema_subject") {
             None => Subjects::OfTopics(topics.clone()),
             Some(_) => Subjects::Named(subjects(address)?),
         };
@@ -80,10 +80,11 @@ fn subjects(address: &Address) -> Result<Naming, AddressError> {
         "" | "." | ".." => Err("it cannot be part of a URL's path".to_owned()),
         _ => Ok(()),
     };
-    let subjects = Naming::of_address(address, "subject", "", check)?;
+    let subjects = Naming::of_address(address, "schema_subject", "", check)?;
     match subjects.parts_keys() {
         true => Err(address.error(
-            "subject cannot contain {key}: each key would need its own schema. Hint: use {topic}",
+            "schema_subject cannot contain {key}: each key would need its own schema. Hint: use \
+             {topic}",
         )),
         false => Ok(subjects),
     }

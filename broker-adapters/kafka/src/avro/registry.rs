@@ -138,8 +138,8 @@ impl Registry {
                  schema_version"
             ))),
             (Ok(40401 | 40402), _) => Problem::NoSchema(self.text(&format!(
-                "subject {subject:?} does not exist. Hint: register its schema, or set the option \
-                 \"subject\""
+                "subject {subject:?} does not exist. Hint: register its schema, or set \
+                 schema_subject"
             ))),
             _ => Problem::Unavailable(self.unexpected(status)),
         })

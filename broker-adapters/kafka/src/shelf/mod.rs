@@ -15,7 +15,7 @@ use rdkafka::types::RDKafkaErrorCode as Code;
 use tokio::sync::OnceCell;
 
 use crate::admin;
-use crate::check::check;
+use crate::check::check_cluster;
 use crate::client::tls::with_files_read;
 use crate::oauth::Tokens;
 use crate::options::Options;
@@ -57,7 +57,7 @@ impl KafkaShelf {
     async fn client(&self) -> Result<&Arc<Client>, SourceError> {
         let connect = async || {
             // It knows best why a server does not let us in.
-            let checked = check(&self.options).await;
+            let checked = check_cluster(&self.options).await;
             checked.map_err(|error| SourceError::Outage(error.to_string()))?;
             let mut config = self.options.client();
             // What is not committed yet counts for where a partition ends: messages behind it may be.
