@@ -3,11 +3,13 @@
 //! Each benchmark sets up what it needs (its own PostgreSQL with fsync on, its own folders),
 //! measures what it is compared with in the same run, and prints one JSON object last.
 //! `--quick` is a tenth of the size, for trying a change; its figures are not for quoting.
-//! `--messages N` sets the size of `reconcile`, `consume`, `failing-keys`, `mysql` and `ui` instead.
+//! `--messages N` sets the size of `reconcile`, `consume`, `failing-keys`, `mysql`, `ui`, `avro` and
+//! `timers` instead.
 //! `--warm` fills the page cache before: see `warm`.
 #![allow(clippy::print_stdout)]
 
 mod adapters;
+mod avro;
 mod backlog;
 mod broker;
 mod consume;
@@ -30,6 +32,7 @@ mod relay_process;
 mod rig;
 mod stats;
 mod stores;
+mod timers;
 mod ui;
 mod warm;
 mod write_cost;
@@ -38,7 +41,7 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 const NAMES: &str = "debezium delivery destinations drain latency write-cost held-xmin gaps idle \
-     flights reconcile consume adapters broker failing-keys backlog ui mysql stores";
+     flights reconcile consume adapters broker failing-keys backlog ui mysql stores avro timers";
 
 /// The allocator of `outbox`, for the relays and baselines that run in this process.
 #[global_allocator]
@@ -48,8 +51,9 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const WITH_FLAGS: [&str; 3] = ["debezium", "delivery", "stores"];
 
 /// Benchmarks that take the names of rows.
-const WITH_ROWS: [&str; 9] = [
+const WITH_ROWS: [&str; 11] = [
     "adapters",
+    "avro",
     "broker",
     "consume",
     "debezium",
@@ -58,6 +62,7 @@ const WITH_ROWS: [&str; 9] = [
     "mysql",
     "null-broker",
     "stores",
+    "timers",
 ];
 
 /// How a benchmark is run.
@@ -129,6 +134,8 @@ async fn main() -> anyhow::Result<()> {
     ensure!(
         run.messages.is_none()
             || [
+                "avro",
+                "timers",
                 "reconcile",
                 "consume",
                 "debezium",
@@ -142,6 +149,8 @@ async fn main() -> anyhow::Result<()> {
     let _held_to_the_end = warm.then(warm::fill).transpose()?;
     let result: Value = match name.as_str() {
         "adapters" => adapters::run(run, rows).await?,
+        "avro" => avro::run(run, rows).await?,
+        "timers" => timers::run(run, rows).await?,
         "broker" => broker::run(run, rows)?,
         // What the row above compares with, as a process of its own.
         "null-broker" => return broker::null_broker(rows.concat().parse()?),

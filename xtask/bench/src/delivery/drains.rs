@@ -95,19 +95,7 @@ async fn measure(options: &Options, row: &Row, builds: &mut [Build<'_>]) -> Resu
 
 impl Build<'_> {
     async fn drain(&self, name: &str, broker: &str, count: u64) -> Result<Figures> {
-        let (rig, last) = (&self.rig, count.cast_signed());
-        let mut relay = RelayProcess::start(self.binary, rig, name, broker)?;
-        let (from, began) = (relay.wait_for(rig, last / 10).await?, Instant::now());
-        ensure!(from < last, "{count} messages are too few to measure");
-        let to = relay.wait_for(rig, last).await?;
-        let rate = (to - from) as f64 / began.elapsed().as_secs_f64();
-        let peak = relay.peak_mib()?;
-        // The cursor also passes a message that has a delivery record and is not sent.
-        let records = rig.number("select count(*) from outbox.delivery").await?;
-        ensure!(records == 0, "{records} messages were not sent");
-        relay.stop()?;
-        let figures = [("messages_per_s", rate.round()), ("peak_mib", peak)];
-        Ok(figures.map(|(name, value)| (name.to_owned(), value)).into())
+        drain(self.binary, &self.rig, name, broker, count).await
     }
 
     /// Starts this build's bundled broker. Returns it with its address over a delayed link.
@@ -120,4 +108,27 @@ impl Build<'_> {
         broker.spawn(command)?;
         Ok((broker, address))
     }
+}
+
+/// Times a new relay of `binary` that sends the first `count` messages to the destination `name`.
+pub async fn drain(
+    binary: &Path,
+    rig: &Rig,
+    name: &str,
+    broker: &str,
+    count: u64,
+) -> Result<Figures> {
+    let last = count.cast_signed();
+    let mut relay = RelayProcess::start(binary, rig, name, broker)?;
+    let (from, began) = (relay.wait_for(rig, last / 10).await?, Instant::now());
+    ensure!(from < last, "{count} messages are too few to measure");
+    let to = relay.wait_for(rig, last).await?;
+    let rate = (to - from) as f64 / began.elapsed().as_secs_f64();
+    let peak = relay.peak_mib()?;
+    // The cursor also passes a message that has a delivery record and is not sent.
+    let records = rig.number("select count(*) from outbox.delivery").await?;
+    ensure!(records == 0, "{records} messages were not sent");
+    relay.stop()?;
+    let figures = [("messages_per_s", rate.round()), ("peak_mib", peak)];
+    Ok(figures.map(|(name, value)| (name.to_owned(), value)).into())
 }

@@ -16,6 +16,7 @@ use serde_json::{Value, json};
 
 use crate::Run;
 use crate::rig::outbox;
+pub use drains::drain;
 
 /// What to measure.
 struct Options {
