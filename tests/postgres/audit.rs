@@ -86,6 +86,11 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         Some("cancel d"),
     ),
     (
+        "execute cancel_timer_audited",
+        "select outbox.cancel_timer_audited('n')",
+        Some("cancel_timer t"),
+    ),
+    (
         "execute capture_row",
         "select outbox.capture_row('s', null, 't', 't', '1', null, null, null, null, null)",
         None,
@@ -133,6 +138,21 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         None,
     ),
     (
+        "execute enqueue_once",
+        "select outbox.enqueue_once('new', '1 hour', 't', '1')",
+        None,
+    ),
+    (
+        "execute enqueue_once_bytes",
+        "select outbox.enqueue_once_bytes('new', '1 hour', 't', '1', null)",
+        None,
+    ),
+    (
+        "execute erase",
+        "select outbox.erase(jsonb_build_object('keys', array['k']))",
+        Some("erase unsent 0, timers 0, prepared 0, edits 0, dead letters 0"),
+    ),
+    (
         "execute forget_unrouted",
         "select outbox.forget_unrouted('u')",
         Some("forget_unrouted u"),
@@ -168,6 +188,11 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         None,
     ),
     (
+        "execute release_dedup",
+        "select outbox.release_dedup('t', 'held')",
+        Some("release_dedup t"),
+    ),
+    (
         "execute reload_destination",
         "select outbox.reload_destination('d')",
         None,
@@ -191,6 +216,16 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         "execute resend_unrouted",
         "select outbox.resend_unrouted('u', '{left}')",
         Some("resend left"),
+    ),
+    (
+        "execute set_payload_limit",
+        "select outbox.set_payload_limit(1048576)",
+        Some("payload_limit 1048576 bytes"),
+    ),
+    (
+        "execute set_timer_audited",
+        "select outbox.set_timer_audited('n', 't', '', null, now(), null, null, null, null, null, null, null)",
+        Some("set_timer t"),
     ),
     (
         "execute skipped_messages",
@@ -255,6 +290,7 @@ async fn whatever_an_operator_may_write_is_noted_if_it_decides_something() {
              delete from outbox.lease where destination = 'new';
              insert into outbox.request (destination, action, seqs) values ('d', 'resend', '{1}');
              insert into outbox.unrouted (topic, count, first, last) values ('u', 1, 9, 9);
+             select outbox.set_timer('n', 't', '1', now()), outbox.enqueue_once('held', '1 hour', 't', '1');
              insert into outbox.delivery (destination, seq, topic, state) values ('left', 8, 't', 'dead')",
         )
         .await;
