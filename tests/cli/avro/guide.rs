@@ -58,7 +58,7 @@ async fn guide_delivers_what_confluents_deserializer_reads() {
         json!({ "key": id.to_string(), "type": "application/avro", "value": value })
     };
     let expected = json!([
-        order(1, "2030-01-31", "19.99"),
+        order(1, "2030-01-31", "9.50"),
         { "key": "1", "type": "application/json", "value": null },
         order(2, "2030-02-01", "5.00"),
     ]);

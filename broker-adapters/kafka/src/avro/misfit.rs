@@ -1,4 +1,4 @@
-//! Why a payload does not fit a schema. The text quotes no value, because it reaches logs and alerts.
+//! Why a payload does not fit a schema. The text reaches alerts, so it quotes no value.
 
 use std::borrow::Cow;
 use std::fmt;

@@ -83,8 +83,8 @@ impl Registry {
         let (id, version) = (root.id, root.version);
         let unusable = |problem: &str| {
             Problem::NoSchema(self.text(&format!(
-                "version {version} of subject {subject:?} is no usable Avro schema: {problem:.300}. \
-                 Hint: register a valid one, or set schema_version to another"
+                "version {version} of subject {subject:?} is no usable Avro schema: \
+                 {problem:.300}. Hint: register a valid one, or set schema_version to another"
             )))
         };
         if let Some(kind) = root.schema_type.as_ref().filter(|kind| *kind != "AVRO") {

@@ -3,7 +3,7 @@
 //! `cargo xtask bench timers [postgres] [mysql] [sqlite] [--messages TIMERS]`
 //!
 //! - `idle`: what a relay and its database use with a million waiting timers, and with none.
-//! - `lateness`: from a timer's due time until the bundled log has its message, beside that million.
+//! - `lateness`: from a timer's due time until the bundled log has its message, while those wait.
 //! - `enqueue`: transactions per second with `enqueue_once`, and with `enqueue`.
 
 mod database;
