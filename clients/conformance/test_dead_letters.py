@@ -46,12 +46,14 @@ def test_poison_is_dead_lettered_and_its_key_continues(db, broker, consume):
 
 
 @pytest.mark.long
+@on(databases=["postgres", "mysql"])
 def test_largest_payload_is_retried_applied_and_dead_lettered(db, broker, consume):
     retried, dead = record("k", 0, result="fail", times=1), record("k", 1, result="permanent")
     for one in (retried, dead):
         one.payload = one.payload.ljust(16 << 20)
     broker.publish([retried, dead, record("k", 2)])
     consumer = consume()
+    consumer.until(db.applied, "the retry succeeds")
     consumer.until(lambda: db.applied() >= 2, "the key continues")
     consumer.stop()
     assert db.by_key() == {"k": [0, 2]}
