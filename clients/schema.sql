@@ -176,7 +176,7 @@ begin
            '25:1671b8110351dcc850c055d91f8b99b498022f4efa7a772236572897dc9a2162bf663549fc291dd9dee8082a306f8f01',
            '26:966fe80a0b0e70f05324d79b639440b54e7509c884ff82c101ae563d6f3ef8aeafcb573193e053008ff99fe929ea051a',
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
-           '28:b096d3ee0c38a2ac7cf2fcd1351c3458577a0abce543224d51201c85d4a11e90a67b31c6863e8da4236dca1131545f6d',
+           '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -1009,22 +1009,23 @@ create table "outbox".destination (
 
 -- A destination as the library writes it (outbox-core/src/destination.rs): its relays could read no other one, and
 -- would stop. jsonb shows each value in one form, with the same spaces and order of keys, so its text can be compared.
+-- Literals with a backslash are E strings: a script may be parsed with standard_conforming_strings off.
 alter table "outbox".destination add constraint destination_config_readable check ((
     jsonb_typeof(config -> 'name') = 'string' and config ->> 'name' = name
-    and (config -> 'patterns')::text ~ '^\[("[A-Za-z0-9._*-]{1,249}"(, )?)*\]$'
+    and (config -> 'patterns')::text ~ E'^\\[("[A-Za-z0-9._*-]{1,249}"(, )?)*\\]$'
     and jsonb_typeof(config -> 'broker') = 'string'
     and config ->> 'order' in ('key', 'none')
     and config ->> 'on_dead' in ('block_key', 'skip')
     and (config -> 'start')::text
-        ~ '^("beginning"|"end"|{"at": "\d{4}-\d\d-\d\dT([01]\d|2[0-3]):\d\d:\d\d(\.\d{1,9})?Z"})$'
+        ~ E'^("beginning"|"end"|{"at": "\\d{4}-\\d\\d-\\d\\dT([01]\\d|2[0-3]):\\d\\d:\\d\\d(\\.\\d{1,9})?Z"})$'
     and isfinite((config #>> '{start,at}')::timestamptz) is not false
     and jsonb_typeof(config -> 'paused') = 'boolean'
-    and (config #> '{retry,initial}')::text ~ '^{"secs": \d{1,12}, "nanos": \d{1,9}}$'
-    and (config #> '{retry,max}')::text ~ '^{"secs": \d{1,12}, "nanos": \d{1,9}}$'
-    and (config #> '{retry,max_age}')::text ~ '^(null|{"secs": \d{1,12}, "nanos": \d{1,9}})$'
-    and (config #> '{retry,multiplier}')::text ~ '^-?\d{1,250}(\.\d+)?$'
-    and (config #> '{retry,jitter}')::text ~ '^-?\d{1,250}(\.\d+)?$'
-    and (config #> '{retry,max_attempts}')::text ~ '^(null|\d+)$'
+    and (config #> '{retry,initial}')::text ~ E'^{"secs": \\d{1,12}, "nanos": \\d{1,9}}$'
+    and (config #> '{retry,max}')::text ~ E'^{"secs": \\d{1,12}, "nanos": \\d{1,9}}$'
+    and (config #> '{retry,max_age}')::text ~ E'^(null|{"secs": \\d{1,12}, "nanos": \\d{1,9}})$'
+    and (config #> '{retry,multiplier}')::text ~ E'^-?\\d{1,250}(\\.\\d+)?$'
+    and (config #> '{retry,jitter}')::text ~ E'^-?\\d{1,250}(\\.\\d+)?$'
+    and (config #> '{retry,max_attempts}')::text ~ E'^(null|\\d+)$'
     and config #> '{retry,max_attempts}' <= '4294967295'
 ) is true);
 
@@ -1044,7 +1045,7 @@ create table "outbox".route (
     to_seq       bigint,
     constraint route_pattern_plain check (pattern !~ '[^A-Za-z0-9._*-]'),
     constraint route_like_pattern_of_pattern
-        check (like_pattern = replace(replace(pattern, '_', '\_'), '*', '%'))
+        check (like_pattern = replace(replace(pattern, '_', E'\\_'), '*', '%'))
 );
 create index route_destination_idx on "outbox".route (destination, from_seq);
 
@@ -5037,6 +5038,7 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 set row_security = off
 set jit = off
+set plan_cache_mode = force_custom_plan
 as $$
 declare
     s constant record := "outbox".erase_subjects(subjects);
@@ -5048,6 +5050,8 @@ declare
     failed_since timestamptz;
     unsent bigint := 0;
     timers bigint;
+    timer_names text[];
+    timer_ids uuid[];
     prepared uuid[];
     edits bigint;
     dead_letters bigint;
@@ -5062,14 +5066,13 @@ begin
     end if;
 
     -- Timers and prepared messages come first: one that becomes a message meanwhile is found below.
-    with matched as materialized (
-        select * from "outbox".erase_find('{timer,prepared}', s.wanted, s.header_names, s.patterns, '{}')),
-    cancelled as (
-        delete from "outbox".timer t using matched f
-         where not dry_run and f.place = 'timer' and t.name = f.name collate "C" and t.id = f.id)
-    select count(*) filter (where f.place = 'timer'), array_agg(f.id) filter (where f.place = 'prepared')
-      into timers, prepared from matched f;
+    select count(*) filter (where f.place = 'timer'), array_agg(f.name) filter (where f.place = 'timer'),
+           array_agg(f.id) filter (where f.place = 'timer'), array_agg(f.id) filter (where f.place = 'prepared')
+      into timers, timer_names, timer_ids, prepared
+      from "outbox".erase_find('{timer,prepared}', s.wanted, s.header_names, s.patterns, '{}') f;
     if not dry_run then
+        delete from "outbox".timer t using unnest(timer_names, timer_ids) f (name, id)
+         where t.name = f.name collate "C" and t.id = f.id;
         perform from "outbox".prepared p where p.id = any (prepared) order by p.id for update;
     end if;
 
@@ -5572,7 +5575,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (27, 'progress', true, decode('728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (28, 'consumers', true, decode('b096d3ee0c38a2ac7cf2fcd1351c3458577a0abce543224d51201c85d4a11e90a67b31c6863e8da4236dca1131545f6d', 'hex'), 0);
+values (28, 'consumers', true, decode('757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -12670,6 +12673,28 @@ begin
 end
 $$;
 
+-- Logins whose privileges were granted by hand keep working: relays fire timers, and doctor reads them.
+do $$
+declare
+    statement text;
+begin
+    for statement in
+        select distinct 'grant select on "outbox".timer to ' || a.grantee::regrole
+          from pg_class c, aclexplode(c.relacl) a
+         where c.oid = '"outbox".message'::regclass and a.privilege_type = 'SELECT'
+           and a.grantee not in (0, c.relowner)
+        union
+        select 'grant execute on function "outbox".lock_timers, "outbox".fire_timer to '
+               || a.grantee::regrole
+          from pg_proc p, aclexplode(p.proacl) a
+         where p.pronamespace = '"outbox"'::regnamespace and p.proname = 'settle'
+           and a.grantee not in (0, p.proowner)
+    loop
+        execute statement;
+    end loop;
+end
+$$;
+
 -- Enqueue once (docs/guides/enqueue-once.md).
 
 -- The message that holds each dedup key, and the end of its window. A key may be personal data, so
@@ -12825,6 +12850,20 @@ begin
             'timestamptz, uuid)']) f;
     perform "outbox".grant_if('outbox_operator', 'execute on function "outbox".release_dedup(text, text)');
     perform "outbox".grant_if('outbox_relay', 'execute on function "outbox".maintain_dedup(integer)');
+end
+$$;
+
+-- Relays whose privileges were granted by hand keep running maintenance.
+do $$
+declare
+    grantee regrole;
+begin
+    for grantee in
+        select a.grantee from pg_proc p, aclexplode(p.proacl) a
+         where p.oid = '"outbox".maintain_keys()'::regprocedure and a.grantee not in (0, p.proowner)
+    loop
+        execute 'grant execute on function "outbox".maintain_dedup(integer) to ' || grantee;
+    end loop;
 end
 $$;
 
@@ -13072,6 +13111,7 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 set row_security = off
 set jit = off
+set plan_cache_mode = force_custom_plan
 as $$
 declare
     s constant record := "outbox".erase_subjects(subjects);
@@ -13083,6 +13123,8 @@ declare
     failed_since timestamptz;
     unsent bigint := 0;
     timers bigint;
+    timer_names text[];
+    timer_ids uuid[];
     prepared uuid[];
     edits bigint;
     dead_letters bigint;
@@ -13097,14 +13139,13 @@ begin
     end if;
 
     -- Timers and prepared messages come first: one that becomes a message meanwhile is found below.
-    with matched as materialized (
-        select * from "outbox".erase_find('{timer,prepared}', s.wanted, s.header_names, s.patterns, '{}')),
-    cancelled as (
-        delete from "outbox".timer t using matched f
-         where not dry_run and f.place = 'timer' and t.name = f.name collate "C" and t.id = f.id)
-    select count(*) filter (where f.place = 'timer'), array_agg(f.id) filter (where f.place = 'prepared')
-      into timers, prepared from matched f;
+    select count(*) filter (where f.place = 'timer'), array_agg(f.name) filter (where f.place = 'timer'),
+           array_agg(f.id) filter (where f.place = 'timer'), array_agg(f.id) filter (where f.place = 'prepared')
+      into timers, timer_names, timer_ids, prepared
+      from "outbox".erase_find('{timer,prepared}', s.wanted, s.header_names, s.patterns, '{}') f;
     if not dry_run then
+        delete from "outbox".timer t using unnest(timer_names, timer_ids) f (name, id)
+         where t.name = f.name collate "C" and t.id = f.id;
         perform from "outbox".prepared p where p.id = any (prepared) order by p.id for update;
     end if;
 
@@ -13201,7 +13242,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (28, 'consumers', true, decode('b096d3ee0c38a2ac7cf2fcd1351c3458577a0abce543224d51201c85d4a11e90a67b31c6863e8da4236dca1131545f6d', 'hex'), 0);
+values (28, 'consumers', true, decode('757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version

@@ -123,6 +123,26 @@ impl Admin for MySqlStore {
         crate::disk::measure(self).await.map(Some)
     }
 
+    async fn payload_limit(&self) -> Result<usize, StoreError> {
+        crate::payload_limit::read(self).await
+    }
+
+    async fn set_payload_limit(&self, bytes: usize) -> Result<(), StoreError> {
+        crate::payload_limit::set(self, bytes).await
+    }
+
+    fn timers(&self) -> Option<&dyn outbox_core::TimerAdmin> {
+        Some(self)
+    }
+
+    fn dedup(&self) -> Option<&dyn outbox_core::DedupAdmin> {
+        Some(self)
+    }
+
+    fn erasure(&self) -> Option<&dyn outbox_core::Erase> {
+        Some(self)
+    }
+
     fn inspect(&self) -> Option<&dyn Inspect> {
         Some(self)
     }

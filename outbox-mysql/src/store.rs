@@ -240,6 +240,10 @@ impl Store for MySqlStore {
         maintain::round(self, policy, &disk.fit(policy, max_bytes)).await
     }
 
+    async fn fire_timers(&self) -> Result<outbox_core::FiredTimers, StoreError> {
+        crate::timers::fire(self).await
+    }
+
     async fn close(&self) {
         self.pool().drain().await;
         Self::close(self).await;

@@ -170,6 +170,26 @@ impl Admin for PostgresStore {
         measured.map(Some).takes(READER, self.pool())
     }
 
+    async fn payload_limit(&self) -> Result<usize, StoreError> {
+        crate::payload_limit::read(self).await
+    }
+
+    async fn set_payload_limit(&self, bytes: usize) -> Result<(), StoreError> {
+        crate::payload_limit::set(self, bytes).await
+    }
+
+    fn timers(&self) -> Option<&dyn outbox_core::TimerAdmin> {
+        Some(self)
+    }
+
+    fn dedup(&self) -> Option<&dyn outbox_core::DedupAdmin> {
+        Some(self)
+    }
+
+    fn erasure(&self) -> Option<&dyn outbox_core::Erase> {
+        Some(self)
+    }
+
     fn inspect(&self) -> Option<&dyn Inspect> {
         Some(self)
     }

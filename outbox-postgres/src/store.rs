@@ -357,6 +357,10 @@ impl Store for PostgresStore {
             .await
     }
 
+    async fn fire_timers(&self) -> Result<outbox_core::FiredTimers, StoreError> {
+        crate::timers::fire(self).await
+    }
+
     async fn close(&self) {
         self.pool().close().await;
         self.bell().await.close().await;

@@ -291,6 +291,10 @@ impl Store for SqliteStore {
         maintain::round(self, policy, &disk.fit(policy, max_bytes)).await
     }
 
+    async fn fire_timers(&self) -> Result<outbox_core::FiredTimers, StoreError> {
+        crate::timers::fire(self).await
+    }
+
     async fn close(&self) {
         Self::close(self).await;
     }
