@@ -35,6 +35,6 @@ pub async fn show(admin: &dyn Admin, topic: &str, key: &str) -> Result<Held, Err
 
 /// Ends the window of `key` in `topic`. The message that held it is not affected.
 pub async fn release(admin: &dyn Admin, topic: &str, key: &str) -> Result<Released, Error> {
-    let was_held = port(admin)?.release(topic, key).await?;
+    let was_held = port(admin)?.release_key(topic, key).await?;
     Ok(Released { was_held })
 }

@@ -55,7 +55,7 @@ pub trait DedupAdmin: Send + Sync {
 
     /// Frees a key, and returns whether it was held. If it was, this is audited as `release_dedup`,
     /// with the topic as subject.
-    async fn release(&self, topic: &str, key: &str) -> Result<bool, StoreError>;
+    async fn release_key(&self, topic: &str, key: &str) -> Result<bool, StoreError>;
 }
 
 /// The message that holds a dedup key.

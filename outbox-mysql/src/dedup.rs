@@ -81,7 +81,7 @@ impl DedupAdmin for MySqlStore {
         Ok(found.map(|(id, until)| DedupHolder::new(id, until)))
     }
 
-    async fn release(&self, topic: &str, key: &str) -> Result<bool, StoreError> {
+    async fn release_key(&self, topic: &str, key: &str) -> Result<bool, StoreError> {
         let mut db = self.db("release the dedup key").await?;
         db.begin().await?;
         let delete = sql!("delete from {held}", held = held(topic, key));

@@ -57,7 +57,7 @@ impl DedupAdmin for PostgresStore {
         rows.first().map(holder).transpose().or_store(DOING)
     }
 
-    async fn release(&self, topic: &str, key: &str) -> Result<bool, StoreError> {
+    async fn release_key(&self, topic: &str, key: &str) -> Result<bool, StoreError> {
         const DOING: &str = "release the dedup key";
         let rows = for_key(self, ADMIN_DEDUP_RELEASE, topic, key, DOING).await;
         rows.takes(OPERATOR, self.pool())?[0]

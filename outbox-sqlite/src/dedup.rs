@@ -95,7 +95,7 @@ impl DedupAdmin for SqliteStore {
         holder(&mut *self.read().await?, &hash(topic, key)).await
     }
 
-    async fn release(&self, topic: &str, key: &str) -> Result<bool, StoreError> {
+    async fn release_key(&self, topic: &str, key: &str) -> Result<bool, StoreError> {
         const DELETE: &str = "DELETE FROM outbox_dedup WHERE hash = ? AND window_end > ?";
         let mut tx = Deciding::begin(self).await?;
         let delete = sqlx::query(DELETE).bind(hash(topic, key).to_vec());

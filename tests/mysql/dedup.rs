@@ -157,7 +157,7 @@ async fn roles_suffice_and_pruning_skips_a_held_key(flavor: Flavor) {
     tx.commit().await.expect("commit");
     let holder = relay.holder("t", "reused").await.expect("read");
     assert_eq!(holder.map(|holder| holder.id), Some(id));
-    let release = |store| DedupAdmin::release(store, "t", "reused");
+    let release = |store| DedupAdmin::release_key(store, "t", "reused");
     assert!(release(&relay).await.is_err());
     assert!(release(&operator).await.expect("release"));
 }

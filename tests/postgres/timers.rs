@@ -305,7 +305,7 @@ async fn each_role_has_only_its_own_calls() {
             ("outbox_operator", store.set(&timer).await),
             (
                 "outbox_operator",
-                DedupAdmin::release(&store, "t", "k").await.map(drop),
+                DedupAdmin::release_key(&store, "t", "k").await.map(drop),
             ),
             ("outbox_relay", store.fire_timers().await.map(drop)),
         ] {

@@ -173,7 +173,13 @@ pub async fn invalid_call_is_named_and_holds_no_key(f: &dyn Dedups) {
 /// The audit log has the topic, and not the key.
 pub async fn operators_see_and_release_keys_with_an_audit(f: &dyn Dedups) {
     let admin = f.admin();
-    let release = async |topic| admin.dedup().expect("a port").release(topic, "ké").await;
+    let release = async |topic| {
+        admin
+            .dedup()
+            .expect("a port")
+            .release_key(topic, "ké")
+            .await
+    };
     let first = once(f, "t", "ké").await;
     let held = holder(f, "t", "ké").await.expect("it is held");
     assert_eq!(held.id, first);
