@@ -52,6 +52,14 @@ pub const LONG: &[Tests] = &[
     // The oldest and the newest MySQL.
     tests("outbox-tests", "mysql", "long_oldest::"),
     tests("outbox-tests", "mysql", "long_newest::"),
+    // The default run has these on MySQL, and the commands on MariaDB.
+    tests("outbox-tests", "mysql", "with_timers::mariadb::"),
+    tests("outbox-tests", "mysql", "with_erase::mariadb::"),
+    tests("outbox-tests", "mysql", "with_payloads::mariadb::"),
+    tests("outbox-cli", "cli", "timers::kills::on_mariadb"),
+    // The schema registry with Apache Kafka, and its cache's timeouts.
+    tests("outbox-cli", "cli", "avro::long_registry::"),
+    tests("outbox-cli", "cli", "avro::cache::long_"),
     // Debezium itself, and brokers that are started with special settings for one test.
     tests("outbox-kafka", "conformance", "long_debezium::"),
     tests("outbox-cli", "cli", "capture::long_from_debezium::"),
