@@ -60,6 +60,7 @@ pub const LONG: &[Tests] = &[
     // The schema registry with Apache Kafka, and its cache's timeouts.
     tests("outbox-cli", "cli", "avro::long_registry::"),
     tests("outbox-cli", "cli", "avro::cache::long_"),
+    tests("outbox-kafka", "outbox_kafka", "long_search_through_nested"),
     // Debezium itself, and brokers that are started with special settings for one test.
     tests("outbox-kafka", "conformance", "long_debezium::"),
     tests("outbox-cli", "cli", "capture::long_from_debezium::"),

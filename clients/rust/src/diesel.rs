@@ -55,6 +55,10 @@ impl Outbox {
     ) -> Result<Vec<Uuid>, Error> {
         check_transaction(conn)?;
         let batch = Batch::new(messages, &self.trace_context)?;
+        if batch.is_large() {
+            let limit = payload_limit(conn, &self.schema);
+            batch.check(limit.map_err(|error| with_hint(error, GRANT_WRITER))?)?;
+        }
         let sent = enqueue_query(statements::enqueue(&self.schema, &batch), &batch).execute(conn);
         sent.map_err(|error| with_hint(error, GRANT_WRITER))?;
         Ok(batch.ids)
@@ -170,6 +174,19 @@ impl Recorder {
         let query = sql::<(Text, Binary)>(&self.schema.timer_named());
         Ok(to_messages(query.bind::<Text, _>(name).load(conn))?.pop())
     }
+}
+
+/// Reads the store's payload limit. A `Connection` can count rows but not load them, so the limit
+/// comes as two digits of base 4096.
+fn payload_limit(
+    conn: &mut impl Connection<Backend = Pg>,
+    schema: &Schema,
+) -> diesel::QueryResult<usize> {
+    let mut digit = |operator| {
+        let last = format!("{schema}.payload_limit() {operator} 4096");
+        sql_query(format!("select from pg_catalog.generate_series(1, {last})")).execute(conn)
+    };
+    Ok(digit('/')? * 4096 + digit('%')?)
 }
 
 /// Diesel takes this status from the server after each statement.

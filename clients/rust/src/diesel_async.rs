@@ -3,7 +3,7 @@
 use diesel::OptionalExtension;
 use diesel::dsl::sql;
 use diesel::result::{DatabaseErrorKind, Error as DieselError};
-use diesel::sql_types::{BigInt, Binary, Text};
+use diesel::sql_types::{BigInt, Binary, Integer, Text};
 use diesel_async::{
     AnsiTransactionManager, AsyncPgConnection, RunQueryDsl, SimpleAsyncConnection,
     TransactionManager,
@@ -49,6 +49,13 @@ impl Outbox {
         check_transaction(conn)?;
         let batch = Batch::new(messages, &self.trace_context)?;
         let hint = |error| with_hint(error, GRANT_WRITER);
+        if batch.is_large() {
+            let limit = format!("{}.payload_limit()", self.schema);
+            let limit = diesel::select(sql::<Integer>(&limit))
+                .get_result::<i32>(conn)
+                .await;
+            batch.check(limit.map_err(hint)?.unsigned_abs() as usize)?;
+        }
         let sql = statements::enqueue(&self.schema, &batch);
         let rows = enqueue_query(statements::after_write(&sql), &batch)
             .execute(conn)

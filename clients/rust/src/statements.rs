@@ -3,7 +3,7 @@
 //! Every parameter is text or bytea, so the drivers need no uuid, JSON or time features.
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use outbox_core::limits::PAYLOAD_BYTES_CEILING;
+use outbox_core::limits::{PAYLOAD_BYTES_CEILING, PAYLOAD_BYTES_MAX};
 use outbox_core::{InvalidMessage, Message, TraceContext};
 use uuid::Uuid;
 
@@ -74,6 +74,27 @@ impl Batch {
             batch.payloads.push(payload);
         }
         Ok(batch)
+    }
+
+    /// Returns whether the store's own payload limit decides. The driver then reads it, because the
+    /// server's rejection would abort the transaction.
+    pub(crate) fn is_large(&self) -> bool {
+        self.largest() > PAYLOAD_BYTES_MAX
+    }
+
+    pub(crate) fn check(&self, limit: usize) -> Result<(), InvalidMessage> {
+        match self.largest() {
+            bytes if bytes > limit => Err(InvalidMessage::TooLong {
+                field: "payload",
+                bytes,
+                limit,
+            }),
+            _ => Ok(()),
+        }
+    }
+
+    fn largest(&self) -> usize {
+        self.payloads.iter().map(Vec::len).max().unwrap_or(0)
     }
 }
 

@@ -49,6 +49,12 @@ impl Outbox {
         messages: impl IntoIterator<Item = Message>,
     ) -> Result<Vec<Uuid>, Error> {
         let batch = Batch::new(messages, &self.trace_context)?;
+        if batch.is_large() {
+            let sql = format!("select {}.payload_limit()", self.schema);
+            let rows = tx.query_typed(&sql, &[]).await;
+            let limit: i32 = rows.map_err(|error| with_hint(error, GRANT_WRITER))?[0].try_get(0)?;
+            batch.check(limit.unsigned_abs() as usize)?;
+        }
         let mut parameters: Vec<Parameter<'_>> = vec![(&batch.payloads, Type::BYTEA_ARRAY)];
         for column in &batch.texts {
             parameters.push((column, Type::TEXT_ARRAY));

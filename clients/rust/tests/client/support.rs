@@ -70,8 +70,9 @@ pub fn plain() -> Message {
     Message::bytes("t", "x")
 }
 
+/// Only the store can tell that this is too large.
 pub fn invalid() -> Message {
-    Message::bytes("no spaces", "")
+    Message::bytes("t", vec![0; (1 << 20) + 1])
 }
 
 pub fn samples() -> Outcome<Vec<Message>> {
