@@ -120,6 +120,8 @@ impl Plan {
     /// Erases from the store, and then from each inbox, each in one transaction. After an error it
     /// is safe to repeat.
     pub async fn execute(&self, admin: &dyn Admin) -> Result<Report, Error> {
+        // An inbox that cannot be read is found before anything is changed.
+        self.in_inboxes(true).await?;
         self.run(admin, false).await
     }
 
@@ -129,6 +131,17 @@ impl Plan {
             true => store.preview(&self.subjects).await?,
             false => store.erase(&self.subjects).await?,
         };
+        let inboxes = self.in_inboxes(dry_run).await?;
+        let unreachable = UNREACHABLE.map(|(place, text)| Unreachable { place, text });
+        Ok(Report {
+            dry_run,
+            erased,
+            inboxes,
+            unreachable: unreachable.into(),
+        })
+    }
+
+    async fn in_inboxes(&self, dry_run: bool) -> Result<Vec<InboxReport>, Error> {
         let mut inboxes = Vec::new();
         for (name, inbox) in &self.inboxes {
             let counted = inbox.erase(&self.subjects, dry_run).await;
@@ -140,13 +153,7 @@ impl Plan {
                 })?,
             });
         }
-        let unreachable = UNREACHABLE.map(|(place, text)| Unreachable { place, text });
-        Ok(Report {
-            dry_run,
-            erased,
-            inboxes,
-            unreachable: unreachable.into(),
-        })
+        Ok(inboxes)
     }
 }
 

@@ -257,7 +257,9 @@ pub enum Error {
     #[error("erase: this kind of store cannot erase")]
     NotErasable,
     /// An erasure failed at a consumer's inbox. `name` is the one that was passed to the plan.
-    #[error("erase in inbox {name}: failed to {source}. Hint: fix this, then repeat the erasure")]
+    #[error(
+        "erase in inbox {name}: failed to {source}. Then repeat the erasure; `outbox audit` shows whether the store itself was erased"
+    )]
     InboxNotErased {
         name: String,
         source: InboxAdminError,

@@ -220,6 +220,7 @@ impl PostgresInbox {
             .map(|table| format!("{schema}.{table}"))
             .collect();
         let tables = tables.join(", ");
+        let error = error.as_database_error().map_or("", |e| e.message());
         let text = format!(
             "{error}: only the consumer's role has access to its inbox by default. Hint: as the \
              schema's owner, run `grant usage on schema {schema} to {login}; grant {rights} on \

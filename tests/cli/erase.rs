@@ -213,6 +213,12 @@ async fn nothing_is_erased_without_valid_subjects_and_consent() {
         (&["--header", "user", "--yes"], "NAME=VALUE"),
         (&["--keys", &empty, "--yes"], "has no subject"),
         (&["--keys", &latin, "--yes"], "line 2"),
+        (&["--keys", &ids, "--yes"], "--key-column"),
+        (
+            &["--keys", &ids, "--key-column", "key", "--yes"],
+            "no column",
+        ),
+        (&["ada", "--yes"], "with --key"),
         (
             &["--keys", "-", "--ids", "-", "--yes"],
             "cannot both read stdin",
@@ -238,4 +244,28 @@ async fn nothing_is_erased_without_valid_subjects_and_consent() {
     }
     asked.answer("y");
     assert_eq!(remaining(), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_match_however_their_file_was_saved() {
+    let place = Place::new();
+    let keys = ["auth0|7", "m\u{fc}ller", " a, b", "other"];
+    let messages = keys.map(|key| Message::bytes("t", "{}").key(key));
+    enqueue(&sqlite(&place).await, &messages).await;
+    for (content, more) in [
+        ("auth0|7 \r\n m\u{fc}ller\r\n\" a, b\"".as_bytes(), &[][..]),
+        ("\"auth0|7\"\nm\u{fc}ller;\n\" a, b\"\n".as_bytes(), &[]),
+        (
+            b"auth0|7\nm\xfcller\n\" a, b\"\n",
+            &["--encoding", "windows-1252"],
+        ),
+        (
+            "Requests\nname;Key\nother;auth0|7\nother;m\u{fc}ller\nother;\" a, b\"\n".as_bytes(),
+            &["--key-column", "key"],
+        ),
+    ] {
+        let file = place.write("keys.txt", content);
+        let ran = place.run(&[&["erase", "--keys", &file, "--dry-run", "--json"], more].concat());
+        assert_eq!(ran.ended_with(0).json()["messages"], 3, "{content:?}");
+    }
 }

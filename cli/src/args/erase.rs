@@ -7,13 +7,14 @@ use outbox_core::TopicPattern;
 use uuid::Uuid;
 
 use super::Consent;
+use crate::input::Charset;
 
 /// Whose data to erase. A message matches if one key, header or ID does.
 #[derive(Debug, Args)]
 #[command(group(ArgGroup::new("subjects").required(true).multiple(true)))]
 pub struct Erase {
     /// Message IDs
-    #[arg(group = "subjects")]
+    #[arg(group = "subjects", value_parser = id)]
     pub ids: Vec<Uuid>,
     /// Messages with this key; may be repeated
     #[arg(long, group = "subjects")]
@@ -21,9 +22,15 @@ pub struct Erase {
     /// Messages with this header; may be repeated
     #[arg(long, value_name = "NAME=VALUE", group = "subjects")]
     pub header: Vec<String>,
-    /// File of keys, one per line; - for stdin
+    /// File of keys (one per line, or CSV); - for stdin
     #[arg(long = "keys", value_name = "FILE", group = "subjects")]
     pub keys_file: Option<PathBuf>,
+    /// With --keys: the CSV column that holds the keys
+    #[arg(long, value_name = "NAME", requires = "keys_file")]
+    pub key_column: Option<String>,
+    /// With --keys: the encoding of a file without a byte order mark [default: UTF-8]
+    #[arg(long, value_name = "NAME", requires = "keys_file")]
+    pub encoding: Option<Charset>,
     /// File of message IDs (CSV, JSON or one per line); - for stdin
     #[arg(long = "ids", value_name = "FILE", group = "subjects")]
     pub ids_file: Option<PathBuf>,
@@ -46,4 +53,10 @@ pub struct Erase {
     pub inbox_schema: Option<String>,
     #[command(flatten)]
     pub consent: Consent,
+}
+
+fn id(text: &str) -> Result<Uuid, &'static str> {
+    text.parse().or(Err(
+        "it is not a UUID. Hint: pass a message's key with --key",
+    ))
 }

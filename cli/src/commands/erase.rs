@@ -3,7 +3,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use outbox_core::Subjects;
+use outbox_core::{Erased, Subjects};
 use outbox_operations::erase::{self, Report};
 
 use super::{admin, ask};
@@ -11,16 +11,13 @@ use crate::args;
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
 use crate::input::ids::{IdColumns, Ids};
-use crate::input::{self, Charset, InputError, Text};
+use crate::input::{Charset, keys};
 use crate::output::{Output, table, thousands};
 use crate::redact::redact_url;
 use crate::store::InboxAddress;
 
 /// Most keys or IDs in one file. They are passed to the store in one statement.
 const FILE_SUBJECTS_MAX: usize = 100_000;
-
-/// Longest line of a file of keys. A consumer's record can have a longer key than a message.
-const LINE_BYTES_MAX: usize = 4_096;
 
 /// Runs the command.
 pub async fn run(args: &args::Erase, settings: &Settings, output: Output) -> Result<Exit, Problem> {
@@ -66,7 +63,12 @@ fn subjects(args: &args::Erase) -> Result<Subjects, Problem> {
         values.push(value.to_owned());
     }
     if let Some(path) = &args.keys_file {
-        subjects.keys.extend(read_keys(path).map_err(|error| {
+        let (charset, column) = (
+            args.encoding.unwrap_or(Charset::Unicode),
+            args.key_column.as_deref(),
+        );
+        let keys = keys::read(path, charset, column, FILE_SUBJECTS_MAX);
+        subjects.keys.extend(keys.map_err(|error| {
             let text = format!("read the keys in {}: {error}", path.display());
             Problem::new(Exit::Input, text)
         })?);
@@ -77,24 +79,6 @@ fn subjects(args: &args::Erase) -> Result<Subjects, Problem> {
         subjects.ids.extend(ids);
     }
     Ok(subjects)
-}
-
-/// Each line that is not empty is a key, with any spaces and quotes that it has.
-fn read_keys(path: &Path) -> Result<Vec<String>, InputError> {
-    let mut text = Text::new(input::open(path)?, Charset::Unicode)?;
-    let (mut keys, mut line) = (Vec::new(), Vec::new());
-    loop {
-        let number = text.line_number();
-        if text.line(&mut line, LINE_BYTES_MAX)?.is_none() {
-            return Ok(keys);
-        }
-        if !line.is_empty() {
-            keys.push(text.string(&line, number)?);
-        }
-        if keys.len() > FILE_SUBJECTS_MAX {
-            return Err(too_many("keys"));
-        }
-    }
 }
 
 fn read_ids(path: &Path, column: Option<String>) -> Result<Vec<uuid::Uuid>, String> {
@@ -110,13 +94,12 @@ fn read_ids(path: &Path, column: Option<String>) -> Result<Vec<uuid::Uuid>, Stri
         }
         ids.extend(page.iter().map(|sighting| sighting.id));
         if ids.len() > FILE_SUBJECTS_MAX {
-            return Err(format!("{}: {}", path.display(), too_many("IDs")));
+            let path = path.display();
+            return Err(format!(
+                "{path}: more than {FILE_SUBJECTS_MAX} IDs, the limit. Hint: split it"
+            ));
         }
     }
-}
-
-fn too_many(what: &str) -> InputError {
-    InputError::new(format!("more than {FILE_SUBJECTS_MAX} {what}, the limit")).hint("split it")
 }
 
 fn human(report: &Report) -> String {
@@ -143,7 +126,13 @@ fn human(report: &Report) -> String {
         let what = format!("the same in {}", inbox.inbox);
         counts.add_row([what, thousands(inbox.dead_letters)]);
     }
-    let mut text = format!("{counts}\n\nAn erasure does not reach:");
+    let is_empty =
+        *erased == Erased::default() && report.inboxes.iter().all(|i| i.dead_letters == 0);
+    let none = match is_empty {
+        true => "\n\nNothing matches. Keys and header values must be exact, including their case.",
+        false => "",
+    };
+    let mut text = format!("{counts}{none}\n\nAn erasure does not reach:");
     for one in &report.unreachable {
         let _ = write!(text, "\n- {}: {}.", one.place.replace('_', " "), one.text);
     }
