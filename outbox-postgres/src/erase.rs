@@ -11,6 +11,7 @@ use sqlx::{AssertSqlSafe, PgConnection};
 
 use crate::enqueue::Outbox;
 use crate::error::{OrStoreError, damaged};
+use crate::role::{OPERATOR, Takes};
 use crate::store::PostgresStore;
 
 const CONTEXT: &str = "erase";
@@ -67,7 +68,8 @@ async fn as_operator(
     dry_run: bool,
 ) -> Result<Erased, StoreError> {
     let mut tx = store.desk().begin().await?;
-    let erased = call(&mut tx, store.schema(), subjects, dry_run).await?;
+    let erased = call(&mut tx, store.schema(), subjects, dry_run).await;
+    let erased = erased.takes(OPERATOR, store.pool())?;
     tx.commit().await.or_store(CONTEXT)?;
     Ok(erased)
 }

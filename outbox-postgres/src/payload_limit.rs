@@ -8,6 +8,7 @@ use sqlx::{AssertSqlSafe, PgConnection};
 
 use crate::Outbox;
 use crate::error::{OrStoreError, store_error};
+use crate::role::{OPERATOR, READER, Takes};
 use crate::store::PostgresStore;
 
 const READ: &str = "read the payload limit";
@@ -55,7 +56,9 @@ async fn limit(tx: &mut PgConnection, schema: &str) -> Result<usize, StoreError>
 
 pub(crate) async fn read(store: &PostgresStore) -> Result<usize, StoreError> {
     let mut tx = store.desk().begin().await?;
-    let bytes = limit(&mut tx, store.schema()).await?;
+    let bytes = limit(&mut tx, store.schema())
+        .await
+        .takes(READER, store.pool())?;
     tx.commit().await.or_store(READ)?;
     Ok(bytes)
 }
@@ -66,7 +69,7 @@ pub(crate) async fn set(store: &PostgresStore, bytes: usize) -> Result<(), Store
     let call = in_schema("select {schema}.set_payload_limit($1)", store.schema());
     let call = sqlx::query(AssertSqlSafe(call)).persistent(false);
     let called = call.bind(bytes as i32).execute(&mut *tx).await;
-    called.map_err(rejected)?;
+    called.map_err(rejected).takes(OPERATOR, store.pool())?;
     tx.commit().await.or_store(SET)
 }
 

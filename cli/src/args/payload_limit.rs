@@ -11,6 +11,10 @@ type Limit = Size<usize, { PAYLOAD_BYTES_MAX as u64 }, { PAYLOAD_BYTES_CEILING a
 pub struct PayloadLimit {
     /// The new limit, from 1MiB to 16MiB. Above 1MiB, releases before 1.0 reject the store
     /// permanently
-    #[arg(value_name = "SIZE")]
+    #[arg(value_name = "SIZE", value_parser = limit)]
     pub size: Option<Limit>,
+}
+
+fn limit(text: &str) -> Result<Limit, &'static str> {
+    text.parse().or(Err("expected a size from 1MiB to 16MiB"))
 }

@@ -29,9 +29,9 @@ struct Changed<'a> {
 
 /// Runs one of the subcommands.
 pub async fn run(args: &args::Timer, admin: &dyn Admin, output: Output) -> Result<Exit, Problem> {
-    let changed = |name, action| {
+    let changed = |name, action, more: &str| {
         output.emit(&Changed { name, action }, |_| {
-            format!("{}: {action}", line(name))
+            format!("{}: {action}{more}", line(name))
         })
     };
     match args {
@@ -58,11 +58,18 @@ pub async fn run(args: &args::Timer, admin: &dyn Admin, output: Output) -> Resul
         }
         args::Timer::Set(set) => {
             timers::set(admin, &timer(set)).await?;
-            changed(&set.name, "set")?;
+            let due = match (set.at, set.delay) {
+                (Some(at), _) if at <= Utc::now() => {
+                    ", and due now: its time has passed".to_owned()
+                }
+                (Some(at), _) => format!(" for {}", stamp(at)),
+                _ => String::new(),
+            };
+            changed(&set.name, "set", &due)?;
         }
         args::Timer::Cancel { name } => {
             timers::cancel(admin, name).await?;
-            changed(name, "cancelled")?;
+            changed(name, "cancelled", "")?;
         }
     }
     Ok(Exit::Ok)
@@ -94,7 +101,9 @@ fn timer(set: &TimerSet) -> Timer {
 pub(super) fn summary(all: &TimerSummary) -> String {
     let more = if all.more { "more than " } else { "" };
     let next = match all.next_in_seconds {
-        Some(seconds) if seconds < 0.0 => format!("; one has been due for {}", short(-seconds)),
+        Some(seconds) if seconds < 0.0 => {
+            format!("; one has waited {} for a relay", short(-seconds))
+        }
         Some(seconds) => format!("; the next is due in {}", short(seconds)),
         None => String::new(),
     };

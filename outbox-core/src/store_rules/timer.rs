@@ -83,7 +83,7 @@ pub fn timers_finding(summary: &TimerSummary) -> Finding {
     let late = -summary.next_in_seconds.unwrap_or_default();
     let (text, hint) = if late > LATE_SECONDS_MAX {
         (
-            format!("a timer has been due for {late:.0} s and has not fired"),
+            format!("a timer has waited {late:.0} s for a relay to fire or schedule it"),
             "start a relay of version 1.0.0 or later. If one is running, read its log, and look \
              for an open transaction that has set or cancelled the timer",
         )

@@ -113,7 +113,7 @@ fn timer_that_no_relay_fires_is_a_problem() {
     shop.json("timer set overdue --topic t --at 2001-01-01T00:00:00Z");
     let has_problem = || {
         let problems = shop.json("status")["problems"].to_string();
-        problems.contains("has not fired")
+        problems.contains("for a relay to fire")
     };
     assert!(has_problem());
     shop.json("relay --once");
