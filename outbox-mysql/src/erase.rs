@@ -10,7 +10,7 @@ use sqlx::mysql::MySqlRow;
 use sqlx::{Executor, MySqlConnection};
 
 use crate::enqueue::Outbox;
-use crate::error::{failed, other};
+use crate::error::{failed, number, other};
 use crate::limits::LIST_MAX;
 use crate::pool::Db;
 use crate::row::bytes;
@@ -19,6 +19,8 @@ use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 
 const CONTEXT: &str = "erase";
+
+const DEADLOCK: u16 = 1213;
 
 /// The condition that the message `m` is erased.
 pub(crate) const IS_ERASED: Sql =
@@ -75,7 +77,13 @@ async fn as_operator(store: &MySqlStore, call: Sql) -> Result<Erased, StoreError
     let signed = sql!("set @outbox_actor = {actor}; {call}", actor, call);
     let rows = db.try_fetch(signed).await;
     db.close().await;
-    counts(rows)
+    match rows.as_ref().err().and_then(number) {
+        Some(DEADLOCK) => Err(StoreError::Refused {
+            problem: "the erasure deadlocked with another transaction".to_owned(),
+            cure: "repeat it".to_owned(),
+        }),
+        _ => counts(rows),
+    }
 }
 
 fn call(subjects: &Subjects, dry_run: bool) -> Result<Sql, StoreError> {

@@ -16,6 +16,8 @@ use crate::store::PostgresStore;
 
 const CONTEXT: &str = "erase";
 
+const DEADLOCK: &str = "40P01";
+
 const ERASE: &str = "select {schema}.erase($1::text::jsonb, $2)::text";
 
 const ERASED: &str = "select seq from (select seq, content_type, expires_at from {schema}.message \
@@ -83,7 +85,15 @@ async fn call(
     subjects.validate()?;
     let query = sqlx::query_scalar(AssertSqlSafe(in_schema(ERASE, schema))).persistent(false);
     let query = query.bind(serde_json::json!(subjects).to_string());
-    let counts: String = query.bind(dry_run).fetch_one(tx).await.or_store(CONTEXT)?;
+    let counts: String = match query.bind(dry_run).fetch_one(tx).await {
+        Err(sqlx::Error::Database(error)) if error.code().as_deref() == Some(DEADLOCK) => {
+            return Err(StoreError::Refused {
+                problem: "the erasure deadlocked with another transaction".to_owned(),
+                cure: "repeat it".to_owned(),
+            });
+        }
+        counts => counts.or_store(CONTEXT)?,
+    };
     serde_json::from_str(&counts).map_err(|error| damaged(CONTEXT, error.to_string()))
 }
 
