@@ -152,7 +152,7 @@ pub const ON_NEWEST: &[Tests] = &[
     tests("outbox-tests", "postgres", "conformance::"),
     tests("outbox-tests", "postgres", "enqueue::"),
     tests("outbox-tests", "postgres", "statements::"),
-    tests("outbox-tests", "postgres", "schema_files_equal"),
+    tests("outbox-tests", "postgres", "empty_database_gets_"),
 ];
 
 /// Tests of the quick loop's suites that it leaves to the default run.
