@@ -8,9 +8,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-use super::input::{Body, Query};
+use super::input::{Acting, Body, Query};
 use super::{Reply, Shared};
-use crate::access::User;
 use crate::error::Problem;
 
 #[derive(Serialize, ToSchema)]
@@ -70,10 +69,9 @@ pub(super) async fn holder(
     request_body = DedupKey,
     responses((status = 204, description = "It is free")))]
 pub(super) async fn release(
-    Extension(app): Shared,
-    Extension(user): Extension<User>,
+    Acting(admin): Acting,
     Body(DedupKey { topic, key }): Body<DedupKey>,
 ) -> Result<StatusCode, Problem> {
-    dedup::release(&*app.acting_as(&user)?, &topic, &key).await?;
+    dedup::release(&*admin, &topic, &key).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use uuid::Uuid;
 
 use super::Shared;
-use super::input::Body;
+use super::input::{Acting, Body};
 use super::jobs::{Job, JobKind, JobTarget};
 use crate::access::User;
 use crate::app::App;
@@ -83,9 +83,9 @@ impl From<Report> for Erasure {
 pub(super) async fn create(
     Extension(app): Shared,
     Extension(user): Extension<User>,
+    Acting(admin): Acting,
     Body(request): Body<ErasureRequest>,
 ) -> Result<(StatusCode, Json<Job>), Problem> {
-    let admin = app.acting_as(&user)?;
     let mut subjects = Subjects::default();
     (subjects.keys, subjects.headers) = (request.keys, request.headers);
     (subjects.ids, subjects.topics) = (request.ids, request.topics);

@@ -2,15 +2,19 @@
 
 use std::fmt::Display;
 use std::str::FromStr;
+use std::sync::Arc;
 
 use axum::extract::{FromRequest, FromRequestParts, Request};
 use axum::http::header::CONTENT_TYPE;
 use axum::http::request::Parts;
 use chrono::{DateTime, Datelike, TimeDelta, Utc};
+use outbox_core::Admin;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use utoipa::IntoParams;
 
+use crate::access::User;
+use crate::app::App;
 use crate::error::{Problem, ProblemKind};
 
 /// A patch may replace a payload of 1 MiB, which doubles as hex.
@@ -23,6 +27,24 @@ pub(super) struct Query<T>(pub T);
 
 /// A JSON body.
 pub(super) struct Body<T>(pub T);
+
+/// The request's store, for changes in the name of its user. It rejects a user who is no operator,
+/// before the body is read.
+pub(super) struct Acting(pub Arc<dyn Admin>);
+
+impl<S: Sync> FromRequestParts<S> for Acting {
+    type Rejection = Problem;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Problem> {
+        let known = parts
+            .extensions
+            .get::<Arc<App>>()
+            .zip(parts.extensions.get::<User>());
+        let (app, user) =
+            known.ok_or_else(|| ProblemKind::Failed.because("The request failed."))?;
+        app.acting_as(user).map(Self)
+    }
+}
 
 /// The parameter of the results that are computed in the background.
 #[derive(Deserialize, IntoParams)]

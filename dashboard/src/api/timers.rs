@@ -11,9 +11,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use uuid::Uuid;
 
-use super::input::{self, Body, Query};
+use super::input::{self, Acting, Body, Query};
 use super::{Reply, Shared};
-use crate::access::User;
 use crate::app::App;
 use crate::error::Problem;
 use crate::hiding::Payload;
@@ -129,10 +128,10 @@ pub(super) async fn show(
     responses((status = 204, description = "It was cancelled in time")))]
 pub(super) async fn cancel(
     Extension(app): Shared,
-    Extension(user): Extension<User>,
+    Acting(admin): Acting,
     Body(TimerName { name }): Body<TimerName>,
 ) -> Result<StatusCode, Problem> {
-    timers::cancel(&*app.acting_as(&user)?, &name).await?;
+    timers::cancel(&*admin, &name).await?;
     app.findings.invalidate();
     Ok(StatusCode::NO_CONTENT)
 }

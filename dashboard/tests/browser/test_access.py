@@ -60,7 +60,7 @@ def test_every_route_needs_a_login_and_every_change_an_operator(stand: Stand) ->
         path = re.sub(r"\{\w+\}", "log", template[1:])
         for method in methods if path not in ("session", "stores") else ():
             anonymous.call(method.upper(), path, None, 401)
-            if method == "post" and path != "reconciliations" and not path.endswith("cancel"):
+            if method == "post" and path not in ("reconciliations", "jobs/log/cancel"):
                 viewer.post(path, {"action": "discard"}, 403)
     assert viewer.get("session")["user"] == "token:ci"
     stand.run("ui", "token", "remove", "ci")

@@ -46,7 +46,7 @@ def test_an_erasure_is_previewed_and_confirmed(page: Page, stand: Stand) -> None
     page.goto(stand.url)
     go(page, "Data")
     sees(page, "1 MiB")
-    page.get_by_label("Value").fill("customer-7")
+    page.get_by_role("textbox", name="Value").fill("customer-7")
     press(page, "Preview")
     preview = page.get_by_role("region", name="Would be erased")
     expect(preview.locator(".counts dd")).to_have_text(["1", "1", "0", "0", "0", "0"])
