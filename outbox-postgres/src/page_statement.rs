@@ -436,10 +436,14 @@ mod tests {
     }
 
     #[test]
-    fn a_short_stretch_is_read_without_measuring_it_first() {
-        let copy = request(&[], &["*".parse().unwrap()]).copy();
+    fn only_a_single_row_is_read_without_measuring_it_first() {
+        let patterns = ["*".parse().unwrap()];
+        let mut request = request(&[], &patterns);
+        assert!(request.copy().contains("with "));
+        request.bound = 11;
+        let copy = request.copy();
         assert!(!copy.contains("with "), "{copy}");
-        assert!(copy.contains("m.seq > 10 and m.seq <= 12"), "{copy}");
+        assert!(copy.contains("m.seq > 10 and m.seq <= 11"), "{copy}");
         assert!(copy.contains("s.destination = 'it''s'"), "{copy}");
     }
 
@@ -473,15 +477,16 @@ mod tests {
         let here = request(&[3, 5], &patterns).prepared().expect("short");
         let there = PageRequest {
             after: 20,
-            bound: 21,
+            bound: 23,
             ..request(&[3, 5], &patterns)
         };
         let there = there.prepared().expect("short");
         assert_eq!(here.text, there.text);
-        assert_eq!((there.after, there.bound), (20, 21));
+        assert_eq!((there.after, there.bound), (20, 23));
         assert_eq!(there.seqs, [3, 5]);
         let window = "m.seq >= 1 and m.seq <= 1000000";
-        assert_eq!(here.text.matches(window).count(), 2, "{}", here.text);
+        let scans = here.text.matches(".message m ").count();
+        assert_eq!(here.text.matches(window).count(), scans, "{}", here.text);
     }
 
     #[test]

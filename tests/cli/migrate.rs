@@ -68,10 +68,8 @@ fn the_script_is_printed_without_a_store() {
     );
     let upgrade = place.run(&["migrate", "--print", "--from", "8"]);
     let upgrade = upgrade.ended_with(0).stdout.clone();
-    assert!(
-        upgrade.len() < whole.len() && upgrade.contains("begins at version 8"),
-        "{upgrade}"
-    );
+    assert!(upgrade.contains("begins at version 8"), "{upgrade}");
+    assert!(!upgrade.contains("create table \"outbox\".message ("));
     place
         .run(&["migrate", "--print", "--from", "1000"])
         .ended_with(USAGE)

@@ -122,14 +122,14 @@ async fn relay_with_one_store_exports_no_series_about_stores() {
         .lines()
         .filter_map(|l| l.strip_prefix("# TYPE outbox_relay_"));
     let names: BTreeSet<_> = names.filter_map(|line| line.split(' ').next()).collect();
-    let released = "alert_failures_total alerts_dropped_total alerts_total batch_messages \
+    let expected = "alert_failures_total alerts_dropped_total alerts_total batch_messages \
         beat_failures_total beats_total blocked_keys cursor dead_messages dead_total \
         default_partition_rows delivery_seconds duplicates_total expired_total failed_total \
         gap_age_seconds gaps_open lag_seconds late_total leading live_relays maintenance_total \
         oldest_pending_seconds outage outages_total pages_total parked_total pending \
         publish_seconds scheduled_total sent_total sessions_total settle_seconds settles_total \
-        unexpected_duplicates_total unrouted_total";
-    assert_eq!(names, released.split(' ').collect());
+        timers_fired_total unexpected_duplicates_total unrouted_total";
+    assert_eq!(names, expected.split(' ').collect());
     assert!(!text.contains("store=\""), "{text}");
     relay.stop().await;
 }
