@@ -3,12 +3,11 @@
 
 use apache_avro::Schema;
 use apache_avro::schema::ResolvedSchema;
-use apache_avro::types::Value;
-use apache_avro::writer::datum::GenericDatumWriter;
 use bytes::Bytes;
 use serde_json::json;
 
 use super::convert::convert;
+use super::datum::Datum;
 use super::json::Json;
 use super::misfit::Misfit;
 
@@ -32,8 +31,7 @@ pub(super) struct Writer<'a> {
     id: u32,
     root: &'a Schema,
     resolved: ResolvedSchema<'a>,
-    datum: GenericDatumWriter<'a>,
-    buffer: Vec<u8>,
+    datum: Datum,
 }
 
 impl Codec {
@@ -65,36 +63,22 @@ impl Codec {
     pub fn writer(&self) -> Result<Writer<'_>, String> {
         let root = self.schemas.last().ok_or("there is no schema")?;
         let resolved = ResolvedSchema::new_with_schemata(self.schemas.iter().collect());
-        let resolved = resolved.map_err(|error| error.to_string())?;
-        // The conversion has checked each value, and reports a better error.
-        let datum = GenericDatumWriter::builder(root)
-            .resolved_schemata(resolved.clone())
-            .validate(false)
-            .build();
         Ok(Writer {
             id: self.id,
             root,
-            resolved,
-            datum: datum.map_err(|error| error.to_string())?,
-            buffer: Vec::new(),
+            resolved: resolved.map_err(|error| error.to_string())?,
+            datum: Datum::default(),
         })
     }
 }
 
 impl Writer<'_> {
     pub fn encode(&mut self, payload: &[u8]) -> Result<Bytes, Misfit> {
-        let value = convert(Json::parse(payload)?, self.root, self.resolved.get_names())?;
-        self.buffer.clear();
-        self.buffer.push(MAGIC);
-        self.buffer.extend(self.id.to_be_bytes());
-        match value {
-            // Confluent's serializers write the schema "bytes" without a length.
-            Value::Bytes(bytes) => self.buffer.extend(bytes),
-            value => {
-                let written = self.datum.write_value_ref(&mut self.buffer, &value);
-                written.map_err(|error| Misfit::new(error.to_string()))?;
-            }
-        }
-        Ok(Bytes::copy_from_slice(&self.buffer))
+        let (json, datum) = (Json::parse(payload)?, &mut self.datum);
+        datum.bytes.clear();
+        datum.bytes.push(MAGIC);
+        datum.bytes.extend(self.id.to_be_bytes());
+        convert(json, self.root, self.resolved.get_names(), datum)?;
+        Ok(Bytes::copy_from_slice(&datum.bytes))
     }
 }

@@ -1,6 +1,6 @@
-//! Converts plain JSON to the Avro values of a schema, without loss.
+//! Converts plain JSON to the Avro datum of a schema, without loss.
 
-use std::collections::HashMap;
+use std::collections::HashSet;
 
 use apache_avro::schema::{
     EnumSchema, NamesRef, NamespaceRef, RecordField, RecordSchema, UuidSchema,
@@ -10,6 +10,7 @@ use apache_avro::{Decimal, Schema, Uuid};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+use super::datum::{Datum, Written};
 use super::json::{Json, Kind};
 use super::misfit::Misfit;
 use super::number;
@@ -22,14 +23,31 @@ const STEPS_MAX: usize = 4_000_000;
 /// Scanning this many bytes of a value counts as another step.
 const STEP_BYTES: usize = 256;
 
-pub(super) fn convert(json: Json<'_>, schema: &Schema, names: &NamesRef<'_>) -> Converted {
-    Converter { names, steps: 0 }.value(json, schema, Scope::default())
+/// Appends to `datum`, whose end is undefined after a misfit.
+pub(super) fn convert(
+    json: Json<'_>,
+    schema: &Schema,
+    names: &NamesRef<'_>,
+    datum: &mut Datum,
+) -> Written {
+    let scope = Scope::default();
+    // Confluent's serializers write the schema "bytes" without a length.
+    if matches!(schema, Schema::Bytes) {
+        datum.bytes.extend(bytes(json, scope)?);
+        return Ok(());
+    }
+    let steps = 0;
+    Converter {
+        names,
+        datum,
+        steps,
+    }
+    .value(json, schema, scope)
 }
-
-pub(super) type Converted = Result<Value, Misfit>;
 
 pub(super) struct Converter<'s> {
     names: &'s NamesRef<'s>,
+    pub datum: &'s mut Datum,
     steps: usize,
 }
 
@@ -43,7 +61,7 @@ pub(super) struct Scope<'s> {
 }
 
 impl<'s> Converter<'s> {
-    pub fn value(&mut self, json: Json<'_>, schema: &'s Schema, scope: Scope<'s>) -> Converted {
+    pub fn value(&mut self, json: Json<'_>, schema: &'s Schema, scope: Scope<'s>) -> Written {
         self.steps += 1 + json.raw().len() / STEP_BYTES;
         self.expect_steps()?;
         if scope.depth > DEPTH_MAX {
@@ -55,51 +73,13 @@ impl<'s> Converter<'s> {
             depth: scope.depth + 1,
             ..scope
         };
-        let bytes = || bytes(json, scope);
-        Ok(match self.resolve(schema, scope) {
-            Schema::Null if json.kind() == Kind::Null => Value::Null,
-            Schema::Null => return Err(json.is_not("null")),
-            Schema::Boolean if json.kind() == Kind::Boolean => Value::Boolean(json.raw() == "true"),
-            Schema::Boolean => return Err(json.is_not("a boolean")),
-            Schema::Int => Value::Int(number::int(json)?),
-            Schema::Long => Value::Long(number::long(json)?),
-            Schema::Float => Value::Float(number::float(json, scope.is_default)?),
-            Schema::Double => Value::Double(number::float(json, scope.is_default)?),
-            Schema::String => Value::String(json.text("a string")?.into_owned()),
-            Schema::Bytes => Value::Bytes(bytes()?),
-            Schema::Fixed(fixed) => sized(bytes()?, fixed.size)?,
-            Schema::Enum(schema) => symbol(json, schema)?,
-            Schema::Record(schema) => self.record(json, schema, inner)?,
-            Schema::Array(schema) => self.array(json, &schema.items, inner)?,
-            Schema::Map(schema) => self.map(json, &schema.types, inner)?,
-            Schema::Union(schema) => self.union(json, schema.variants(), scope)?,
-            Schema::Decimal(_) if scope.is_default => {
-                let decimal = Decimal::new(bytes()?);
-                Value::Decimal(decimal.map_err(|error| Misfit::new(error.to_string()))?)
-            }
-            Schema::Decimal(schema) => Value::Decimal(number::decimal(json, schema)?),
-            Schema::BigDecimal => Value::BigDecimal(number::big_decimal(json)?),
-            Schema::Uuid(UuidSchema::Fixed(fixed)) | Schema::Duration(fixed)
-                if scope.is_default =>
-            {
-                sized(bytes()?, fixed.size)?
-            }
-            Schema::Uuid(_) => {
-                let uuid = Uuid::try_parse(&json.text("a UUID")?);
-                Value::Uuid(uuid.map_err(|_| Misfit::new("the string is not a UUID"))?)
-            }
-            Schema::Duration(_) => Value::Duration(time::duration(json)?),
-            Schema::Date => Value::Date(time::date(json)?),
-            Schema::TimeMillis => Value::TimeMillis(time::of_day(json, Unit::Millis)? as i32),
-            Schema::TimeMicros => Value::TimeMicros(time::of_day(json, Unit::Micros)?),
-            Schema::TimestampMillis => Value::Long(time::instant(json, Unit::Millis)?),
-            Schema::TimestampMicros => Value::Long(time::instant(json, Unit::Micros)?),
-            Schema::TimestampNanos => Value::Long(time::instant(json, Unit::Nanos)?),
-            Schema::LocalTimestampMillis => Value::Long(time::local(json, Unit::Millis)?),
-            Schema::LocalTimestampMicros => Value::Long(time::local(json, Unit::Micros)?),
-            Schema::LocalTimestampNanos => Value::Long(time::local(json, Unit::Nanos)?),
-            Schema::Ref { name } => return Err(Misfit::new(format!("unknown type {name}"))),
-        })
+        match self.resolve(schema, scope) {
+            Schema::Record(schema) => self.record(json, schema, inner),
+            Schema::Array(schema) => self.array(json, &schema.items, inner),
+            Schema::Map(schema) => self.map(json, &schema.types, inner),
+            Schema::Union(schema) => self.union(json, schema.variants(), scope),
+            schema => scalar(json, schema, scope, self.datum),
+        }
     }
 
     pub fn expect_steps(&self) -> Result<(), Misfit> {
@@ -118,7 +98,7 @@ impl<'s> Converter<'s> {
         self.names.get(&*name).copied().unwrap_or(schema)
     }
 
-    fn record(&mut self, json: Json<'_>, schema: &'s RecordSchema, scope: Scope<'s>) -> Converted {
+    fn record(&mut self, json: Json<'_>, schema: &'s RecordSchema, scope: Scope<'s>) -> Written {
         let namespace = schema.name.namespace().or(scope.namespace);
         let scope = Scope { namespace, ..scope };
         let mut members = vec![None; schema.fields.len()];
@@ -130,20 +110,18 @@ impl<'s> Converter<'s> {
             };
             Err(Misfit::new(problem).in_field(&name))
         })?;
-        let mut fields = Vec::with_capacity(members.len());
         for (field, member) in schema.fields.iter().zip(members) {
-            let value = match member {
+            let written = match member {
                 Some(json) => self.value(json, &field.schema, scope),
                 None => self.absent(field, scope),
             };
-            let value = value.map_err(|misfit| misfit.in_field(&field.name))?;
-            fields.push((field.name.clone(), value));
+            written.map_err(|misfit| misfit.in_field(&field.name))?;
         }
-        Ok(Value::Record(fields))
+        Ok(())
     }
 
-    /// Returns the field's default, or else null if the field is nullable.
-    fn absent(&mut self, field: &'s RecordField, scope: Scope<'s>) -> Converted {
+    /// Writes the field's default, or else null if the field is nullable.
+    fn absent(&mut self, field: &'s RecordField, scope: Scope<'s>) -> Written {
         let Some(default) = field.default.as_ref().filter(|default| !default.is_null()) else {
             let null = self.value(Json::NULL, &field.schema, scope);
             self.expect_steps()?;
@@ -157,28 +135,79 @@ impl<'s> Converter<'s> {
         self.value(Json::parse(text.as_bytes())?, &field.schema, scope)
     }
 
-    fn array(&mut self, json: Json<'_>, schema: &'s Schema, scope: Scope<'s>) -> Converted {
-        let mut items = Vec::new();
+    fn array(&mut self, json: Json<'_>, schema: &'s Schema, scope: Scope<'s>) -> Written {
+        let (start, mut count) = (self.datum.bytes.len(), 0);
         json.items(|item| {
-            let item = self.value(item, schema, scope);
-            items.push(item.map_err(|misfit| misfit.in_item(items.len()))?);
+            let written = self.value(item, schema, scope);
+            written.map_err(|misfit| misfit.in_item(count))?;
+            count += 1;
             Ok(())
         })?;
-        Ok(Value::Array(items))
+        self.datum.end_items(start, count)
     }
 
-    fn map(&mut self, json: Json<'_>, schema: &'s Schema, scope: Scope<'s>) -> Converted {
-        let mut entries = HashMap::new();
+    fn map(&mut self, json: Json<'_>, schema: &'s Schema, scope: Scope<'s>) -> Written {
+        let (start, mut keys) = (self.datum.bytes.len(), HashSet::new());
         json.members(|key, value| {
-            let value = match entries.contains_key(&*key) {
-                true => Err(Misfit::new("the key occurs twice")),
-                false => self.value(value, schema, scope),
+            self.datum.primitive(&Schema::String, &*key)?;
+            let written = match keys.insert(key.clone()) {
+                true => self.value(value, schema, scope),
+                false => Err(Misfit::new("the key occurs twice")),
             };
-            let value = value.map_err(|misfit| misfit.in_field(&key))?;
-            entries.insert(key.into_owned(), value);
-            Ok(())
+            written.map_err(|misfit| misfit.in_field(&key))
         })?;
-        Ok(Value::Map(entries))
+        self.datum.end_items(start, keys.len())
+    }
+}
+
+/// Writes a value that contains no other.
+fn scalar(json: Json<'_>, schema: &Schema, scope: Scope<'_>, datum: &mut Datum) -> Written {
+    let (bytes, is_default) = (|| bytes(json, scope), scope.is_default);
+    match schema {
+        Schema::Null if json.kind() == Kind::Null => Ok(()),
+        Schema::Null => Err(json.is_not("null")),
+        Schema::Boolean if json.kind() == Kind::Boolean => {
+            datum.primitive(schema, json.raw() == "true")
+        }
+        Schema::Boolean => Err(json.is_not("a boolean")),
+        Schema::Int => datum.int(number::int(json)?),
+        Schema::Long => datum.long(number::long(json)?),
+        Schema::Float => datum.primitive(schema, number::float::<f32>(json, is_default)?),
+        Schema::Double => datum.primitive(schema, number::float::<f64>(json, is_default)?),
+        Schema::String => datum.primitive(schema, json.text("a string")?),
+        Schema::Bytes => datum.checked(schema, &Value::Bytes(bytes()?)),
+        Schema::Fixed(fixed) => datum.checked(schema, &sized(bytes()?, fixed.size)?),
+        Schema::Enum(schema) => datum.int(symbol(json, schema)?),
+        Schema::Decimal(_) if is_default => {
+            let decimal = Decimal::new(bytes()?).map_err(|error| Misfit::new(error.to_string()));
+            datum.checked(schema, &Value::Decimal(decimal?))
+        }
+        Schema::Decimal(decimal) => {
+            datum.checked(schema, &Value::Decimal(number::decimal(json, decimal)?))
+        }
+        Schema::BigDecimal => datum.checked(schema, &Value::BigDecimal(number::big_decimal(json)?)),
+        Schema::Uuid(UuidSchema::Fixed(fixed)) | Schema::Duration(fixed) if is_default => {
+            datum.checked(schema, &sized(bytes()?, fixed.size)?)
+        }
+        Schema::Uuid(_) => {
+            let uuid = Uuid::try_parse(&json.text("a UUID")?);
+            let uuid = uuid.map_err(|_| Misfit::new("the string is not a UUID"))?;
+            datum.checked(schema, &Value::Uuid(uuid))
+        }
+        Schema::Duration(_) => datum.checked(schema, &Value::Duration(time::duration(json)?)),
+        Schema::Date => datum.int(time::date(json)?),
+        Schema::TimeMillis => datum.int(time::of_day(json, Unit::Millis)? as i32),
+        Schema::TimeMicros => datum.long(time::of_day(json, Unit::Micros)?),
+        Schema::TimestampMillis => datum.long(time::instant(json, Unit::Millis)?),
+        Schema::TimestampMicros => datum.long(time::instant(json, Unit::Micros)?),
+        Schema::TimestampNanos => datum.long(time::instant(json, Unit::Nanos)?),
+        Schema::LocalTimestampMillis => datum.long(time::local(json, Unit::Millis)?),
+        Schema::LocalTimestampMicros => datum.long(time::local(json, Unit::Micros)?),
+        Schema::LocalTimestampNanos => datum.long(time::local(json, Unit::Nanos)?),
+        Schema::Ref { name } => Err(Misfit::new(format!("unknown type {name}"))),
+        Schema::Record(_) | Schema::Array(_) | Schema::Map(_) | Schema::Union(_) => {
+            unreachable!("the converter writes these itself")
+        }
     }
 }
 
@@ -193,19 +222,19 @@ fn bytes(json: Json<'_>, scope: Scope<'_>) -> Result<Vec<u8>, Misfit> {
     bytes.ok_or_else(|| Misfit::new("the string is not standard base64 with padding"))
 }
 
-fn sized(bytes: Vec<u8>, size: usize) -> Converted {
+fn sized(bytes: Vec<u8>, size: usize) -> Result<Value, Misfit> {
     match bytes.len() {
         found if found == size => Ok(Value::Fixed(size, bytes)),
         found => Err(Misfit::new(format!("expected {size} bytes, found {found}"))),
     }
 }
 
-/// An enum's own default is for readers. Using it here would lose the value.
-fn symbol(json: Json<'_>, schema: &EnumSchema) -> Converted {
+/// Returns a symbol's index. An enum's own default is for readers: here it would lose the value.
+fn symbol(json: Json<'_>, schema: &EnumSchema) -> Result<i32, Misfit> {
     let text = json.text("a string")?;
     let mut symbols = (0..).zip(&schema.symbols);
     match symbols.find(|(_, symbol)| **symbol == text) {
-        Some((index, symbol)) => Ok(Value::Enum(index, symbol.clone())),
+        Some((index, _)) => Ok(index),
         None => Err(Misfit::new(format!(
             "enum {} has no such symbol; it has {:.200}",
             schema.name,

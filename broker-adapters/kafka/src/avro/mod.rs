@@ -4,12 +4,14 @@
 //! - `registry`: the requests; `cache`: what they returned, and when to ask again.
 //! - `batch`: the payloads of a batch, and which messages must wait or are dead.
 //! - `codec`: one schema; `convert`, `union`, `number` and `time`: from JSON to its values.
-//! - `json`: JSON whose numbers stay text; `misfit`: why a payload does not fit.
+//! - `json`: JSON whose numbers stay text; `datum`: the encoded values.
+//! - `misfit`: why a payload does not fit.
 
 mod batch;
 mod cache;
 mod codec;
 mod convert;
+mod datum;
 mod json;
 mod misfit;
 mod number;

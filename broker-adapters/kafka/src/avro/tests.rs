@@ -315,3 +315,32 @@ fn long_search_through_nested_unions_ends() {
     let json = nested(60, &format!("\"{}\"", "x".repeat(1 << 16)));
     rejects(&twins, &[(&json, "more than 4000000 values")]);
 }
+
+#[test]
+fn items_follow_their_count_in_the_order_of_the_payload() {
+    let map = r#"{"type": "map", "values": {"type": "array", "items": "int"}}"#;
+    let encoded = encode(&[map], r#"{"b": [1, -1], "a": []}"#);
+    assert_eq!(encoded, Ok(vec![4, 2, b'b', 4, 2, 1, 0, 2, b'a', 0, 0]));
+    // From 64 items on, the count has two bytes.
+    let (array, items) = (r#"{"type": "array", "items": "int"}"#, 0..200);
+    let json = format!("{:?}", items.clone().collect::<Vec<_>>());
+    assert_eq!(
+        read(array, &json),
+        Value::Array(items.map(Value::Int).collect())
+    );
+}
+
+#[test]
+fn branch_that_fails_partway_leaves_no_bytes() {
+    let with_last = |name, last| {
+        let fields =
+            format!(r#"{{"name": "a", "type": "int"}}, {{"name": "b", "type": "{last}"}}"#);
+        record(name, &fields)
+    };
+    let records = [("A", "boolean"), ("B", "int"), ("C", "string")];
+    let union = format!(
+        "[{}]",
+        records.map(|(name, last)| with_last(name, last)).join(", ")
+    );
+    assert_eq!(encode(&[&union], r#"{"a": 2, "b": 3}"#), Ok(vec![2, 4, 6]));
+}

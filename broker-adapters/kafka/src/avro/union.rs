@@ -2,17 +2,17 @@
 
 use apache_avro::Schema;
 use apache_avro::schema::Name;
-use apache_avro::types::Value;
 
-use super::convert::{Converted, Converter, Scope};
+use super::convert::{Converter, Scope};
+use super::datum::Written;
 use super::json::{Json, Kind};
 use super::misfit::Misfit;
 
 /// A branch's index and type.
-type Branch<'s> = (u32, &'s Schema);
+type Branch<'s> = (i32, &'s Schema);
 
 impl<'s> Converter<'s> {
-    pub fn union(&mut self, json: Json<'_>, variants: &'s [Schema], scope: Scope<'s>) -> Converted {
+    pub fn union(&mut self, json: Json<'_>, variants: &'s [Schema], scope: Scope<'s>) -> Written {
         let is_null = json.kind() == Kind::Null;
         let all = (0..).zip(variants);
         let mut branches = all.filter(|(_, schema)| matches!(schema, Schema::Null) == is_null);
@@ -30,23 +30,21 @@ impl<'s> Converter<'s> {
         }
     }
 
-    fn branch(
-        &mut self,
-        json: Json<'_>,
-        (index, schema): Branch<'s>,
-        scope: Scope<'s>,
-    ) -> Converted {
-        let value = self.value(json, schema, scope)?;
-        Ok(Value::Union(index, Box::new(value)))
+    /// Writes nothing if the branch does not fit.
+    fn branch(&mut self, json: Json<'_>, (index, schema): Branch<'s>, scope: Scope<'s>) -> Written {
+        let start = self.datum.bytes.len();
+        self.datum.int(index)?;
+        let written = self.value(json, schema, scope);
+        written.inspect_err(|_| self.datum.bytes.truncate(start))
     }
 
-    /// Returns the first branch that fits. Of the records, only one may fit.
+    /// Writes the first branch that fits. Of the records, only one may fit.
     fn choose(
         &mut self,
         json: Json<'_>,
         mut branches: Vec<Branch<'s>>,
         scope: Scope<'s>,
-    ) -> Converted {
+    ) -> Written {
         if !scope.is_default {
             if let Some((named, content)) = named_record(json, &branches) {
                 return self.branch(content, named, scope);
@@ -59,10 +57,10 @@ impl<'s> Converter<'s> {
             if record.is_some() && name.is_none() {
                 continue;
             }
-            match (self.branch(json, branch, scope), name, &record) {
-                (Ok(value), None, _) => return Ok(value),
-                (Ok(value), Some(name), None) => record = Some((name, value)),
-                (Ok(_), Some(name), Some((first, _))) => {
+            match (self.branch(json, branch, scope), name, record) {
+                (Ok(()), None, _) => return Ok(()),
+                (Ok(()), Some(name), None) => record = Some(name),
+                (Ok(()), Some(name), Some(first)) => {
                     return Err(Misfit::new(format!(
                         "the object fits both {first} and {name}; choose one with \
                          {{\"{name}\": {{…}}}}"
@@ -73,7 +71,7 @@ impl<'s> Converter<'s> {
             }
             self.expect_steps()?;
         }
-        record.map(|(_, value)| value).ok_or(deepest)
+        record.map(drop).ok_or(deepest)
     }
 }
 
