@@ -9,6 +9,7 @@ use diesel::row::NamedRow;
 use diesel::sql_types::{Array, BigInt, Binary, Nullable, Text};
 use diesel::{RunQueryDsl, sql_query};
 use outbox_core::Message;
+use outbox_core::limits::PAYLOAD_BYTES_MAX;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
@@ -16,7 +17,7 @@ use crate::calls::{Call, define_calls};
 use crate::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
 use crate::recorded;
 use crate::schema::Schema;
-use crate::statements::{self, Batch, CHECK_MARK, MARK, define_outbox};
+use crate::statements::{self, Batch, CHECK_MARK, IS_CALLABLE, MARK, define_outbox};
 
 /// The error of this module. It can be the error type of `conn.transaction(…)`.
 pub type Error = crate::Error<diesel::result::Error>;
@@ -182,8 +183,16 @@ fn payload_limit(
     conn: &mut impl Connection<Backend = Pg>,
     schema: &Schema,
 ) -> diesel::QueryResult<usize> {
+    let call = schema.payload_limit();
+    if sql_query(IS_CALLABLE)
+        .bind::<Text, _>(&call)
+        .execute(conn)?
+        == 0
+    {
+        return Ok(PAYLOAD_BYTES_MAX);
+    }
     let mut digit = |operator| {
-        let last = format!("{schema}.payload_limit() {operator} 4096");
+        let last = format!("{call} {operator} 4096");
         sql_query(format!("select from pg_catalog.generate_series(1, {last})")).execute(conn)
     };
     Ok(digit('/')? * 4096 + digit('%')?)

@@ -9,6 +9,7 @@ use diesel_async::{
     TransactionManager,
 };
 use outbox_core::Message;
+use outbox_core::limits::PAYLOAD_BYTES_MAX;
 use serde::de::DeserializeOwned;
 use uuid::Uuid;
 
@@ -16,7 +17,9 @@ use crate::calls::{Call, define_calls};
 use crate::diesel::{Value, accept_query, call_query, enqueue_query, to_messages, with_hint};
 use crate::error::{GRANT_READER, GRANT_WRITER};
 use crate::schema::Schema;
-use crate::statements::{self, Batch, CHECK_MARK, CHECK_TRANSACTION, MARK, define_outbox};
+use crate::statements::{
+    self, Batch, CHECK_MARK, CHECK_TRANSACTION, IS_CALLABLE, MARK, define_outbox,
+};
 
 pub use crate::diesel::Error;
 
@@ -50,11 +53,7 @@ impl Outbox {
         let batch = Batch::new(messages, &self.trace_context)?;
         let hint = |error| with_hint(error, GRANT_WRITER);
         if batch.is_large() {
-            let limit = format!("{}.payload_limit()", self.schema);
-            let limit = diesel::select(sql::<Integer>(&limit))
-                .get_result::<i32>(conn)
-                .await;
-            batch.check(limit.map_err(hint)?.unsigned_abs() as usize)?;
+            batch.check(payload_limit(conn, &self.schema).await.map_err(hint)?)?;
         }
         let sql = statements::enqueue(&self.schema, &batch);
         let rows = enqueue_query(statements::after_write(&sql), &batch)
@@ -204,6 +203,19 @@ fn not_open(error: DieselError) -> Error {
         DieselError::DatabaseError(DatabaseErrorKind::Unknown, _) => Error::NoTransaction,
         error => Error::Database(error),
     }
+}
+
+async fn payload_limit(
+    conn: &mut AsyncPgConnection,
+    schema: &Schema,
+) -> diesel::QueryResult<usize> {
+    let call = schema.payload_limit();
+    let is_callable = diesel::sql_query(IS_CALLABLE).bind::<Text, _>(&call);
+    if is_callable.execute(conn).await? == 0 {
+        return Ok(PAYLOAD_BYTES_MAX);
+    }
+    let limit = diesel::select(sql::<Integer>(&call)).get_result::<i32>(conn);
+    Ok(limit.await?.unsigned_abs() as usize)
 }
 
 fn check_transaction(conn: &mut AsyncPgConnection) -> Result<(), Error> {

@@ -24,6 +24,11 @@ impl Schema {
         Self(name.into())
     }
 
+    /// Returns the call that reads the store's payload limit.
+    pub(crate) fn payload_limit(&self) -> String {
+        format!("{self}.payload_limit()")
+    }
+
     /// Selects the highest visible seq, or 0.
     pub(crate) fn last_seq(&self) -> String {
         format!("select coalesce(max(seq), 0) from {self}.message")

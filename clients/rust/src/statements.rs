@@ -27,6 +27,11 @@ pub(crate) fn after_write(select: &str) -> String {
     format!("{select} where pg_catalog.pg_current_xact_id_if_assigned() is not null")
 }
 
+/// Takes a function's signature, and returns a row if the role can call it. An older schema has no
+/// `payload_limit`, and a failed call would abort the transaction.
+pub(crate) const IS_CALLABLE: &str =
+    "select where pg_catalog.has_function_privilege(pg_catalog.to_regprocedure($1), 'execute')";
+
 /// Takes [`Batch::payloads`], then [`Batch::texts`].
 pub(crate) fn enqueue(schema: &Schema, batch: &Batch) -> String {
     // For one message, the function for arrays costs the server almost twice as much.

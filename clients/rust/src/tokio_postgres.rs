@@ -3,6 +3,7 @@
 //! No statement is prepared by name, so all of it works behind a transaction pooler.
 
 use outbox_core::Message;
+use outbox_core::limits::PAYLOAD_BYTES_MAX;
 use serde::de::DeserializeOwned;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
@@ -13,7 +14,9 @@ use crate::calls::{Call, define_calls};
 use crate::error::{GRANT_READER, GRANT_WRITER, INSTALL_SCHEMA};
 use crate::recorded;
 use crate::schema::Schema;
-use crate::statements::{self, Batch, CHECK_MARK, CHECK_TRANSACTION, MARK, define_outbox};
+use crate::statements::{
+    self, Batch, CHECK_MARK, CHECK_TRANSACTION, IS_CALLABLE, MARK, define_outbox,
+};
 
 /// The error of this module.
 pub type Error = crate::Error<tokio_postgres::Error>;
@@ -50,10 +53,8 @@ impl Outbox {
     ) -> Result<Vec<Uuid>, Error> {
         let batch = Batch::new(messages, &self.trace_context)?;
         if batch.is_large() {
-            let sql = format!("select {}.payload_limit()", self.schema);
-            let rows = tx.query_typed(&sql, &[]).await;
-            let limit: i32 = rows.map_err(|error| with_hint(error, GRANT_WRITER))?[0].try_get(0)?;
-            batch.check(limit.unsigned_abs() as usize)?;
+            let limit = payload_limit(tx, &self.schema).await;
+            batch.check(limit.map_err(|error| with_hint(error, GRANT_WRITER))?)?;
         }
         let mut parameters: Vec<Parameter<'_>> = vec![(&batch.payloads, Type::BYTEA_ARRAY)];
         for column in &batch.texts {
@@ -219,4 +220,20 @@ fn with_hint(source: tokio_postgres::Error, grant: &'static str) -> Error {
         hint,
         source,
     }
+}
+
+async fn payload_limit(
+    tx: &Transaction<'_>,
+    schema: &Schema,
+) -> Result<usize, tokio_postgres::Error> {
+    let call = schema.payload_limit();
+    if tx
+        .query_typed(IS_CALLABLE, &[(&call, Type::TEXT)])
+        .await?
+        .is_empty()
+    {
+        return Ok(PAYLOAD_BYTES_MAX);
+    }
+    let rows = tx.query_typed(&format!("select {call}"), &[]).await?;
+    Ok(rows[0].try_get::<_, i32>(0)?.unsigned_abs() as usize)
 }

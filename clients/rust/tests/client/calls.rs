@@ -114,6 +114,43 @@ async fn diesel_async() -> Outcome {
 }
 
 #[tokio::test]
+async fn schema_without_a_limit_rejects_a_large_payload_and_keeps_the_transaction() -> Outcome {
+    use commitsend::Error::Invalid;
+    let database = Database::create()?;
+    let conn = &mut database.connect()?;
+    conn.batch_execute("alter function outbox.payload_limit rename to absent")?;
+    let outbox = commitsend::diesel::Outbox::default();
+    conn.transaction(|conn| {
+        assert!(matches!(outbox.enqueue(conn, invalid()), Err(Invalid(_))));
+        outbox.enqueue(conn, plain())
+    })?;
+
+    let conn = &mut AsyncPgConnection::establish(&database.url).await?;
+    let outbox = commitsend::diesel_async::Outbox::default();
+    AnsiTransactionManager::begin_transaction(conn).await?;
+    assert!(matches!(
+        outbox.enqueue(conn, invalid()).await,
+        Err(Invalid(_))
+    ));
+    outbox.enqueue(conn, plain()).await?;
+    AnsiTransactionManager::commit_transaction(conn).await?;
+
+    let (mut client, connection) =
+        ::tokio_postgres::connect(&database.url, ::tokio_postgres::NoTls).await?;
+    tokio::spawn(connection);
+    let outbox = commitsend::tokio_postgres::Outbox::default();
+    let tx = client.transaction().await?;
+    assert!(matches!(
+        outbox.enqueue(&tx, invalid()).await,
+        Err(Invalid(_))
+    ));
+    outbox.enqueue(&tx, plain()).await?;
+    tx.commit().await?;
+    assert_eq!(database.count("outbox.message")?, 3);
+    Ok(())
+}
+
+#[tokio::test]
 async fn sqlx_postgres_in_a_handler() -> Outcome {
     use commitsend::sqlx_postgres::{Outbox, PostgresInbox, Recorder, once};
     let database = Database::create()?;
