@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use outbox_core::{DeliveryState, Erased, InboxAdmin, Message, PreparedStore, Subjects};
+use outbox_core::{DeliveryState, Erase, Erased, InboxAdmin, Message, PreparedStore, Subjects};
 use outbox_mysql::{Outbox, Role};
 use outbox_tests::conformance::Fixture;
 use outbox_tests::conformance::erasing::{Erasing, Held, INVALID, MARKER, personal, subjects};
@@ -90,6 +90,11 @@ macro_rules! suites {
             async fn operator_erases_from_an_old_snapshot_and_blocks_no_writer() {
                 erase_from_an_old_snapshot(store().await).await;
             }
+
+            #[tokio::test]
+            async fn erasure_that_reports_a_deadlock_changes_nothing_and_says_so() {
+                report_a_deadlock(store().await).await;
+            }
         }
     )*};
 }
@@ -145,4 +150,19 @@ async fn erase_from_an_old_snapshot(f: MySqlFixture) {
         .await
         .expect("commit");
     assert_eq!(f.tables_with(MARKER).await, [""; 0]);
+}
+
+async fn report_a_deadlock(f: MySqlFixture) {
+    f.enqueue(vec![personal()]).await.expect("enqueue");
+    let trigger = "create trigger deadlock after update on outbox_message \
+         for each row signal sqlstate '40001' set mysql_errno = 1213";
+    let created = f.db.pool().execute(sqlx::raw_sql(trigger)).await;
+    created.expect("create the trigger");
+    let erased = f.store.erase(&subjects(json!({"keys": [MARKER]}))).await;
+    let error = erased.expect_err("a deadlock").to_string();
+    assert!(
+        error.contains("deadlocked") && error.contains("repeat it"),
+        "{error}"
+    );
+    assert_eq!(f.tables_with(MARKER).await, ["message"]);
 }

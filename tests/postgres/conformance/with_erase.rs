@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use outbox_core::{Erase, Erased, InboxAdmin, Message, PreparedStore, Subjects};
+use outbox_postgres::{PostgresOptions, PostgresStore};
 use outbox_tests::conformance::Fixture;
 use outbox_tests::conformance::erasing::{Erasing, Held, INVALID, MARKER, personal, subjects};
 use outbox_tests::conformance::stage::{lead_all, read, through};
@@ -93,6 +94,31 @@ async fn kept_copies_and_records_without_a_message_are_erased() {
     let erased = f.store.erase(&subjects(json!({"keys": [MARKER]}))).await;
     assert_eq!(erased.expect("erase").unsent, 1);
     assert_eq!(f.tables_with(MARKER).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn erasure_that_reports_a_deadlock_changes_nothing_and_says_so() {
+    let f = fixture().await;
+    f.enqueue(vec![personal()]).await.expect("enqueue");
+    let trigger = "create function deadlock() returns trigger language plpgsql \
+         as $$ begin raise deadlock_detected; end $$; \
+         create trigger deadlock after update on outbox.message \
+         for each row execute function public.deadlock()";
+    let created = sqlx::raw_sql(trigger).execute(f.database.pool()).await;
+    created.expect("create the trigger");
+    let url = f.database.login("outbox_operator").await.expect("a login");
+    let options = PostgresOptions {
+        url,
+        ..PostgresOptions::default()
+    };
+    let store = PostgresStore::connect(options).await.expect("connect");
+    let erased = store.erase(&subjects(json!({"keys": [MARKER]}))).await;
+    let error = erased.expect_err("a deadlock").to_string();
+    assert!(
+        error.contains("deadlocked") && error.contains("repeat it"),
+        "{error}"
+    );
+    assert_eq!(f.tables_with(MARKER).await, ["message"]);
 }
 
 #[tokio::test]
