@@ -184,6 +184,9 @@ fn text(value: SimpleValue) -> Option<String> {
     Some(match value {
         SimpleValue::String(text) => text,
         SimpleValue::Symbol(symbol) => symbol.0,
+        SimpleValue::Binary(bytes) => String::from_utf8_lossy(&bytes).into_owned(),
+        SimpleValue::Char(value) => value.to_string(),
+        SimpleValue::Uuid(id) => Uuid::from_bytes(id.into_inner()).to_string(),
         SimpleValue::Bool(value) => value.to_string(),
         SimpleValue::Ubyte(number) => number.to_string(),
         SimpleValue::Ushort(number) => number.to_string(),
@@ -219,6 +222,15 @@ fn bytes(body: Body<Value>) -> Vec<u8> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn binary_and_uuid_properties_become_text() {
+        let binary = SimpleValue::Binary(b"a\xffb".to_vec().into());
+        assert_eq!(text(binary).as_deref(), Some("a\u{fffd}b"));
+        let id = Uuid::now_v7();
+        let value = SimpleValue::Uuid(id.into_bytes().into());
+        assert_eq!(text(value), Some(id.to_string()));
+    }
 
     #[test]
     fn foreign_properties_become_headers() {

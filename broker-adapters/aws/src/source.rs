@@ -14,7 +14,7 @@ use aws_sdk_sqs::Config;
 use aws_sdk_sqs::error::BuildError;
 use aws_sdk_sqs::types::{
     BatchResultErrorEntry, ChangeMessageVisibilityBatchRequestEntry,
-    DeleteMessageBatchRequestEntry, Message, MessageSystemAttributeName,
+    DeleteMessageBatchRequestEntry, Message, MessageAttributeValue, MessageSystemAttributeName,
 };
 use outbox_broker_kit::{Delivery, Opened, Queue};
 use outbox_core::SourceError;
@@ -194,7 +194,7 @@ impl Queue for SqsQueue {
 /// A message of another producer is known by the id that Amazon gave it, and its group is its key.
 fn known(message: Message) -> Opened {
     let attributes = message.message_attributes.unwrap_or_default().into_iter();
-    let attributes = attributes.filter_map(|(name, value)| Some((name, value.string_value?)));
+    let attributes = attributes.filter_map(|(name, value)| Some((name, text(value)?)));
     let mut opened = opened(message.body.unwrap_or_default(), attributes.collect());
     if opened.id.is_none() {
         let id = message.message_id.unwrap_or_default();
@@ -210,6 +210,27 @@ fn known(message: Message) -> Opened {
     opened
 }
 
+fn text(value: MessageAttributeValue) -> Option<String> {
+    let binary = value.binary_value.as_ref();
+    let binary = binary.map(|bytes| String::from_utf8_lossy(bytes.as_ref()).into_owned());
+    value.string_value.or(binary)
+}
+
 fn outage(refusal: Refusal) -> SourceError {
     SourceError::Outage(refusal.text)
+}
+
+#[cfg(test)]
+mod tests {
+    use aws_sdk_sqs::primitives::Blob;
+
+    use super::*;
+
+    #[test]
+    fn binary_attribute_becomes_text() {
+        let value = MessageAttributeValue::builder().data_type("Binary");
+        let value = value.binary_value(Blob::new(*b"a\xffb")).build();
+        let value = value.expect("an attribute");
+        assert_eq!(text(value).as_deref(), Some("a\u{fffd}b"));
+    }
 }

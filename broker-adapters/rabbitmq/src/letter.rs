@@ -159,6 +159,7 @@ fn known_by(queue: &str, id: &str) -> Option<Uuid> {
 fn text(value: &AMQPValue) -> Option<String> {
     Some(match value {
         AMQPValue::LongString(text) => text.to_string(),
+        AMQPValue::ByteArray(bytes) => String::from_utf8_lossy(bytes.as_slice()).into_owned(),
         AMQPValue::Boolean(value) => value.to_string(),
         AMQPValue::ShortShortInt(number) => number.to_string(),
         AMQPValue::ShortShortUInt(number) => number.to_string(),
@@ -177,6 +178,12 @@ fn text(value: &AMQPValue) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn binary_header_becomes_text() {
+        let value = AMQPValue::ByteArray(b"a\xffb".to_vec().into());
+        assert_eq!(text(&value).as_deref(), Some("a\u{fffd}b"));
+    }
 
     #[test]
     fn a_message_of_another_producer_is_known_again_by_its_message_id() {
