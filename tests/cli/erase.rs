@@ -212,6 +212,10 @@ async fn nothing_is_erased_without_valid_subjects_and_consent() {
         (&["--key", "", "--yes"], "a key to erase is empty"),
         (&["--header", "user", "--yes"], "NAME=VALUE"),
         (&["--keys", &empty, "--yes"], "has no subject"),
+        (
+            &["--keys", &empty, "--key-column", "key", "--yes"],
+            "is empty",
+        ),
         (&["--keys", &latin, "--yes"], "line 2"),
         (&["--keys", &ids, "--yes"], "--key-column"),
         (

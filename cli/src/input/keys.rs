@@ -53,8 +53,11 @@ fn position(table: &mut Table, name: &str) -> Result<usize, InputError> {
         .enumerate()
         .find_map(|(n, row)| Some((n, find(row)?)));
     let Some((above, at)) = found else {
-        let names = listed(rows.first().iter().flat_map(|row| &row.cells));
-        let problem = format!("no column {}; the first line has {names}", quoted(name));
+        let problem = match rows.first() {
+            Some(row) => format!("the first line has {}", listed(&row.cells)),
+            None => "the file is empty".to_owned(),
+        };
+        let problem = format!("no column {}; {problem}", quoted(name));
         return Err(InputError::new(problem));
     };
     for _ in 0..=above {
