@@ -88,25 +88,24 @@ async fn stalled_insert_takes_a_new_number(flavor: Flavor) {
     });
     let waiting = format!(
         "select count(*) from information_schema.processlist \
-          where db = '{}' and info like 'insert into outbox_message%'",
+          where db = '{}' and info like 'insert into outbox_message%' and time >= 2",
         f.db.name()
     );
-    let waits = until("the insert waits", TIMEOUT, async || {
+    let waits = until("the insert is slow", TIMEOUT, async || {
         Ok(f.db.number(&waiting).await == 1)
     });
     waits.await.expect("in time");
-    let overtake = "call outbox_enqueue('first', '1', 'k')";
-    blocker.execute(overtake).await.expect("enqueue");
+    // The process list shows an insert before it has its number, so this row must not take one.
+    let overtake = format!("{insert} (4, 'b', 'first', utc_timestamp(6), '')");
+    blocker
+        .execute(AssertSqlSafe(overtake))
+        .await
+        .expect("insert");
     // The sequencer passes number 3, whose row does not exist.
     f.db.run(
         "update outbox_head set version = version + 1, high_n = 3, sequenced_at = utc_timestamp(6)",
     )
     .await;
-    let aged = format!("{waiting} and time >= 2");
-    let aged = until("the insert is slow", TIMEOUT, async || {
-        Ok(f.db.number(&aged).await == 1)
-    });
-    aged.await.expect("in time");
     blocker.commit().await.expect("commit");
     stalled.await.expect("no panic").expect("enqueue");
     let all = read(&mut *session, 2).await;
