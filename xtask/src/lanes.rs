@@ -19,9 +19,10 @@ pub const LANES: usize = 4;
 pub const LONG_LANES: usize = 3;
 
 /// What takes minutes, the longest first: begun late, one of them would run on alone.
-const LONGEST: [(&str, &str); 14] = [
+const LONGEST: [(&str, &str); 17] = [
     ("outbox-cli", "cli"),
     ("outbox-tests", "postgres"),
+    ("outbox-tests", "mysql"),
     ("outbox-cli", "kafka-clients"),
     ("outbox-aws", "sqs"),
     ("outbox-rabbitmq", "conformance"),
@@ -34,6 +35,8 @@ const LONGEST: [(&str, &str); 14] = [
     ("outbox-tests", "consumer"),
     ("outbox-aws", "sns"),
     ("outbox-tests", "end_to_end"),
+    ("outbox-relay", "relay"),
+    ("outbox-postgres", "outbox_postgres"),
 ];
 
 /// One test binary, on the machine's own PostgreSQL or on another version.
