@@ -5,6 +5,7 @@ import os
 import signal
 import threading
 import time
+from base64 import b64encode
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from datetime import timedelta
@@ -47,13 +48,16 @@ def placeholder(number: int, type: str) -> str:
 async def apply(message: ReceivedMessage, execute: Execute) -> None:
     say(f"handler {message.id}")
     x = message.headers.get("x")
-    places = ", ".join(placeholder(number, type) for number, type in enumerate(TYPES, 1))
+    places = [placeholder(number, type) for number, type in enumerate(TYPES, 1)]
+    payload: bytes | str = message.payload
+    if IS_MYSQL:  # asyncmy 0.3.0 sends bytes as hex, and corrupts a statement of 32 MiB.
+        places[3], payload = "from_base64(%s)", b64encode(message.payload).decode()
     result = await execute(
-        f"select apply({places})",
+        f"select apply({', '.join(places)})",
         str(message.id),
         message.topic,
         message.key,
-        message.payload,
+        payload,
         message.attempt,
         message.tombstone,
         x and x.replace("\0", ""),
