@@ -26,9 +26,14 @@ pub struct Planned {
     pub size: usize,
 }
 
+/// Returns the id of a call's message. It is never the nil UUID, which a consumer takes for no id.
+fn message_id(call: usize, index: usize) -> Uuid {
+    Uuid::from_u64_pair(call as u64, index as u64 + 1)
+}
+
 impl Planned {
     fn of(call: usize, index: usize, batch: &Batch) -> Self {
-        let id = Uuid::from_u64_pair(call as u64, index as u64);
+        let id = message_id(call, index);
         let mut hash = DefaultHasher::new();
         id.hash(&mut hash);
         let key = match batch.keys as usize {
@@ -266,7 +271,7 @@ impl Ledger {
         let mut found = self.found.clone();
         for (number, call) in self.calls.iter().enumerate() {
             for (index, &applied) in call.applied.iter().enumerate() {
-                let id = Uuid::from_u64_pair(number as u64, index as u64);
+                let id = message_id(number, index);
                 for (destination, copies) in call.copies.iter().enumerate() {
                     let what = match (call.is_committed, copies[index]) {
                         (true, 0) if self.is_excused(destination, number, index) => continue,
@@ -297,7 +302,7 @@ impl Ledger {
 
     fn find(&self, id: Uuid) -> Option<(usize, usize)> {
         let (call, index) = id.as_u64_pair();
-        let (call, index) = (call as usize, index as usize);
+        let (call, index) = (call as usize, index.checked_sub(1)? as usize);
         (index < self.calls.get(call)?.applied.len()).then_some((call, index))
     }
 }
