@@ -6,6 +6,7 @@ import re
 import shutil
 import subprocess
 import tarfile
+import tomllib
 
 import pytest
 
@@ -67,6 +68,12 @@ def test_packages_need_no_crate_of_the_workspace_that_is_not_packaged(packages):
         used = re.findall(r"^\[.*dependencies\.(outbox-[\w-]+)\]", manifest, re.M)
         assert set(used) <= set(packages), package.name
     assert "outbox-core" in packages and "xtask" not in packages
+
+
+def test_release_binary_is_stripped():
+    """Cargo strips no package that has settings of its own, unless they repeat `strip`."""
+    release = tomllib.loads((ROOT / "Cargo.toml").read_text())["profile"]["release"]
+    assert release["package"].get("outbox-cli", release).get("strip") is True
 
 
 def test_readme_has_the_install_command_that_is_tested():
