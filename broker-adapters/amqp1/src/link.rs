@@ -1,5 +1,8 @@
 //! The link to one address of the server.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use fe2o3_amqp::Sender;
 use fe2o3_amqp::link::SendError;
 use fe2o3_amqp::link::delivery::DeliveryFut;
@@ -13,24 +16,38 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::classify::{Verdict, unattached, unsent, verdict};
+use crate::connect::{Line, begin};
 use crate::letter::Letter;
 use crate::options::{Kind, Options};
 
 /// A message that the server has not answered for yet.
 type UnderWay = DeliveryFut<Result<Outcome, SendError>>;
 
+/// An AMQP session. It ends when its last holder drops it.
+type SharedSession = Arc<Mutex<SessionHandle<()>>>;
+
+/// A sender, and the session that it needs.
+pub struct Attached {
+    sender: Sender,
+    _session: SharedSession,
+}
+
 /// Where links are made: one at a time.
 pub struct Door {
-    session: Mutex<SessionHandle<()>>,
+    pub line: Mutex<Line>,
+    /// Takes new links until the server rejects one. The client detaches a rejected link late, by a
+    /// handle that the next link would reuse. That would end the session, with all its messages.
+    session: Mutex<Option<SharedSession>>,
     kind: Kind,
     max_message_size: Option<u64>,
 }
 
 impl Door {
-    /// Links of `session`, as `options` want them.
-    pub fn new(session: SessionHandle<()>, options: &Options) -> Self {
+    /// Links on `line`, as `options` want them. The first ones are in `session`.
+    pub fn new(line: Line, session: SessionHandle<()>, options: &Options) -> Self {
         Self {
-            session: Mutex::new(session),
+            line: Mutex::new(line),
+            session: Mutex::new(Some(Arc::new(Mutex::new(session)))),
             kind: options.kind,
             max_message_size: options.max_message_size,
         }
@@ -40,7 +57,7 @@ impl Door {
     ///
     /// # Errors
     /// Why there is none.
-    pub async fn attach(&self, address: &str) -> Result<Sender, Verdict> {
+    pub async fn attach(&self, address: &str) -> Result<Attached, Verdict> {
         let kind = Symbol::from(self.kind.capability());
         let target = Target::builder().address(address).capabilities(vec![kind]);
         let link = Sender::builder()
@@ -51,9 +68,20 @@ impl Door {
             Some(most) => link.max_message_size(most),
             None => link,
         };
-        let mut session = self.session.lock().await;
-        let attached = link.attach(&mut session).await;
-        attached.map_err(|error| unattached(&error))
+        let mut current = self.session.lock().await;
+        let session = match current.take() {
+            Some(session) => session,
+            None => {
+                // The caller has the timeout.
+                let begun = begin(&mut self.line.lock().await.amqp, Duration::MAX).await;
+                Arc::new(Mutex::new(begun.map_err(Verdict::Disconnected)?))
+            }
+        };
+        let attached = link.attach(&mut *session.lock().await).await;
+        Ok(Attached {
+            sender: attached.map_err(|error| unattached(&error))?,
+            _session: current.insert(session).clone(),
+        })
     }
 }
 
@@ -63,7 +91,7 @@ pub struct Link(Mutex<Slot>);
 
 #[derive(Default)]
 struct Slot {
-    sender: Option<Sender>,
+    sender: Option<Attached>,
     /// When the server was last asked for a link, and why there was none.
     asked: Option<(Instant, Option<Verdict>)>,
 }
@@ -128,7 +156,7 @@ impl Link {
             if slot.sender.is_none() {
                 slot.ask(began, &letter.address, door).await?;
             }
-            let Some(sender) = &mut slot.sender else {
+            let Some(Attached { sender, .. }) = &mut slot.sender else {
                 break;
             };
             let handed_over = sender.send_batchable_ref(&letter.message).await;

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::classify::Verdict;
-use crate::connect::{CONNECTED_WITHIN, Line, begin, connect};
+use crate::connect::{CONNECTED_WITHIN, begin, connect};
 use crate::letter::Letter;
 use crate::link::{Door, Link};
 use crate::options::Options;
@@ -23,8 +23,9 @@ pub const LINKS_MAX: usize = 200;
 
 /// A connection that a server has accepted.
 pub struct Session {
-    line: tokio::sync::Mutex<Line>,
     door: Door,
+    /// Held during a probe.
+    probing: tokio::sync::Mutex<()>,
     links: Mutex<HashMap<String, Arc<Link>>>,
     opened_at: Instant,
     silence: Arc<Silence>,
@@ -49,8 +50,8 @@ impl Session {
         let mut line = connect(options, tls).await?;
         let session = begin(&mut line.amqp, CONNECTED_WITHIN).await?;
         Ok(Self {
-            line: line.into(),
-            door: Door::new(session, options),
+            door: Door::new(line, session, options),
+            probing: tokio::sync::Mutex::default(),
             links: Mutex::default(),
             opened_at: Instant::now(),
             silence: Arc::default(),
@@ -59,8 +60,8 @@ impl Session {
 
     /// Whether it can be used again. While it is being probed, that is in doubt.
     pub fn is_open(&self) -> bool {
-        let line = self.line.try_lock();
-        line.is_ok_and(|line| !line.amqp.is_closed())
+        let is_closed = (self.door.line.try_lock()).is_ok_and(|line| line.amqp.is_closed());
+        !is_closed && self.probing.try_lock().is_ok()
     }
 
     /// Whether it should be replaced, in case the server's name has moved.
@@ -78,7 +79,7 @@ impl Session {
 
     /// Says goodbye.
     pub async fn close(self) {
-        self.line.into_inner().close().await;
+        self.door.line.into_inner().close().await;
     }
 
     /// Begins a batch.
@@ -96,7 +97,8 @@ impl Session {
 
     async fn probe(&self) -> Result<(), String> {
         // The caller has the timeout.
-        let mut line = self.line.lock().await;
+        let _probing = self.probing.lock().await;
+        let mut line = self.door.line.lock().await;
         begin(&mut line.amqp, Duration::MAX).await.map(drop)
     }
 

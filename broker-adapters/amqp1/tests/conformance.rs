@@ -232,6 +232,26 @@ fn blocked_address_delays_no_other() {
 }
 
 #[test]
+fn rejected_links_interrupt_no_other() {
+    GROUND.run_among_others(async |stand: &ArtemisStand| {
+        stand.create("beside-missing").await;
+        let relay = Relay::to(stand).await;
+        for first in (0..10).map(|round| round * 100) {
+            let message = |seq| match seq % 2 {
+                0 => pending(seq, "beside-missing", Some("k")),
+                _ => pending(seq, &format!("missing-{seq}"), None),
+            };
+            let messages = (first + 1..=first + 100).map(message).collect();
+            let batch = batch("links", 1, messages);
+            let answer = relay.broker().publish(&batch).await;
+            assert!(answer.stopped.is_none(), "{:?}", answer.stopped);
+            let is_sent = |outcome: &&_| matches!(outcome, Outcome::Sent { .. });
+            assert_eq!(answer.outcomes.iter().filter(is_sent).count(), 50);
+        }
+    });
+}
+
+#[test]
 fn resend_passes_duplicate_detection() {
     GROUND.run_among_others(async |stand: &ArtemisStand| {
         stand.create("resent").await;
