@@ -17,6 +17,17 @@ async fn until_role(node: &Server, role: &str) {
     }
 }
 
+/// Waits until a replica has all that `master` has accepted. `key` must be in one of its slots.
+async fn until_replicated(master: &Server, key: &str) {
+    let mut connection = connect(master.url()).await;
+    connection.set_response_timeout(Duration::from_secs(30));
+    // WAIT covers the replication stream only up to the last write of its own connection.
+    let mut commands = redis::pipe();
+    commands.set(key, 1).cmd("WAIT").arg(1).arg(0);
+    let replicated = commands.exec_async(&mut connection).await;
+    replicated.expect("a replica acknowledges the write");
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn long_sentinel_failover_loses_nothing_that_the_old_master_accepts() {
     let cluster = servers::sentinel().expect("a master, replicas and sentinels start");
@@ -86,7 +97,7 @@ async fn long_cluster_takeover_loses_nothing_that_the_old_master_accepts() {
     let relay = Relay::new(broker(cluster.url()).await, 1);
     let all = messages(&topics, 90);
     assert_eq!(relay.send(all[..45].to_vec()).await, []);
-    tell(old.url(), "WAIT 1 0").await;
+    until_replicated(old, "{b}marker").await;
     tell(old.url(), "CONFIG SET cluster-require-full-coverage no").await;
     // The old master ignores what it hears from nodes that it has forgotten, as in a partition.
     for node in &cluster.nodes[1..] {
