@@ -3,6 +3,7 @@
 //! The server keeps for each connection what it has handed out, and gives it to another one, at its old place in
 //! the queue, when the connection ends before it was acknowledged.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use futures_util::{FutureExt, StreamExt};
 use lapin::options::{BasicAckOptions, BasicConsumeOptions, BasicQosOptions};
 use lapin::tcp::RustlsConnector;
 use lapin::types::FieldTable;
-use lapin::{Acker, Connection, Consumer};
+use lapin::{Acker, Channel, Connection, Consumer};
 use outbox_broker_kit::{Delivery, HELD_MAX, Queue};
 use outbox_core::SourceError;
 use tokio::sync::{Mutex, oneshot};
@@ -25,7 +26,7 @@ use crate::options::Options;
 
 /// How long the server may take to say goodbye. It notices by itself when we are gone.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
-/// How long the client may take to send acknowledgements. It does so while the connection takes bytes.
+/// How long a call waits for the server to confirm its acknowledgements.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
 /// AMQP's code for an orderly end.
 const SUCCESS: u16 = 200;
@@ -39,7 +40,15 @@ pub struct RabbitQueue {
     reading: Mutex<Option<Reading>>,
 }
 
+/// Acknowledges one delivery.
+#[derive(Clone)]
+pub struct Tag {
+    acker: Acker,
+    channel: Arc<Channel>,
+}
+
 struct Reading {
+    channel: Arc<Channel>,
     consumer: Consumer,
     /// Dropped when nothing more is read.
     wanted: oneshot::Sender<()>,
@@ -63,32 +72,36 @@ impl RabbitQueue {
         let connection = connect(&self.options, self.tls.as_ref()).await;
         let connection = connection.map_err(SourceError::Outage)?;
         let consumer = self.consume(&connection).await;
-        let consumer = consumer.map_err(|error| self.outage(&error))?;
+        let (channel, consumer) = consumer.map_err(|error| self.outage(&error))?;
         let (wanted, unwanted) = oneshot::channel();
         let ended = tokio::spawn(end(connection, consumer.clone(), unwanted));
         Ok(Reading {
+            channel: Arc::new(channel),
             consumer,
             wanted,
             ended,
         })
     }
 
-    async fn consume(&self, connection: &Connection) -> lapin::Result<Consumer> {
+    async fn consume(&self, connection: &Connection) -> lapin::Result<(Channel, Consumer)> {
         let channel = connection.create_channel().await?;
         let most = u16::try_from(self.prefetch.load(Ordering::Relaxed)).unwrap_or(u16::MAX);
         channel.basic_qos(most, BasicQosOptions::default()).await?;
+        channel.tx_select().await?;
         let (queue, options) = (self.name.as_str().into(), BasicConsumeOptions::default());
         // The server finds a name for us.
         let consumer = channel.basic_consume(queue, "".into(), options, FieldTable::default());
-        consumer.await
+        let consumer = consumer.await?;
+        Ok((channel, consumer))
     }
 
     /// Waits for the first delivery, and takes what has come with it.
     async fn next(
         &self,
-        consumer: &mut Consumer,
+        reading: &mut Reading,
         most: usize,
-    ) -> Result<Vec<Delivery<Acker>>, SourceError> {
+    ) -> Result<Vec<Delivery<Tag>>, SourceError> {
+        let consumer = &mut reading.consumer;
         let mut deliveries = Vec::new();
         while deliveries.len() < most {
             let next = match deliveries.is_empty() {
@@ -106,7 +119,10 @@ impl RabbitQueue {
             // Only on request, because other producers' messages have the queue's name as topic.
             let is_raw = self.options.format.is_raw();
             let routing_key = is_raw.then(|| delivery.routing_key.to_string());
-            let tag = delivery.acker.clone();
+            let tag = Tag {
+                acker: delivery.acker.clone(),
+                channel: reading.channel.clone(),
+            };
             let mut message = opened(delivery, &self.name);
             message.topic = message.topic.or(routing_key);
             deliveries.push(Delivery { tag, message });
@@ -121,16 +137,16 @@ impl RabbitQueue {
 
 #[async_trait]
 impl Queue for RabbitQueue {
-    type Tag = Acker;
+    type Tag = Tag;
 
-    async fn receive(&self, most: usize) -> Result<Vec<Delivery<Acker>>, SourceError> {
+    async fn receive(&self, most: usize) -> Result<Vec<Delivery<Tag>>, SourceError> {
         let mut reading = self.reading.lock().await;
         let Some(open) = &mut *reading else {
             *reading = Some(self.open().await?);
             // There may be no message for long, and whoever was told of an outage learns that it is over.
             return Ok(Vec::new());
         };
-        let received = self.next(&mut open.consumer, most).await;
+        let received = self.next(open, most).await;
         if received.is_err() {
             // What was received with the error comes again.
             *reading = None;
@@ -138,19 +154,13 @@ impl Queue for RabbitQueue {
         received
     }
 
-    async fn settle(&self, tags: Vec<Acker>) -> Result<(), SourceError> {
-        let settled = tags.iter().map(|tag| tag.ack(BasicAckOptions::default()));
-        let Ok(settled) = timeout(SETTLED_WITHIN, join_all(settled)).await else {
+    async fn settle(&self, tags: Vec<Tag>) -> Result<(), SourceError> {
+        // The task outlives a timeout: uncommitted acknowledgements would fill the prefetch window.
+        let acknowledging = tokio::spawn(acknowledge(self.name.clone(), tags));
+        if !matches!(timeout(SETTLED_WITHIN, acknowledging).await, Ok(Ok(()))) {
             tracing::debug!(
                 queue = self.name,
-                "acknowledgement timed out; the messages will be redelivered"
-            );
-            return Ok(());
-        };
-        for error in settled.into_iter().filter_map(Result::err) {
-            tracing::debug!(
-                queue = self.name, %error,
-                "cannot acknowledge a message; it will be redelivered"
+                "acknowledgement was not confirmed; the messages may be redelivered"
             );
         }
         Ok(())
@@ -173,6 +183,23 @@ impl Queue for RabbitQueue {
                     "cannot close the connection; it closes when the process exits"
                 );
             }
+        }
+    }
+}
+
+/// Acknowledges `tags` in one transaction per channel, which reaches the queue as one command.
+///
+/// Without a transaction, each is a command. A channel buffers those beyond 32 for a quorum queue,
+/// and drops that buffer when it closes.
+async fn acknowledge(queue: String, tags: Vec<Tag>) {
+    for batch in tags.chunk_by(|one, next| Arc::ptr_eq(&one.channel, &next.channel)) {
+        let acks = batch
+            .iter()
+            .map(|tag| tag.acker.ack(BasicAckOptions::default()));
+        let sent = join_all(acks).await;
+        let committed = batch[0].channel.tx_commit().await;
+        if let Some(error) = sent.into_iter().find_map(Result::err).or(committed.err()) {
+            tracing::debug!(queue, %error, "cannot acknowledge messages; they will be redelivered");
         }
     }
 }

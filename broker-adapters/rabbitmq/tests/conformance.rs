@@ -1,6 +1,7 @@
 //! The adapter in front of a real RabbitMQ.
 
 mod properties;
+mod shutdown;
 mod stand;
 
 use lapin::options::QueueDeclareOptions;
