@@ -155,7 +155,8 @@ impl Queue for RabbitQueue {
     }
 
     async fn settle(&self, tags: Vec<Tag>) -> Result<(), SourceError> {
-        // The task outlives a timeout: uncommitted acknowledgements would fill the prefetch window.
+        // A separate task still commits after a timeout. Otherwise the uncommitted deliveries
+        // would fill the prefetch window, and the server would send no more.
         let acknowledging = tokio::spawn(acknowledge(self.name.clone(), tags));
         if !matches!(timeout(SETTLED_WITHIN, acknowledging).await, Ok(Ok(()))) {
             tracing::debug!(
@@ -189,8 +190,8 @@ impl Queue for RabbitQueue {
 
 /// Acknowledges `tags` in one transaction per channel, which reaches the queue as one command.
 ///
-/// Without a transaction, each is a command. A channel buffers those beyond 32 for a quorum queue,
-/// and drops that buffer when it closes.
+/// Without a transaction, each acknowledgement is its own command. Once 32 commands wait for a
+/// quorum queue, the server buffers the rest, and drops that buffer when the channel closes.
 async fn acknowledge(queue: String, tags: Vec<Tag>) {
     for batch in tags.chunk_by(|one, next| Arc::ptr_eq(&one.channel, &next.channel)) {
         let acks = batch
