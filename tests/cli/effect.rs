@@ -3,7 +3,7 @@
 use outbox_tests::postgres::TestDb;
 use serde_json::json;
 
-use crate::harness::{Place, Ran};
+use crate::harness::{Place, Ran, wait_for};
 
 const SQLITE: &str = "store.url = 'sqlite:a.db'\n";
 const POSTGRES: &str = "store.url = 'postgres://127.0.0.1:1/a'\n";
@@ -220,4 +220,20 @@ async fn single_run_names_each_setting_that_needs_a_daemon() {
             ran.complained(&format!("{name} has no effect in a single run"));
         }
     }
+}
+
+#[test]
+fn relay_of_several_stores_names_the_jobs_that_need_an_open_store() {
+    let place = Place::new();
+    place.write(
+        "outbox.toml",
+        "relay.poll_idle = '2s'\nstores.a = 'sqlite:a.db'",
+    );
+    let relay = place.start_logging(&["relay"], "log");
+    let names = ["relay.poll_idle exceeds 1 s", "ui.history applies only"];
+    wait_for("the relay names both", || {
+        let log = std::fs::read_to_string(place.path().join("log")).ok()?;
+        names.iter().all(|name| log.contains(name)).then_some(())
+    });
+    relay.kill();
 }

@@ -1,6 +1,7 @@
 //! The options that a mode cannot put into effect. Each is rejected or warned of by name.
 
 use crate::error::RelayError;
+use crate::limits;
 use crate::options::RelayOptions;
 
 /// How a relay runs.
@@ -18,7 +19,10 @@ impl Mode {
         options.check()?;
         match self {
             Self::OneStore => {}
-            Self::ManyStores => reject_options_of_one_store(options)?,
+            Self::ManyStores => {
+                reject_options_of_one_store(options)?;
+                report_jobs_of_an_open_store(options);
+            }
             Self::Once => remove_options_of_a_daemon(options),
         }
         warn_of_impossible_schedules(options);
@@ -37,6 +41,19 @@ fn reject_options_of_one_store(options: &RelayOptions) -> Result<(), RelayError>
         }
     }
     Ok(())
+}
+
+/// These jobs need a connection that stays open, which a dormant store does not have.
+fn report_jobs_of_an_open_store(options: &RelayOptions) {
+    if options.poll_idle > limits::POLL_WITHOUT_BELL {
+        tracing::warn!(
+            option = "poll_idle",
+            "relay.poll_idle exceeds 1 s, but a wake-up notification through the database has no \
+             effect with several stores. Hint: use `POST /ring?store=NAME`"
+        );
+    }
+    // It is on by default, so this is no warning.
+    tracing::info!("ui.history applies only to dashboards: a relay of several stores records none");
 }
 
 /// Only warns, because a daemon may share the configuration.
