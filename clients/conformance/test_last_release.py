@@ -1,12 +1,13 @@
 """The last recorded release's tests of each client package pass with the current package."""
 
+import os
 import re
 import shutil
 from pathlib import Path
 
 import pytest
 
-from support import DOWNLOADS, ROOT, run
+from support import DOWNLOADS, ROOT, run, variable
 from test_packages import repository  # noqa: F401
 
 pytestmark = pytest.mark.long
@@ -19,6 +20,8 @@ TESTS = [
     "clients/go/internal/tests",
     "clients/java/src/test",
     "clients/python/tests",
+    "clients/rust/conformance/tests",
+    "clients/rust/tests",
     "clients/typescript/test",
     "docs/quickstart",
 ]
@@ -40,3 +43,21 @@ def tree(repository: str, tmp_path: Path) -> Path:  # noqa: F811
 
 def test_package_passes_the_tests_of_the_last_release(package: Path, tree: Path) -> None:
     run(tree / "clients" / package.name / "check", "test", **DOWNLOADS)
+
+
+@pytest.mark.xdist_group("rust")
+def test_crate_passes_the_tests_of_the_last_release(tree: Path) -> None:
+    # With a copy of this build and the same selection, Cargo compiles no dependency again.
+    built, target = Path(variable("OUTBOX_TEST_BINARY")).parent, tree / "target"
+    (target / "debug/deps").mkdir(parents=True)
+    run("cp", "-a", built / "build", built / ".fingerprint", target / "debug")
+    for file in (built / "deps").glob("*.*"):
+        shutil.copy2(file, target / "debug/deps")
+    (target / "servers").symlink_to(built.parent / "servers")
+    variables = {"CARGO_TARGET_DIR": str(target), "CARGO_INCREMENTAL": "0"}
+    if os.system("pkg-config --exists openssl") == 0:
+        variables["OPENSSL_NO_VENDOR"] = "1"
+    tests = ["--workspace", "--frozen", "--test=client", "--test=vectors"]
+    printed = run("cargo", "test", *tests, cwd=tree, **variables, **DOWNLOADS)
+    assert len(re.findall(r"^test result: ok\. [1-9]", printed, re.MULTILINE)) == 2
+    shutil.rmtree(target)
