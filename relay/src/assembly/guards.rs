@@ -52,7 +52,10 @@ pub(crate) async fn run(relay: &StoreRelay, opening: Opening) -> Result<(), Rela
     if declares {
         declare(&*admin, destinations, &brokers, &relay.options.instance).await?;
     } else if is_first {
-        compare_logs(&*admin, &brokers).await?;
+        match compare_logs(&*admin, &brokers).await {
+            Err(rejected @ StoreError::Refused { .. }) => enforce(relay, Err(rejected.into()))?,
+            compared => compared?,
+        }
     }
     Ok(())
 }

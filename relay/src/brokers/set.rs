@@ -28,8 +28,9 @@ impl BrokerSet {
     ///
     /// - A destination with the same `Arc` as before is not interrupted.
     /// - A destination with another broker finishes its in-flight batch, then continues with the
-    ///   new broker under the same lease and epoch. Another log directory takes a new lease, and
-    ///   stops the destination if the store [rejects](outbox_core::Admin::note_log) it.
+    ///   new broker under the same lease and epoch. Another log directory takes a new lease. If the
+    ///   store [rejects](outbox_core::Admin::note_log) it, the relay alerts, and a
+    ///   [strict](crate::StoreOptions::is_strict) one stops the destination.
     /// - A destination that is missing from `brokers` finishes its in-flight batch and releases
     ///   its lease.
     /// - A new destination is claimed after the next heartbeat.

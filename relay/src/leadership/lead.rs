@@ -62,6 +62,8 @@ impl Claims {
 pub(crate) struct Leader {
     pub store: Arc<dyn Store>,
     pub instance: String,
+    /// Whether another log directory stops the destination. Otherwise it only fires an alert.
+    pub is_strict: bool,
     pub context: Arc<Context>,
     /// Differs from `context` after the broker was replaced.
     pub newest: watch::Receiver<Arc<Context>>,
@@ -161,9 +163,16 @@ impl Leader {
         let noted = admin.note_log(&context.name, log);
         match bounded_by(context.options.lease_ttl, "note the broker log", noted).await {
             Ok(()) => Ok(()),
-            Err(error @ StoreError::Refused { .. }) => {
+            Err(error @ StoreError::Refused { .. }) if self.is_strict => {
                 self.stopped(&error);
                 Err(LeadEnd::NeedsPerson)
+            }
+            // The consumers may have applied all that the other directory holds.
+            Err(StoreError::Refused { problem, cure }) => {
+                let text = || format!("consumers may miss messages: {problem}. Hint: {cure}");
+                let name = Some(&*context.name);
+                context.alerts.fire(AlertKind::Losses, name, text);
+                Ok(())
             }
             Err(error) => {
                 tracing::warn!(target: logger::LEAD, %error, "failed to compare the broker log");

@@ -16,7 +16,8 @@ pub struct StoreOptions {
     /// The destinations that the relay declares before it delivers. Default none: the caller has
     /// declared them.
     pub destinations: Vec<Configured>,
-    /// Whether an unfit broker or a size limit without effect is an error. Default no: a warning.
+    /// Whether an unfit broker, another `log:` directory or a size limit without effect is an
+    /// error. Default no: a warning, and for the directory also a `losses` alert.
     pub is_strict: bool,
     /// Whether the relay runs [`check_brokers`](crate::check_brokers) before it delivers. Default
     /// yes. Turn it off if the caller has done so.

@@ -41,6 +41,7 @@ async fn in_every_mode(case: impl AsyncFn(Scene) -> Result<()>) -> Result<()> {
 #[tokio::test]
 async fn empty_log_directory_is_rejected_until_the_store_is_adopted() -> Result<()> {
     in_every_mode(async |mut scene| {
+        scene.configure(destination("orders", Start::Beginning));
         scene.delivers(1).await?;
         scene.enqueue().await?;
         scene.source.broker = scene.empty_log().await?;
@@ -52,9 +53,26 @@ async fn empty_log_directory_is_rejected_until_the_store_is_adopted() -> Result<
     .await
 }
 
+/// 1.0.0 ran such programs, such as tests that make a temporary directory for each run.
+#[tokio::test]
+async fn empty_log_directory_only_alerts_with_the_default_options() -> Result<()> {
+    in_every_mode(async |mut scene| {
+        scene.delivers(1).await?;
+        scene.enqueue().await?;
+        scene.source.broker = scene.empty_log().await?;
+        let has_alerted =
+            || scene.has_reported("may miss messages") && scene.has_reported(EMPTY_LOG);
+        scene
+            .run_until(async || Ok(scene.cursor().await? == 2 && has_alerted()))
+            .await
+    })
+    .await
+}
+
 #[tokio::test]
 async fn empty_log_directory_that_replaces_a_running_broker_stops_its_destination() -> Result<()> {
-    let (scene, stop) = (Scene::new(Mode::OneStore).await?, CancellationToken::new());
+    let (mut scene, stop) = (Scene::new(Mode::OneStore).await?, CancellationToken::new());
+    scene.configure(destination("orders", Start::Beginning));
     let relay = scene.relay().preflight().await?;
     let brokers = relay.brokers();
     let running = tokio::spawn(relay.run(stop.clone()));

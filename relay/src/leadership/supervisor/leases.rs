@@ -191,6 +191,7 @@ impl Supervisor<'_> {
         let leader = Leader {
             store: self.relay.store.clone(),
             instance: options.instance.clone(),
+            is_strict: self.relay.store_options.is_strict,
             context,
             newest: led.context.subscribe(),
             epoch: led.epoch.clone(),
