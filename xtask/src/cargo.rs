@@ -37,6 +37,7 @@ pub fn cargo<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(arguments: I) -> Comman
         }
     }
     with_installed_openssl(&mut command);
+    with_huge_pages(&mut command);
     if command.get_args().next() == Some("test".as_ref()) {
         command.env("GNUMAKEFLAGS", FAST_MAKE);
         command.envs(installed_jemalloc().map(|library| ("JEMALLOC_OVERRIDE", library)));
@@ -70,6 +71,16 @@ pub fn with_installed_openssl(command: &mut Command) {
         .is_ok_and(|status| status.success());
     if is_there {
         command.env("OPENSSL_NO_VENDOR", "1");
+    }
+}
+
+/// Makes rustc's allocator ask for huge pages, where Linux gives them only on request. rustc then
+/// causes a quarter of the page faults, which are expensive in a virtual machine.
+fn with_huge_pages(command: &mut Command) {
+    let mode = std::fs::read_to_string("/sys/kernel/mm/transparent_hugepage/enabled");
+    let is_on_request = mode.is_ok_and(|mode| mode.contains("[madvise]"));
+    if is_on_request && std::env::var_os("MALLOC_CONF").is_none() {
+        command.env("MALLOC_CONF", "thp:always,metadata_thp:always");
     }
 }
 
