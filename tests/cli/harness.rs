@@ -11,10 +11,6 @@ use tempfile::TempDir;
 /// Longest wait for something that must happen.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Pause between two checks of a condition. Most checks start a process, and without a pause they
-/// would take a CPU core from the process that the test waits for.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// What one run said, and how it ended.
 #[derive(Debug)]
 pub struct Ran {
@@ -267,15 +263,15 @@ impl Drop for Running {
 /// Looks until `look` answers, at most for [`PATIENCE`].
 #[track_caller]
 pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
+    let began = Instant::now();
     loop {
         if let Some(found) = look() {
             return found;
         }
         assert!(
-            Instant::now() < deadline,
+            began.elapsed() < PATIENCE,
             "waited {PATIENCE:?} in vain: {what}"
         );
-        std::thread::sleep(POLL_INTERVAL);
+        std::thread::sleep(outbox_tests::servers::poll_interval(began));
     }
 }

@@ -5,9 +5,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
-
-/// Time between two looks: short for a person, long for a server that is asked.
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+use outbox_test_servers::poll_interval;
 
 /// Looks until `holds` says so.
 ///
@@ -24,7 +22,7 @@ pub async fn until(
             began.elapsed() < patience,
             "not within {patience:?}: {what}"
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(poll_interval(began)).await;
     }
     Ok(())
 }
@@ -45,7 +43,7 @@ pub async fn reaches(
             moved.elapsed() < patience,
             "{what}: stuck at {seen} of {goal} for {patience:?}"
         );
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(poll_interval(moved)).await;
         let now = count().await?;
         if now != seen {
             (seen, moved) = (now, Instant::now());

@@ -43,7 +43,7 @@ pub mod zookeeper;
 pub use cluster::Cluster;
 pub use depth::{SHORT_VARIABLE, depth};
 pub use jars::Jars;
-pub use net::{Greeting, free_port, hears, hears_once, until};
+pub use net::{Greeting, free_port, hears, hears_once, poll_interval, until};
 #[cfg(feature = "proxy")]
 pub use proxy::Proxy;
 pub use reaper::Reaper;

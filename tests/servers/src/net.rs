@@ -21,6 +21,9 @@ const HOLDS_WITHIN: Duration = Duration::from_secs(60);
 /// Between two looks at a server.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
 
+/// The longest pause of [`poll_interval`]. A test may miss a state that lasts less long.
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(400);
+
 /// The first words with a server, in its own protocol: an open port alone promises nothing.
 #[derive(Clone, Copy, Debug)]
 pub struct Greeting {
@@ -85,9 +88,15 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
         if started.elapsed() > HOLDS_WITHIN {
             bail!("waited {HOLDS_WITHIN:?} in vain until {what}");
         }
-        std::thread::sleep(LOOK_EVERY);
+        std::thread::sleep(poll_interval(started));
     }
     Ok(())
+}
+
+/// Returns the pause before the next check of a wait that `began` then. It grows with the wait,
+/// because a check may start a process or a query, and takes CPU time from what the test waits for.
+pub fn poll_interval(began: Instant) -> Duration {
+    (began.elapsed() / 5).clamp(LOOK_EVERY, POLL_INTERVAL_MAX)
 }
 
 /// A port of loopback that nobody listens on, and that no other test gets while this process lives.
