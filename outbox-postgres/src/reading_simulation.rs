@@ -36,6 +36,7 @@ use outbox_core::PageLimit;
 
 use faults::Fault;
 use log::{Cost, World};
+use outbox_test_servers::depth;
 use promises::Broken;
 use random::Random;
 use session::{Habits, Session};
@@ -111,8 +112,8 @@ fn from_environment(name: &str) -> Option<u64> {
 #[test]
 fn every_committed_message_comes_out_once_and_in_order() {
     let given = from_environment("OUTBOX_TEST_SEED");
-    let steps = from_environment("OUTBOX_SIMULATION_STEPS").unwrap_or(STEPS);
-    let fresh = RandomState::new().hash_one(0) >> 16;
+    let steps = from_environment("OUTBOX_SIMULATION_STEPS").unwrap_or(depth(STEPS / 5, STEPS));
+    let fresh = depth(0, RandomState::new().hash_one(0) >> 16);
     let mut sum = Sum::default();
     for seed in given.unwrap_or(fresh).. {
         let one = run(seed, None)

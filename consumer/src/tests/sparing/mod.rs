@@ -26,7 +26,7 @@ fn no_offset_passes_a_record_that_was_not_applied_however_little_a_source_says()
         Some(seed) => seed..seed + 1,
         None => {
             let first = u64::from(rand::random::<u32>());
-            first..first + WORLDS
+            first..first + outbox_test_servers::depth(WORLDS / 10, WORLDS)
         }
     };
     for seed in seeds {
