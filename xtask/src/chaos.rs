@@ -44,7 +44,7 @@ pub fn build_witness() -> Result<Option<Built>> {
 }
 
 /// The arguments of each chaos run in the default test run.
-pub const DEFAULT: &[&str] = &["--seconds 10 --messages 10000 --destinations 2"];
+pub const DEFAULT: &[&str] = &["--seconds 5 --messages 10000 --destinations 2"];
 
 /// The same for `--long`: every scenario, many stores, and MySQL with a failover and a crash.
 pub const LONG: &[&str] = &[

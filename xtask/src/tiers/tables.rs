@@ -93,6 +93,12 @@ pub const LONG: &[Tests] = &[
     tests("outbox-log-broker", "log", "lost_frames::"),
     tests("outbox-log-broker", "log", "open_files::"),
     tests("outbox-log-broker", "log", "a_power_loss_takes_only"),
+    tests("outbox-log-broker", "log", "repair::a_byte_of_the_check"),
+    tests("outbox-log-broker", "log", "repair::a_checkpoint_that_was"),
+    tests("outbox-log-broker", "log", "repair::a_consumer_misses"),
+    tests("outbox-log-broker", "log", "compaction::the_newest_record"),
+    tests("outbox-log-broker", "log", "more_expires_at_once_than"),
+    tests("outbox-log-broker", "log", "there_are_no_more_publishers"),
     tests("outbox-cli", "cli", "broker_load::"),
     tests("outbox-broker", "wire", "crowding::"),
     tests("outbox-broker", "wire", "flood::"),
@@ -110,6 +116,11 @@ pub const LONG: &[Tests] = &[
     // The recorders of `cargo xtask release add`. What they recorded is checked in every run.
     tests("outbox-cli", "cli", "releases::recording::"),
     // These take about a minute each.
+    tests(
+        "outbox-postgres",
+        "outbox_postgres",
+        "a_million_rolled_back",
+    ),
     tests("outbox-cli", "cli", "trying_a_name_finds"),
     tests("outbox-tests", "postgres", "whatever_the_traffic"),
     tests("outbox-tests", "postgres", "an_idle_minute"),
@@ -132,7 +143,6 @@ pub const SAMPLES: &[Tests] = &[
     tests("outbox-kafka", "conformance", "a_cut_in_a_batch"),
     tests("outbox-kafka", "conformance", "a_relay_that_dies"),
     tests("outbox-aws", "aws", "sns::bytes_headers_and_id"),
-    tests("outbox-aws", "aws", "sns::a_consumer_that_replaces"),
     tests("outbox-aws", "aws", "sns::every_case_is_run"),
     tests("outbox-tests", "consumer", "zookeeper::two_processes"),
     tests("outbox-tests", "postgres", "copies::a_clone_beside"),
