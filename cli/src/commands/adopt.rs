@@ -49,8 +49,10 @@ fn describe(adoption: &Adoption) -> String {
     let problem = match &adoption.problem {
         Some(problem) => format!("Relays reject this store: {problem}."),
         None => {
-            "Relays already accept this store. Adopt it only if it was restored from a backup, \
-             if a broker rejects it, or if `outbox doctor` says so."
+            "Relays already accept this location. Adopt the store only if it was restored from a \
+             backup, if a broker rejects it, or if a relay or `outbox doctor` says so. If a log \
+             directory was lost, also run `outbox reconcile --resend`: adoption does not resend \
+             its messages."
                 .to_owned()
         }
     };
