@@ -237,3 +237,17 @@ fn relay_of_several_stores_names_the_jobs_that_need_an_open_store() {
     });
     relay.kill();
 }
+
+#[test]
+fn single_run_warns_of_a_deadline_that_ends_before_a_lease() {
+    let place = Place::new();
+    place.write(
+        "outbox.toml",
+        "relay.lease_ttl = '1m'\nstores.a = 'sqlite:a.db'",
+    );
+    for (deadline, warns) in [("1m", true), ("2m", false)] {
+        let ran = place.run(&["relay", "--once", "--deadline", deadline]);
+        let has_warned = ran.ended_with(0).stderr.contains("too short to take over");
+        assert_eq!(has_warned, warns, "{ran:?}");
+    }
+}

@@ -38,7 +38,15 @@ pub(crate) fn fit(options: &mut RelayOptions, deadline: Option<Duration>) -> Opt
     let grace = options.shutdown_grace.min(deadline / GRACE_DIVISOR);
     options.shutdown_grace = grace;
     let alerts = grace / limits::SETTLE_RESERVE_DIVISOR;
-    Instant::now().checked_add(deadline - grace - alerts)
+    let working = deadline - grace - alerts;
+    if working <= options.lease_ttl + options.beat_interval() {
+        tracing::warn!(
+            "a deadline of {deadline:?} is too short to take over from a killed relay, because \
+             each run waits for relay.lease_ttl ({:?}) first. Hint: allow twice that time",
+            options.lease_ttl
+        );
+    }
+    Instant::now().checked_add(working)
 }
 
 /// Runs `run`, and cancels `stop` at the time `at`.
