@@ -17,11 +17,11 @@ begin
     execute $outbox_step$
 do $$
 begin
-    perform pg_catalog.set_config('outbox.search_path', pg_catalog.current_setting('search_path'), false);
-    perform pg_catalog.set_config('outbox.lock_timeout', pg_catalog.current_setting('lock_timeout'), false);
-    perform pg_catalog.set_config('outbox.strings', pg_catalog.current_setting('standard_conforming_strings'), false);
-    perform pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', false);
-    perform pg_catalog.set_config('standard_conforming_strings', 'on', false);
+    perform pg_catalog.set_config('outbox.search_path', pg_catalog.current_setting('search_path'), true);
+    perform pg_catalog.set_config('outbox.lock_timeout', pg_catalog.current_setting('lock_timeout'), true);
+    perform pg_catalog.set_config('outbox.strings', pg_catalog.current_setting('standard_conforming_strings'), true);
+    perform pg_catalog.set_config('search_path', 'pg_catalog, pg_temp', true);
+    perform pg_catalog.set_config('standard_conforming_strings', 'on', true);
 end
 $$;
 -- Before any migration, in its transaction: the schema and the list of migrations are there, nobody else migrates, and
@@ -13262,8 +13262,8 @@ $outbox_step$)
     execute $outbox_step$
 do $$
 begin
-    perform pg_catalog.set_config('search_path', pg_catalog.current_setting('outbox.search_path'), false);
-    perform pg_catalog.set_config('standard_conforming_strings', pg_catalog.current_setting('outbox.strings'), false);
+    perform pg_catalog.set_config('search_path', pg_catalog.current_setting('outbox.search_path'), true);
+    perform pg_catalog.set_config('standard_conforming_strings', pg_catalog.current_setting('outbox.strings'), true);
     perform pg_catalog.set_config('lock_timeout', pg_catalog.current_setting('outbox.lock_timeout'), true);
 end
 $$;

@@ -13,6 +13,7 @@ mod postgres_install;
 mod postgres_restore;
 mod postgres_script;
 mod sqlite;
+mod tools;
 
 pub use history::{Compatibility, History};
 pub use mysql::{MYSQL_SETUP, MYSQL_VERSION, MySqlMigration, mysql, mysql_consumers, mysql_script};
@@ -24,6 +25,7 @@ pub use postgres_install::postgres_install;
 pub use postgres_restore::postgres_restore;
 pub use postgres_script::{postgres_repeatable_script, postgres_script};
 pub use sqlite::{SQLITE_INBOX, SQLITE_INBOX_LETTERS, SQLITE_VERSION, Script, sqlite};
+pub use tools::Tool;
 
 /// The inbox's tables alone, for a consumer's own database, with `{schema}` where the schema goes;
 /// running it again does nothing.

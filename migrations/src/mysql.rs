@@ -75,6 +75,16 @@ pub const MYSQL_SETUP: [&str; 3] = [
 ) engine = InnoDB",
 ];
 
+/// Saves the settings that [`MYSQL_SETUP`] changes, because a script runs in its caller's session.
+const SAVE_SESSION: &str =
+    "set @outbox_client = @@character_set_client, @outbox_results = @@character_set_results,
+    @outbox_collation = @@collation_connection, @outbox_mode = @@session.sql_mode";
+
+const RESTORE_SESSION: &str =
+    "set character_set_client = @outbox_client, character_set_results = @outbox_results,
+    collation_connection = @outbox_collation, session sql_mode = @outbox_mode,
+    @outbox_client = null, @outbox_results = null, @outbox_collation = null, @outbox_mode = null";
+
 /// Returns the migrations in order. The first is the inbox, which can be installed alone.
 pub fn mysql() -> &'static [MySqlMigration] {
     MYSQL
@@ -94,13 +104,49 @@ pub fn mysql_consumers() -> Vec<String> {
 pub fn mysql_script() -> String {
     let mut script =
         format!("-- The outbox schema for MySQL and MariaDB, version {MYSQL_VERSION}.\n");
-    for statement in MYSQL_SETUP {
+    for statement in opening() {
         script += &format!("{statement};\n");
     }
     for migration in MYSQL {
         script += &format!("\n{}\n{};\n", migration.sql, migration.record());
     }
-    script + "commit;\n"
+    format!("{script}commit;\n{RESTORE_SESSION};\n")
+}
+
+/// Returns the statements of [`mysql_script`]. The last one restores the session.
+pub(crate) fn mysql_statements() -> Vec<String> {
+    let mut statements = opening();
+    for migration in MYSQL {
+        statements.extend(migration.statements());
+        statements.push(migration.record());
+    }
+    statements.extend(["commit", RESTORE_SESSION].map(str::to_owned));
+    statements
+}
+
+fn opening() -> Vec<String> {
+    let checks = [SAVE_SESSION.to_owned(), check_names_are_free()];
+    [&checks[..], &MYSQL_SETUP.map(str::to_owned)].concat()
+}
+
+/// `CREATE TABLE IF NOT EXISTS` would silently accept an application's own table. Outside a
+/// procedure, only an invalid setting raises an error that shows a text. It ends at a comma.
+fn check_names_are_free() -> String {
+    let tables = MYSQL.iter().flat_map(|step| step.creates("table"));
+    // A consumer may have created these.
+    let tables = tables.filter(|name| !name.starts_with("outbox_inbox"));
+    let tables: Vec<_> = tables.map(|name| format!("'{name}'")).collect();
+    let lines: Vec<_> = tables.chunks(4).map(|names| names.join(", ")).collect();
+    format!(
+        "set session sql_mode = coalesce((
+    select concat('the database has a table ', min(table_name), ' that outbox did not create. ',
+                  'Hint: rename that table or install the outbox in another database')
+      from information_schema.tables
+     where table_schema = database() and table_name in ('outbox_migrations',
+           {})
+    having sum(table_name = 'outbox_migrations') = 0), @@session.sql_mode)",
+        lines.join(",\n           ")
+    )
 }
 
 impl MySqlMigration {

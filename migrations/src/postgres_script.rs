@@ -71,15 +71,21 @@ pub fn postgres_repeatable_script(schema: &str, trusted: Option<&str>) -> String
         )
     };
     let steps: Vec<String> = postgres(schema).iter().map(step).collect();
-    let begin = BEGIN.to_owned() + &postgres_prepare(schema, trusted);
+    let begin = until_commit(BEGIN) + &postgres_prepare(schema, trusted);
     let opening = in_schema(&opening(schema, POSTGRES_VERSION), schema);
     in_schema(REPEATABLE, schema)
         .replace("{to}", &POSTGRES_VERSION.to_string())
-        .replace("{end}", END)
+        .replace("{end}", &until_commit(END))
         .replace("{steps}", &steps.join(","))
         .replace("{install}", &postgres_install(schema))
         .replace("{opening}", &opening)
         .replace("{begin}", &begin)
+}
+
+/// Limits the settings of `sql` to the transaction, which is enough for a single statement. A
+/// caller's `SET LOCAL` then ends with its transaction, and a pooler's connection keeps nothing.
+fn until_commit(sql: &str) -> String {
+    sql.replace(", false);", ", true);")
 }
 
 /// Returns the checks and locks that precede the migrations, with the checksums of the versions up

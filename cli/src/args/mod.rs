@@ -253,6 +253,9 @@ pub struct Migrate {
     /// With --print: a script that upgrades from any version, and does nothing on a current schema
     #[arg(long, requires = "print", conflicts_with = "from")]
     pub repeatable: bool,
+    /// With --print: a migration file for sqlx, flyway, liquibase, drizzle or goose
+    #[arg(long, requires = "print", value_name = "NAME", conflicts_with_all = ["from", "roles"])]
+    pub tool: Option<outbox_migrations::Tool>,
     /// Continue although this role owns the schema or objects in it; their code runs with your
     /// privileges
     #[arg(long, value_name = "ROLE")]

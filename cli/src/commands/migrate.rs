@@ -2,7 +2,8 @@
 
 use outbox_core::Finding;
 use outbox_migrations::{
-    MYSQL_VERSION, POSTGRES_VERSION, mysql_script, postgres_repeatable_script, postgres_script,
+    MYSQL_VERSION, POSTGRES_VERSION, Tool, mysql_script, postgres_repeatable_script,
+    postgres_script,
 };
 use serde::Serialize;
 
@@ -79,7 +80,7 @@ fn for_mysql(args: &Migrate) -> Result<Script, Problem> {
         return Err(Problem::new(Exit::Usage, text));
     }
     let sql = match &args.roles {
-        None => mysql_script(),
+        None => args.tool.map_or_else(mysql_script, Tool::mysql_script),
         Some(database) => mysql_roles_script(database)
             .map_err(|problem| Problem::new(Exit::Config, format!("print the roles: {problem}")))?,
     };
@@ -99,13 +100,14 @@ fn for_postgres(args: &Migrate, settings: &Settings) -> Result<Script, Problem> 
         );
         return Err(Problem::new(Exit::Usage, text));
     }
-    let trusted = args.trust_owner.as_deref();
+    let (schema, trusted) = (&settings.store.schema, args.trust_owner.as_deref());
     Ok(Script {
         from: args.from,
         schema_version: POSTGRES_VERSION,
-        sql: match args.repeatable {
-            true => postgres_repeatable_script(&settings.store.schema, trusted),
-            false => postgres_script(&settings.store.schema, from, POSTGRES_VERSION, trusted),
+        sql: match args.tool {
+            Some(tool) => tool.postgres_script(schema, trusted),
+            None if args.repeatable => postgres_repeatable_script(schema, trusted),
+            None => postgres_script(schema, from, POSTGRES_VERSION, trusted),
         },
     })
 }

@@ -12,7 +12,7 @@ mod statements;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use crate::{POSTGRES_VERSION, postgres_repeatable_script};
+use crate::{POSTGRES_VERSION, Tool, postgres_repeatable_script};
 use release::Release;
 
 const STORES: [&str; 3] = ["postgres", "sqlite", "mysql"];
@@ -50,8 +50,16 @@ fn sources_are_current() -> Result<(), String> {
 fn outputs_are_current() -> Result<(), String> {
     let (release, path) = (Release::last(), root().join("migrations/checksums.txt"));
     ensure(&path, Some(&checksums::update(&read(&path), &release)?))?;
-    let script = postgres_repeatable_script("outbox", None);
-    ensure(&root().join("clients/schema.sql"), Some(&script))?;
+    let postgres = postgres_repeatable_script("outbox", None);
+    let mysql = Tool::Flyway.mysql_script();
+    ensure(&root().join("clients/schema.sql"), Some(&postgres))?;
+    ensure(&root().join("clients/schema.mysql.sql"), Some(&mysql))?;
+    // A Go module and a crate can embed only the files in their own directory.
+    for directory in ["go/internal/schema", "rust/lite/src/schema"] {
+        let directory = root().join("clients").join(directory);
+        ensure(&directory.join("postgres.sql"), Some(&postgres))?;
+        ensure(&directory.join("mysql.sql"), Some(&mysql))?;
+    }
     ensure_django_migration(release.version("postgres"))
 }
 

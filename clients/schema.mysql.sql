@@ -1,0 +1,2735 @@
+-- The outbox schema for MySQL and MariaDB, version 4.
+delimiter $$
+set @outbox_client = @@character_set_client, @outbox_results = @@character_set_results,
+    @outbox_collation = @@collation_connection, @outbox_mode = @@session.sql_mode$$
+set session sql_mode = coalesce((
+    select concat('the database has a table ', min(table_name), ' that outbox did not create. ',
+                  'Hint: rename that table or install the outbox in another database')
+      from information_schema.tables
+     where table_schema = database() and table_name in ('outbox_migrations',
+           'outbox_message', 'outbox_topic', 'outbox_strict_key', 'outbox_run',
+           'outbox_head', 'outbox_store', 'outbox_lock', 'outbox_destination',
+           'outbox_former_name', 'outbox_route', 'outbox_unrouted', 'outbox_relay',
+           'outbox_lease', 'outbox_progress', 'outbox_progress_history', 'outbox_sent_late',
+           'outbox_delivery', 'outbox_parked_key', 'outbox_request', 'outbox_request_message',
+           'outbox_edited', 'outbox_attempt', 'outbox_sample', 'outbox_import',
+           'outbox_audit', 'outbox_prepared', 'outbox_gap', 'outbox_capture',
+           'outbox_audit_detail', 'outbox_visit', 'outbox_payload_limit', 'outbox_timer',
+           'outbox_time_zone', 'outbox_dedup')
+    having sum(table_name = 'outbox_migrations') = 0), @@session.sql_mode)$$
+set names utf8mb4 collate utf8mb4_bin$$
+set session sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_DATE,NO_ZERO_IN_DATE,NO_ENGINE_SUBSTITUTION'$$
+create table if not exists outbox_migrations (
+    version     bigint        not null primary key,
+    description varbinary(63) not null,
+    additive    bool          not null,
+    checksum    varbinary(96) not null,
+    applied_at  datetime(6)   not null
+) engine = InnoDB$$
+create table if not exists outbox_inbox (
+    consumer    varbinary(63) not null,
+    message_id  binary(16)    not null,
+    accepted_at datetime(6)   not null,
+    primary key (consumer, message_id)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_inbox_dead (
+    id               bigint          not null auto_increment primary key,
+    consumer         varbinary(63)   not null,
+    message_id       varbinary(16)   not null,
+    topic            varbinary(2048) not null,
+    record_partition int             not null,
+    record_offset    bigint          not null,
+    record_key       longblob,
+    payload          longblob        not null,
+    content_type     longblob,
+    headers          longblob        not null,
+    attempts         bigint          not null,
+    error            blob            not null,
+    dead_at          datetime(6)     not null,
+    unique key record (consumer, message_id, topic, record_partition, record_offset)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_inbox_consumer (
+    consumer           varbinary(63) not null,
+    instance           varbinary(63) not null,
+    waits_since        datetime(6),
+    waiting            bigint,
+    applied_per_second double,
+    arrived_per_second double,
+    reported_at        datetime(6)   not null,
+    primary key (consumer, instance)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_inbox_pruned (
+    consumer varbinary(63) not null primary key,
+    up_to    datetime(6)   not null
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_reject(problem longblob)
+begin
+    declare shown varchar(128) character set utf8mb4 default regexp_replace(
+        convert(left(problem, 128) using latin1) collate latin1_bin, '[^ -~]', '?');
+    signal sqlstate '22023' set message_text = shown;
+end$$
+create procedure if not exists outbox_parse_id(field longblob, inout id longblob)
+begin
+    if length(id) <> 16 then
+        if length(id) > 36 or convert(id using latin1)
+            not regexp '^[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}\\z'
+        then
+            call outbox_reject(concat(field, ' is not a UUID: pass its text or its 16 bytes'));
+        end if;
+        set id = unhex(replace(id, '-', ''));
+    end if;
+end$$
+create procedure if not exists outbox_parse_time(field longblob, inout given longblob)
+begin
+    declare body varchar(40) character set latin1;
+    declare minutes int default 0;
+    declare parsed datetime(6);
+    if length(given) <= 40 and convert(given using latin1) regexp
+        '^[0-9]{4}-[0-9]{2}-[0-9]{2}[T ][0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]+)?(Z|[+-][0-9]{2}:[0-9]{2})?\\z'
+    then
+        begin
+            declare exit handler for sqlexception, sqlwarning set parsed = null;
+            set body = replace(replace(upper(convert(given using latin1)), 'T', ' '), 'Z', '');
+            if length(body) >= 25 and substring(body, -6, 1) in ('+', '-') then
+                set minutes = (substring(body, -5, 2) * 60 + right(body, 2))
+                              * if(substring(body, -6, 1) = '-', -1, 1);
+                set body = left(body, length(body) - 6);
+            end if;
+            set parsed = cast(left(body, 26) as datetime(6)) - interval minutes minute;
+        end;
+    end if;
+    if given is not null and (parsed is null or year(parsed) = 0) then
+        call outbox_reject(concat(field,
+            ' is not a valid time before the year 10000: pass a DATETIME in UTC, or RFC 3339 text'));
+    end if;
+    set given = parsed;
+end$$
+create procedure if not exists outbox_check_consumer(consumer longblob)
+begin
+    if (length(consumer) between 1 and 63) is not true then
+        call outbox_reject(concat('consumer is ', coalesce(length(consumer), 0),
+                                  ' bytes long, the limits are 1 and 63'));
+    end if;
+end$$
+create procedure if not exists outbox_accept(p_consumer longblob, p_message_id longblob)
+begin
+    declare accepted int default 1;
+    declare continue handler for 1062 set accepted = 0;
+    if (length(p_consumer) between 1 and 63 and length(p_message_id) = 16) is not true then
+        call outbox_check_consumer(p_consumer);
+        set p_message_id = coalesce(p_message_id, '');
+        call outbox_parse_id('message_id', p_message_id);
+    end if;
+    insert into outbox_inbox (consumer, message_id, accepted_at)
+    values (p_consumer, p_message_id, utc_timestamp(6));
+    select accepted;
+end$$
+create procedure if not exists outbox_dead_letter(
+    p_consumer longblob, p_message_id longblob, p_topic longblob, p_partition bigint,
+    p_offset bigint, p_key longblob, p_payload longblob, p_content_type longblob,
+    p_headers longblob, p_attempts bigint, p_error longblob)
+begin
+    declare callers_id bigint unsigned default last_insert_id();
+    declare headers longtext character set utf8mb4
+        default convert(coalesce(p_headers, '{}') using utf8mb4);
+    declare place int default 0;
+    declare valid bool default json_valid(headers);
+    call outbox_check_consumer(p_consumer);
+    call outbox_parse_id('message_id', p_message_id);
+    if p_topic is null or p_partition is null or p_offset is null or p_attempts is null
+       or p_error is null
+    then
+        call outbox_reject('topic, partition, offset, attempts and error must not be null');
+    elseif length(p_topic) > 2048 then
+        call outbox_reject(concat('topic is ', length(p_topic), ' bytes long, the limit is 2048'));
+    end if;
+    set valid = valid and cast(headers as binary) = coalesce(p_headers, '{}')
+                and json_type(headers) = 'OBJECT';
+    while valid and place < json_length(headers) do
+        set valid = json_type(json_extract(json_extract(headers, '$.*'), concat('$[', place, ']')))
+                    = 'STRING',
+            place = place + 1;
+    end while;
+    if valid is not true then
+        call outbox_reject('headers must be a JSON object whose values are strings');
+    end if;
+    replace into outbox_inbox_dead
+        (consumer, message_id, topic, record_partition, record_offset, record_key, payload,
+         content_type, headers, attempts, error, dead_at)
+    values
+        (p_consumer, coalesce(p_message_id, ''), p_topic, p_partition, p_offset, p_key,
+         coalesce(p_payload, ''), p_content_type, headers, p_attempts, left(p_error, 4096),
+         utc_timestamp(6));
+    do last_insert_id(callers_id);
+end$$
+create procedure if not exists outbox_report_consumer(
+    p_consumer longblob, p_waits_since longblob, p_waiting bigint, p_instance longblob,
+    p_applied_per_second double, p_arrived_per_second double)
+begin
+    declare gone varbinary(63);
+    call outbox_check_consumer(p_consumer);
+    call outbox_parse_time('waits_since', p_waits_since);
+    if length(p_instance) > 63 then
+        call outbox_reject(concat('instance is ', length(p_instance), ' bytes long, the limit is 63'));
+    elseif p_waiting < 0 then
+        call outbox_reject(concat('waiting is ', p_waiting, ': pass a number of messages, or null'));
+    end if;
+    -- One row by its key: a range would lock the rows of the other processes.
+    select min(instance) into gone from outbox_inbox_consumer
+     where consumer = p_consumer and reported_at < utc_timestamp(6) - interval 1 day;
+    if gone is not null then
+        delete from outbox_inbox_consumer where consumer = p_consumer and instance = gone;
+    end if;
+    insert into outbox_inbox_consumer
+        (consumer, instance, waits_since, waiting, applied_per_second, arrived_per_second,
+         reported_at)
+    values
+        (p_consumer, coalesce(p_instance, ''), p_waits_since, p_waiting, p_applied_per_second,
+         p_arrived_per_second, utc_timestamp(6))
+        on duplicate key update
+        waits_since = p_waits_since, waiting = p_waiting, applied_per_second = p_applied_per_second,
+        arrived_per_second = p_arrived_per_second, reported_at = utc_timestamp(6);
+end$$
+create procedure if not exists outbox_prune_inbox(
+    p_consumer longblob, p_older_than_seconds double, p_max_rows bigint)
+begin
+    declare most int default least(p_max_rows, 10000);
+    declare ids longtext character set ascii;
+    declare newest datetime(6);
+    declare deleted bigint default 0;
+    declare callers_length bigint unsigned default @@group_concat_max_len;
+    call outbox_check_consumer(p_consumer);
+    if (p_older_than_seconds > 0 and p_max_rows > 0) is not true then
+        call outbox_reject('older_than_seconds and max_rows must be greater than zero');
+    end if;
+    set transaction isolation level read committed;
+    start transaction;
+    begin
+        declare exit handler for sqlexception begin rollback; resignal; end;
+        -- MariaDB's json_arrayagg stops at this length.
+        set session group_concat_max_len = 1048576;
+        select json_arrayagg(hex(message_id)), max(accepted_at) into ids, newest
+          from (select message_id, accepted_at from outbox_inbox
+                 where consumer = p_consumer
+                   and accepted_at < utc_timestamp(6)
+                       - interval round(least(p_older_than_seconds, 3e10) * 1e6) microsecond
+                 order by message_id limit most) found_ids;
+        set session group_concat_max_len = callers_length;
+        if ids is not null then
+            delete i
+              from json_table(ids, '$[*]' columns (id char(32) character set ascii path '$')) j
+                   straight_join outbox_inbox i force index (primary)
+                on i.consumer = p_consumer and i.message_id = unhex(j.id);
+            set deleted = row_count();
+            delete d
+              from json_table(ids, '$[*]' columns (id char(32) character set ascii path '$')) j
+                   straight_join outbox_inbox_dead d force index (record)
+                on d.consumer = p_consumer and d.message_id = unhex(j.id);
+            insert into outbox_inbox_pruned (consumer, up_to) values (p_consumer, newest)
+                on duplicate key update up_to = greatest(up_to, newest);
+        end if;
+        commit;
+    end;
+    select deleted;
+end$$
+insert ignore into outbox_migrations values (1, 'inbox', false,
+    '40892631b597025f2302920b11b7eedead0cf50f9442694b185f91b2c94c11c11434d22182a2e6d9b9d60976de8ff3c6',
+    utc_timestamp(6))$$
+create table if not exists outbox_message (
+    n             bigint         not null auto_increment primary key,
+    id            binary(16)     not null,
+    topic         varbinary(249) not null,
+    message_key   varbinary(512),
+    content_type  varbinary(127),
+    created_at    datetime(6)    not null,
+    deliver_after datetime(6),
+    expires_at    datetime(6),
+    headers       mediumblob,
+    payload       mediumblob     not null
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_topic (
+    name   varbinary(249) not null primary key,
+    strict bool           not null default false
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_strict_key (
+    hash       binary(16)  not null primary key,
+    created_at datetime(6) not null,
+    key created_at (created_at)
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_check_text(field longblob, given longblob, most int)
+begin
+    if length(given) = 0 then
+        call outbox_reject(concat(field, ' is empty: give at least one character, or leave it out'));
+    elseif length(given) > most then
+        call outbox_reject(concat(field, ' is ', length(given), ' bytes long, the limit is ', most));
+    elseif instr(given, x'00') then
+        call outbox_reject(concat(field, ' contains a NUL character, which no store accepts'));
+    elseif not cast(convert(given using utf8mb4) as binary) <=> given then
+        call outbox_reject(concat(field, ' is not UTF-8. Hint: connect with the character set utf8mb4'));
+    end if;
+end$$
+create procedure if not exists outbox_check_headers(place longblob, inout headers longblob)
+begin
+    declare doc, all_names, texts, name, entry longtext character set utf8mb4 collate utf8mb4_bin;
+    declare bytes, i int default 0;
+    -- An escape sequence has six bytes for one.
+    call outbox_check_text(concat(place, 'headers'), headers, 131072);
+    set doc = convert(headers using utf8mb4);
+    if not json_valid(doc) or json_type(doc) <> 'OBJECT' then
+        call outbox_reject(concat(place, 'headers must be a JSON object whose values are strings'));
+    end if;
+    set all_names = json_keys(doc), texts = coalesce(json_extract(doc, '$.*'), '[]');
+    if json_length(texts) > 64 then
+        call outbox_reject(concat(place, 'headers: ', json_length(texts), ' of them, the limit is 64'));
+    end if;
+    while i < json_length(texts) do
+        set name = json_unquote(json_extract(all_names, concat('$[', i, ']'))),
+            entry = json_extract(texts, concat('$[', i, ']')),
+            i = i + 1;
+        if name not regexp '^[!-~]+\\z' then
+            call outbox_reject(concat(place, 'header name ', json_quote(left(name, 30)),
+                                      ' must be printable ASCII without spaces, and not empty'));
+        elseif json_type(entry) <> 'STRING' then
+            call outbox_reject(concat(place, 'headers must be a JSON object whose values are strings'));
+        elseif instr(cast(json_unquote(entry) as binary), x'00') then
+            call outbox_reject(concat(place, 'header value contains a NUL character, which no store accepts'));
+        end if;
+        set bytes = bytes + coalesce(length(name), 0) + length(json_unquote(entry));
+    end while;
+    if bytes > 16384 then
+        call outbox_reject(concat(place, 'headers is ', bytes, ' bytes long, the limit is 16384'));
+    end if;
+    set headers = if(i = 0, null, json_extract(doc, '$'));
+end$$
+create procedure if not exists outbox_check_message(
+    place longblob, topic longblob, payload longblob, content_type longblob, message_key longblob,
+    inout headers longblob, inout deliver_after longblob, inout expires_at longblob,
+    inout id longblob)
+begin
+    if topic is null then
+        call outbox_reject(concat(place, 'topic is null: give one'));
+    elseif length(topic) not between 1 and 249 then
+        call outbox_check_text(concat(place, 'topic'), topic, 249);
+    elseif topic in ('.', '..') then
+        call outbox_reject(concat(place, 'topic "', topic, '" is the name of a folder to brokers: use another one'));
+    elseif convert(topic using latin1) collate latin1_bin regexp '[^A-Za-z0-9._-]' then
+        call outbox_reject(concat(place, 'topic "', left(topic, 40), '" has an invalid character at byte ',
+            regexp_instr(convert(topic using latin1) collate latin1_bin, '[^A-Za-z0-9._-]') - 1,
+            ': allowed are A-Z a-z 0-9 . _ -'));
+    elseif payload is null then
+        call outbox_reject(concat(place, 'payload is null: give one (an empty one is allowed)'));
+    elseif length(payload) > 1048576 then
+        call outbox_reject(concat(place, 'payload is ', length(payload), ' bytes long, the limit is 1048576'));
+    end if;
+    if message_key is not null then
+        call outbox_check_text(concat(place, 'key'), message_key, 512);
+    end if;
+    if content_type is not null then
+        call outbox_check_text(concat(place, 'content_type'), content_type, 127);
+    end if;
+    if headers is not null then
+        call outbox_check_headers(place, headers);
+    end if;
+    if length(id) <> 16 then
+        call outbox_parse_id(concat(place, 'id'), id);
+    end if;
+    if coalesce(deliver_after, expires_at) is not null then
+        call outbox_parse_time(concat(place, 'deliver_after'), deliver_after);
+        call outbox_parse_time(concat(place, 'expires_at'), expires_at);
+        if expires_at <= deliver_after then
+            call outbox_reject(concat(place, 'expires_at is not after deliver_after: it could never be delivered'));
+        end if;
+    end if;
+end$$
+create procedure if not exists outbox_renumber()
+begin
+    declare v_id, v_topic, v_key, v_type, v_headers, v_payload longblob;
+    declare began, v_after, v_expires datetime(6);
+    declare taken bigint default last_insert_id();
+    declare attempts int default 0;
+    select id, topic, message_key, content_type, deliver_after, expires_at, headers, payload
+      into v_id, v_topic, v_key, v_type, v_after, v_expires, v_headers, v_payload
+      from outbox_message where n = taken for update;
+    repeat
+        set began = sysdate(6), attempts = attempts + 1;
+        insert into outbox_message
+            (id, topic, message_key, content_type, created_at, deliver_after, expires_at, headers,
+             payload)
+        values
+            (v_id, v_topic, v_key, v_type,
+             utc_timestamp(6) + interval timestampdiff(microsecond, now(6), began) microsecond,
+             v_after, v_expires, v_headers, v_payload);
+        delete from outbox_message where n = taken;
+        set taken = last_insert_id();
+    until attempts = 3 or timestampdiff(microsecond, began, sysdate(6)) between 0 and 1000000
+    end repeat;
+end$$
+create procedure if not exists outbox_enqueue_bytes(
+    p_topic longblob, p_payload longblob, p_content_type longblob, p_key longblob,
+    p_headers longblob, p_deliver_after longblob, p_expires_at longblob, p_id longblob)
+begin
+    declare callers_id bigint unsigned default last_insert_id();
+    declare began datetime(6);
+    declare is_strict bool;
+    -- One expression accepts the usual message. outbox_check_message decides about the rest. The
+    -- headers that pass are short, and ASCII without escapes.
+    if (coalesce(p_deliver_after, p_expires_at) is null
+        and length(p_topic) between 3 and 249
+        and length(p_payload) <= 1048576
+        and coalesce(length(p_id), 16) = 16
+        and coalesce(length(p_key), 1) between 1 and 512
+        and coalesce(length(p_content_type), 1) between 1 and 127
+        and instr(p_topic, ' ') = 0
+        and convert(concat_ws(' ', p_topic, '', p_key, p_content_type) using latin1)
+            collate latin1_bin regexp '^[A-Za-z0-9._-]+ [ -~]*\\z'
+        and (p_headers is null or length(p_headers) <= 384
+             and convert(p_headers using latin1) collate latin1_bin
+                 regexp '^[{]("[!#-\\[\\]-~]+": ?"[ !#-\\[\\]-~]*"(, ?(?=")|(?=[}])))+[}]\\z')
+        and concat(@@read_only) in ('0', 'OFF')) is not true
+    then
+        -- The definer may be allowed to write on a read-only server.
+        if concat(@@read_only) not in ('0', 'OFF') then
+            signal sqlstate 'HY000' set mysql_errno = 1290, message_text = 'the server is read-only';
+        end if;
+        call outbox_check_message('', p_topic, p_payload, p_content_type, p_key, p_headers,
+                                  p_deliver_after, p_expires_at, p_id);
+    end if;
+    if p_key is not null then
+        select max(strict) into is_strict from outbox_topic where name = p_topic;
+        if is_strict then
+            insert into outbox_strict_key (hash, created_at)
+            values (unhex(left(sha2(concat(p_topic, ' ', p_key), 256), 32)), utc_timestamp(6))
+                on duplicate key update hash = hash;
+        end if;
+    end if;
+    set began = sysdate(6);
+    insert into outbox_message
+        (id, topic, message_key, content_type, created_at, deliver_after, expires_at, headers, payload)
+    values
+        -- A UUIDv7: milliseconds and version, then the variant, between random bits.
+        (coalesce(p_id, concat(
+             unhex(lpad(hex(timestampdiff(microsecond, '1970-01-01', utc_timestamp(6)) div 1000
+                            * 256 + 112 + ascii(random_bytes(1)) % 16), 14, '0')),
+             random_bytes(1), char(128 + ascii(random_bytes(1)) % 64), random_bytes(7))),
+         p_topic, p_key, nullif(p_content_type, 'application/json'),
+         utc_timestamp(6) + interval timestampdiff(microsecond, now(6), began) microsecond,
+         p_deliver_after, p_expires_at, p_headers, p_payload);
+    if timestampdiff(microsecond, began, sysdate(6)) not between 0 and 1000000 then
+        call outbox_renumber();
+    end if;
+    do last_insert_id(callers_id);
+end$$
+create procedure if not exists outbox_enqueue(p_topic longblob, p_payload longblob, p_key longblob)
+begin
+    if length(p_payload) <= 1048576
+       and (json_valid(convert(p_payload using utf8mb4))
+            and cast(convert(p_payload using utf8mb4) as binary) = p_payload) is not true
+    then
+        call outbox_reject('payload is not JSON in UTF-8. Hint: use outbox_enqueue_bytes for other payloads');
+    end if;
+    call outbox_enqueue_bytes(p_topic, p_payload, null, p_key, null, null, null, null);
+end$$
+create procedure if not exists outbox_enqueue_many(p_messages longblob)
+begin
+    declare doc longtext character set utf8mb4;
+    declare item longtext character set utf8mb4 collate utf8mb4_bin;
+    declare place, v_topic, v_payload, v_type, v_key, v_headers, v_after, v_expires, v_id longblob;
+    declare v_hash binary(16);
+    declare done, writes, any_strict bool default false;
+    -- Rows come in the array's order. Sorting them would overflow MySQL's sort buffer.
+    declare items cursor for
+        select concat('message ', j.place, ': '), j.item
+          from json_table(doc, '$[*]' columns (place for ordinality, item json path '$')) j;
+    -- Sorted, so that two batches with the same keys cannot deadlock.
+    declare strict_keys cursor for
+        select distinct unhex(left(sha2(concat(j.topic, ' ', j.message_key), 256), 32))
+          from json_table(doc, '$[*]' columns (
+                   topic varchar(249) character set utf8mb4 path '$.topic',
+                   message_key varchar(512) character set utf8mb4 path '$.key')) j
+               straight_join outbox_topic t on t.name = cast(j.topic as binary)
+         where t.strict and j.message_key is not null
+         order by 1;
+    declare continue handler for not found set done = true;
+    -- MariaDB fails here if the text is not UTF-8.
+    set doc = convert(p_messages using utf8mb4);
+    if (json_valid(doc) and cast(doc as binary) = p_messages) is not true
+       or json_type(doc) <> 'ARRAY'
+    then
+        call outbox_reject('messages must be a JSON array of objects, in UTF-8');
+    elseif json_length(doc) > 10000 then
+        call outbox_reject(concat('messages: ', json_length(doc), ' of them, the limit is 10000'));
+    end if;
+    passes: loop
+        open items;
+        messages: loop
+            set done = false;
+            fetch items into place, item;
+            if done then
+                leave messages;
+            end if;
+            if not writes and (json_type(item) = 'OBJECT'
+                and json_length(json_remove(item, '$.topic', '$.payload', '$.payload_base64',
+                    '$.content_type', '$.key', '$.headers', '$.deliver_after', '$.expires_at', '$.id')) = 0
+                and concat_ws('', json_type(json_extract(item, '$.topic')),
+                    json_type(json_extract(item, '$.payload_base64')),
+                    json_type(json_extract(item, '$.content_type')), json_type(json_extract(item, '$.key')),
+                    json_type(json_extract(item, '$.deliver_after')),
+                    json_type(json_extract(item, '$.expires_at')), json_type(json_extract(item, '$.id')))
+                    not regexp 'OBJECT|ARRAY') is not true
+            then
+                call outbox_reject(concat(place, 'expected an object with topic, payload[_base64], ',
+                    'content_type, key, headers, deliver_after, expires_at, id'));
+            end if;
+            set v_topic = json_unquote(nullif(concat(json_extract(item, '$.topic')), 'null')),
+                v_payload = if(json_contains_path(item, 'one', '$.payload_base64'),
+                    from_base64(json_unquote(nullif(concat(json_extract(item, '$.payload_base64')), 'null'))),
+                    cast(concat(json_extract(item, '$.payload')) as binary)),
+                v_type = json_unquote(nullif(concat(json_extract(item, '$.content_type')), 'null')),
+                v_key = json_unquote(nullif(concat(json_extract(item, '$.key')), 'null')),
+                v_headers = nullif(concat(json_extract(item, '$.headers')), 'null'),
+                v_after = json_unquote(nullif(concat(json_extract(item, '$.deliver_after')), 'null')),
+                v_expires = json_unquote(nullif(concat(json_extract(item, '$.expires_at')), 'null')),
+                v_id = json_unquote(nullif(concat(json_extract(item, '$.id')), 'null'));
+            if writes then
+                call outbox_enqueue_bytes(v_topic, v_payload, v_type, v_key, v_headers, v_after,
+                                          v_expires, v_id);
+            elseif json_contains_path(item, 'one', '$.payload_base64')
+                   and (v_payload is null or json_contains_path(item, 'one', '$.payload'))
+            then
+                call outbox_reject(concat(place, 'payload_base64 must be Base64, and replaces payload'));
+            else
+                call outbox_check_message(place, v_topic, v_payload, v_type, v_key, v_headers,
+                                          v_after, v_expires, v_id);
+            end if;
+        end loop;
+        close items;
+        if writes then
+            leave passes;
+        end if;
+        select max(strict) into any_strict from outbox_topic;
+        if any_strict then
+            open strict_keys;
+            locks: loop
+                set done = false;
+                fetch strict_keys into v_hash;
+                if done then
+                    leave locks;
+                end if;
+                insert into outbox_strict_key (hash, created_at) values (v_hash, utc_timestamp(6))
+                    on duplicate key update hash = hash;
+            end loop;
+            close strict_keys;
+        end if;
+        set writes = true;
+    end loop;
+end$$
+insert ignore into outbox_migrations values (2, 'enqueue', false,
+    '2db0d67cbb82bb176e1c9210a4934b72bc9acc1d5870ab5edb4ebfd568652480c77b7769db4aca48830f82772aeb78e8',
+    utc_timestamp(6))$$
+create table if not exists outbox_run (
+    seq_block    bigint      not null,
+    first_seq    bigint      not null,
+    last_seq     bigint      not null,
+    first_n      bigint      not null,
+    last_n       bigint      not null,
+    -- Unlike a message's created_at, it grows with seq.
+    sequenced_at datetime(6) not null,
+    primary key (seq_block, first_seq),
+    key first_n (first_n)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_head (
+    one            tinyint    not null primary key,
+    last_seq       bigint     not null default 0,
+    -- Grows with every change of the sequencer's state.
+    version        bigint     not null default 0,
+    high_n         bigint     not null default 0,
+    -- The id at high_n, and the time of the last run. They reveal a truncated message table.
+    high_id        binary(16),
+    sequenced_at   datetime(6),
+    -- A change of routes locks this row and replaces this value, so a relay that sees a seq also
+    -- sees the routes for it.
+    routes_version binary(16) not null default '',
+    -- A JSON array of [first number, last number, microseconds since 1970], or null.
+    gaps           longblob
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_store (
+    one     tinyint       not null primary key,
+    history varbinary(36),
+    home    blob,
+    -- A relay increments it to flush what other relays committed.
+    flushes bigint        not null default 0,
+    -- The sweep continues after this number.
+    swept_n bigint        not null default 0
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_lock (
+    name varbinary(16) not null primary key
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_destination (
+    name            varbinary(63) not null primary key,
+    -- The order of creation.
+    id              bigint        not null auto_increment unique,
+    -- As it was declared, in JSON.
+    config          mediumblob    not null,
+    paused          bool          not null,
+    control_version bigint        not null default 1,
+    -- The name by which brokers fence relays and drop duplicates. A rename does not change it.
+    publisher       varbinary(80) not null,
+    -- The id and the address of the broker log, if the broker is a local directory.
+    log_id          binary(16),
+    log_address     mediumblob,
+    -- The result of the last scheduled reconciliation, in JSON.
+    reconciled      blob
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_former_name (
+    name       varbinary(63) not null primary key,
+    epoch      bigint        not null,
+    -- Null if the destination was removed.
+    renamed_to varbinary(63),
+    foreign key (renamed_to) references outbox_destination (name) on update cascade on delete set null
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_route (
+    id          bigint         not null auto_increment primary key,
+    destination varbinary(63)  not null,
+    pattern     varbinary(249) not null,
+    from_seq    bigint         not null,
+    to_seq      bigint,
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_unrouted (
+    topic     varbinary(249) not null primary key,
+    messages  bigint         not null,
+    first_seq bigint         not null,
+    last_seq  bigint         not null
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_relay (
+    instance varbinary(255) not null primary key,
+    beat     bigint         not null,
+    beat_at  datetime(6)    not null,
+    report   longblob
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_lease (
+    destination varbinary(63) not null primary key,
+    owner       varbinary(255),
+    epoch       bigint        not null,
+    changed_at  datetime(6)   not null,
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_progress (
+    destination varbinary(63) not null primary key,
+    start_seq   bigint        not null,
+    cursor_seq  bigint        not null,
+    settled_at  datetime(6)   not null,
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_progress_history (
+    destination varbinary(63) not null,
+    settled_at  datetime(6)   not null,
+    cursor_seq  bigint        not null,
+    primary key (destination, settled_at),
+    key settled_at (settled_at),
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_sent_late (
+    destination varbinary(63) not null,
+    seq         bigint        not null,
+    sent_at     datetime(6)   not null,
+    primary key (destination, seq),
+    key sent_at (sent_at),
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_delivery (
+    destination  varbinary(63)   not null,
+    seq          bigint          not null,
+    topic        varbinary(747)  not null,
+    message_key  varbinary(1536),
+    state        varbinary(16)   not null,
+    attempts     bigint          not null,
+    next_attempt datetime(6),
+    last_error   varbinary(1024),
+    redelivery   bigint          not null,
+    blocks_key   bool            not null,
+    updated_at   datetime(6)     not null,
+    primary key (destination, seq),
+    key due (destination, next_attempt, seq),
+    key of_key (destination, topic, message_key, seq),
+    key of_state (destination, state, seq),
+    key seq (seq, destination),
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_parked_key (
+    destination varbinary(63)   not null,
+    topic       varbinary(747)  not null,
+    message_key varbinary(1536) not null,
+    from_seq    bigint          not null,
+    primary key (destination, topic, message_key),
+    key of_key (topic, message_key),
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_request (
+    id          bigint        not null auto_increment primary key,
+    destination varbinary(63) not null,
+    action      varbinary(16) not null,
+    messages    int           not null,
+    -- Messages per second, or null for no limit.
+    rate        int,
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_request_message (
+    request bigint not null,
+    seq     bigint not null,
+    primary key (request, seq),
+    key seq (seq),
+    foreign key (request) references outbox_request (id) on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_edited (
+    destination varbinary(63)  not null,
+    seq         bigint         not null,
+    edited_at   datetime(6)    not null,
+    edited_by   varbinary(400) not null,
+    headers     mediumblob     not null,
+    payload     mediumblob     not null,
+    primary key (destination, seq),
+    key seq (seq),
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_attempt (
+    destination varbinary(63)   not null,
+    seq         bigint          not null,
+    redelivery  bigint          not null,
+    number      bigint          not null,
+    failed_at   datetime(6)     not null,
+    error       varbinary(1024) not null,
+    primary key (destination, seq, redelivery, number),
+    key failed_at (failed_at),
+    foreign key (destination) references outbox_destination (name) on update cascade on delete cascade
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_sample (
+    minute  datetime(6) not null primary key,
+    figures longblob    not null
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_import (
+    source_hash binary(32) not null primary key,
+    source      longblob   not null,
+    position    bigint     not null
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_audit (
+    id         bigint         not null auto_increment primary key,
+    decided_at datetime(6)    not null,
+    -- user@host, as the server authenticated it.
+    login      varbinary(400) not null,
+    -- The dashboard's user.
+    actor      blob,
+    action     varbinary(32)  not null,
+    subject    blob           not null,
+    messages   bigint         not null,
+    key decided_at (decided_at)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_prepared (
+    id            binary(16)     not null primary key,
+    client        varbinary(255) not null,
+    state         varbinary(16)  not null default 'prepared',
+    digest        binary(16)     not null,
+    prepared_at   datetime(6)    not null,
+    decided_at    datetime(6),
+    checks        bigint         not null default 0,
+    next_check    datetime(6)    not null,
+    last_answer   varbinary(1024),
+    overdue       bool           not null default false,
+    topic         varbinary(249) not null,
+    message_key   varbinary(512),
+    content_type  varbinary(127) not null,
+    deliver_after datetime(6),
+    expires_at    datetime(6),
+    headers       mediumblob,
+    payload       mediumblob     not null,
+    key undecided (state, client, next_check),
+    key decided_at (decided_at)
+) engine = InnoDB row_format = dynamic$$
+insert ignore into outbox_head (one) values (1)$$
+insert ignore into outbox_store (one) values (1)$$
+insert ignore into outbox_lock (name) values ('operator'), ('unrouted')$$
+create procedure if not exists outbox_sequence(
+    p_version bigint, p_runs longtext character set ascii, p_last_seq bigint, p_high_n bigint,
+    p_gaps longblob)
+begin
+    declare found_version, found_seq, passed bigint;
+    declare v_id binary(16);
+    declare exit handler for sqlexception begin rollback; resignal; end;
+    -- The definer may be allowed to write on a read-only server.
+    if concat(@@read_only) not in ('0', 'OFF') then
+        signal sqlstate 'HY000' set mysql_errno = 1290, message_text = 'the server is read-only';
+    end if;
+    set transaction isolation level read committed;
+    start transaction;
+    select version, last_seq into found_version, found_seq from outbox_head where one = 1 for update;
+    select max(cursor_seq), (select id from outbox_message where n = p_high_n) into passed, v_id
+      from outbox_progress;
+    if passed > found_seq then
+        signal sqlstate '45002' set message_text = 'the message sequence moved backwards';
+    end if;
+    if found_version = p_version then
+        insert into outbox_run (seq_block, first_seq, last_seq, first_n, last_n, sequenced_at)
+        select j.first_seq div 64, j.first_seq, j.last_seq, j.first_n,
+               j.first_n + j.last_seq - j.first_seq, utc_timestamp(6)
+          from json_table(p_runs, '$[*]' columns (first_seq bigint path '$[0]',
+                   last_seq bigint path '$[1]', first_n bigint path '$[2]')) j;
+        update outbox_head
+           set high_id = if(p_high_n = high_n, high_id, v_id), high_n = p_high_n,
+               sequenced_at = if(p_last_seq = found_seq, sequenced_at, utc_timestamp(6)),
+               last_seq = p_last_seq, version = p_version + 1, gaps = p_gaps
+         where one = 1;
+    end if;
+    commit;
+    select found_version = p_version as written;
+end$$
+create procedure if not exists outbox_settle(
+    p_destination varbinary(63), p_owner varbinary(255), p_epoch bigint, p_history varbinary(36),
+    p_read_seq bigint, p_read_id binary(16), p_through bigint,
+    p_requests longtext character set ascii)
+begin
+    declare held, same_history, same_messages bool;
+    declare old_cursor bigint;
+    declare old_time, kept_time datetime(6);
+    declare exit handler for sqlexception begin rollback; resignal; end;
+    -- Operators lock the destination first too.
+    select count(*) into held from outbox_destination where name = p_destination lock in share mode;
+    select count(*) into held from outbox_lease
+     where destination = p_destination and owner = p_owner and epoch = p_epoch for update;
+    select s.history <=> p_history and concat(@@read_only) in ('0', 'OFF'),
+           h.last_seq >= greatest(p_read_seq, p_through) and coalesce(m.id = p_read_id, true),
+           p.cursor_seq, p.settled_at,
+           (select max(settled_at) from outbox_progress_history where destination = p_destination)
+      into same_history, same_messages, old_cursor, old_time, kept_time
+      from outbox_head h join outbox_store s on s.one = h.one
+           left join outbox_run r
+             on r.seq_block = p_read_seq div 64 and p_read_seq between r.first_seq and r.last_seq
+           left join outbox_message m on m.n = r.first_n + p_read_seq - r.first_seq
+           left join outbox_progress p on p.destination = p_destination
+     where h.one = 1;
+    if not held then
+        signal sqlstate '45001' set message_text = 'the lease was lost';
+    elseif same_history is not true then
+        signal sqlstate '45003' set message_text = 'the server has changed, or is read-only';
+    elseif not same_messages then
+        signal sqlstate '45002' set message_text = 'the message sequence moved backwards';
+    end if;
+    if p_requests <> '[]' then
+        delete r from json_table(p_requests, '$[*]' columns (id bigint path '$')) j
+               straight_join outbox_request r force index (primary) on r.id = j.id
+         where r.destination = p_destination;
+        if row_count() <> json_length(p_requests) then
+            signal sqlstate '45004'
+                set message_text = 'an operator request was cancelled in the meantime';
+        end if;
+    end if;
+    if p_through > old_cursor then
+        if (kept_time > utc_timestamp(6) - interval 10 second or kept_time >= old_time) is not true then
+            insert into outbox_progress_history (destination, settled_at, cursor_seq)
+            values (p_destination, old_time, old_cursor);
+        end if;
+        update outbox_progress set cursor_seq = p_through, settled_at = utc_timestamp(6)
+         where destination = p_destination;
+    end if;
+end$$
+create procedure if not exists outbox_prune(from_seq bigint, to_seq bigint, p_before datetime(6))
+begin
+    declare victims longtext character set ascii;
+    declare locked, passed, deleted bigint;
+    declare exit handler for sqlexception begin rollback; resignal; end;
+    if concat(@@read_only) not in ('0', 'OFF') then
+        signal sqlstate 'HY000' set mysql_errno = 1290, message_text = 'the server is read-only';
+    end if;
+    -- MariaDB's json_arrayagg stops at this length.
+    set session group_concat_max_len = 1048576;
+    set transaction isolation level read committed;
+    start transaction;
+    select count(*) into locked from outbox_lock where name = 'operator' for update skip locked;
+    if locked then
+        select least(min(cursor_seq), to_seq, from_seq + 9999) into passed from outbox_progress;
+        -- One snapshot decides, because a settle replaces a request with a delivery record.
+        select coalesce(json_arrayagg(json_array(m.n, m.n - r.first_n + r.first_seq)), '[]')
+          into victims
+          from outbox_run r force index (primary)
+               straight_join outbox_message m force index (primary)
+            on m.n between r.first_n and r.last_n
+         where r.seq_block between from_seq div 64 and passed div 64
+           and m.n - r.first_n + r.first_seq between from_seq and passed
+           and m.created_at < p_before
+           and (select count(*) from outbox_delivery d force index (seq)
+                 where d.seq = m.n - r.first_n + r.first_seq and d.state <> 'discarded'
+                   and (d.state = 'expired' and m.expires_at < p_before) is not true) = 0
+           and (select count(*) from outbox_parked_key k
+                 where k.topic = m.topic and k.message_key = m.message_key
+                   and k.from_seq <= m.n - r.first_n + r.first_seq) = 0
+           and (select count(*) from outbox_request_message q
+                 where q.seq = m.n - r.first_n + r.first_seq) = 0;
+        delete m from json_table(victims, '$[*]' columns (n bigint path '$[0]')) j
+               straight_join outbox_message m force index (primary) on m.n = j.n;
+        set deleted = row_count();
+        delete d from json_table(victims, '$[*]' columns (seq bigint path '$[1]')) j
+               straight_join outbox_delivery d force index (seq) on d.seq = j.seq;
+        delete e from json_table(victims, '$[*]' columns (seq bigint path '$[1]')) j
+               straight_join outbox_edited e force index (seq) on e.seq = j.seq;
+        -- The runs without a message. An outer join would scan the message table for each run.
+        select coalesce(json_arrayagg(first_seq), '[]') into victims from (
+            select first_seq from (
+                select first_seq, 0 as messages from outbox_run
+                 where seq_block between from_seq div 64 and passed div 64 and last_seq <= passed
+                union all
+                select r.first_seq, 1
+                  from outbox_run r force index (primary)
+                       straight_join outbox_message m force index (primary)
+                    on m.n between r.first_n and r.last_n
+                 where r.seq_block between from_seq div 64 and passed div 64) both_lists
+             group by first_seq having sum(messages) = 0) emptied;
+        delete r from json_table(victims, '$[*]' columns (seq bigint path '$')) j
+               straight_join outbox_run r force index (primary)
+            on r.seq_block = j.seq div 64 and r.first_seq = j.seq;
+    end if;
+    commit;
+    select deleted;
+end$$
+create procedure if not exists outbox_note_decision(
+    p_action varbinary(32), p_subject blob, p_messages bigint, p_actor blob)
+begin
+    insert into outbox_audit (decided_at, login, actor, action, subject, messages)
+    values (utc_timestamp(6), user(), p_actor, p_action, p_subject, p_messages);
+end$$
+create procedure if not exists outbox_prune_audit(p_before datetime(6))
+begin
+    delete from outbox_audit where decided_at < least(p_before, utc_timestamp(6) - interval 90 day)
+     order by decided_at limit 10000;
+end$$
+create procedure if not exists outbox_recover(p_version bigint, emptied bool, keep varbinary(63))
+begin
+    declare found_version, found_seq, used, waiting bigint;
+    if concat(@@read_only) not in ('0', 'OFF') then
+        signal sqlstate 'HY000' set mysql_errno = 1290, message_text = 'the server is read-only';
+    end if;
+    select version, last_seq into found_version, found_seq from outbox_head where one = 1 for update;
+    select greatest(coalesce((select max(cursor_seq) from outbox_progress), 0),
+                    coalesce((select last_seq from outbox_run
+                               order by seq_block desc, first_seq desc limit 1), 0),
+                    coalesce((select max(seq) from outbox_delivery), 0)) into used;
+    if found_version = p_version and (emptied or used > found_seq) then
+        if emptied then
+            delete from outbox_run;
+            update outbox_head set high_n = 0, high_id = null, gaps = null where one = 1;
+        else
+            select coalesce(max(last_n), 0) into waiting from outbox_run;
+            update outbox_head set high_n = greatest(high_n, waiting) where one = 1;
+        end if;
+        update outbox_head set last_seq = greatest(last_seq, used), version = version + 1
+         where one = 1;
+        -- The record of a missing message would block its key permanently.
+        delete d from outbox_delivery d left join outbox_run r
+            on r.seq_block = d.seq div 64 and d.seq between r.first_seq and r.last_seq
+         where r.first_seq is null;
+        if used > found_seq or row_count() > 0 then
+            update outbox_lease set owner = null where not destination <=> keep;
+            select count(*) into waiting from outbox_message
+             where n > (select high_n from outbox_head where one = 1);
+            call outbox_note_decision('recover', 'the store', waiting, null);
+        end if;
+    end if;
+end$$
+create procedure if not exists outbox_decide_prepared(
+    p_client varbinary(255), p_id binary(16), p_verdict varbinary(16))
+begin
+    declare v_state, v_topic, v_payload, v_type, v_key, v_headers, v_after, v_expires longblob;
+    declare continue handler for not found set v_state = null;
+    select state, topic, payload, content_type, message_key, headers, deliver_after, expires_at
+      into v_state, v_topic, v_payload, v_type, v_key, v_headers, v_after, v_expires
+      from outbox_prepared where id = p_id and client = p_client for update;
+    if v_state = 'prepared' then
+        if p_verdict = 'committed' then
+            call outbox_enqueue_bytes(v_topic, v_payload, v_type, v_key, v_headers, v_after,
+                                      v_expires, p_id);
+        end if;
+        set v_state = if(p_verdict = 'committed', 'committed', 'rolled_back');
+        update outbox_prepared
+           set state = v_state, payload = '', headers = null, decided_at = utc_timestamp(6)
+         where id = p_id;
+    end if;
+    select v_state as state;
+end$$
+insert ignore into outbox_migrations values (3, 'delivery', false,
+    'd9262688d608025aa0189ff480201f99a6d99d744fb559de844d8ae0320780262cb873f55d256181ca41d44048b70049',
+    utc_timestamp(6))$$
+create table if not exists outbox_inbox_deferred (
+    consumer         varbinary(63)  not null,
+    lane             binary(16)     not null,
+    position         bigint         not null,
+    message_id       binary(16)     not null,
+    copy             binary(16)     not null,
+    record_partition int            not null,
+    record_offset    bigint         not null,
+    record_key       longblob,
+    payload          longblob       not null,
+    envelope         longblob       not null,
+    created_at       datetime(6)    not null,
+    attempts         int            not null,
+    crashes          int            not null,
+    alone            bool           not null,
+    blocked          bool           not null,
+    due_at           datetime(6),
+    error            blob,
+    login            varbinary(512) not null,
+    primary key (consumer, lane, position),
+    unique key message (consumer, message_id),
+    key due (consumer, due_at)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_inbox_final (
+    consumer   varbinary(63) not null,
+    message_id binary(16)    not null,
+    copy       binary(16)    not null,
+    primary key (consumer, message_id, copy)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_inbox_started (
+    consumer    varbinary(63) not null,
+    message_id  binary(16)    not null,
+    run         varbinary(36) not null,
+    alone       bool          not null,
+    interrupted tinyint       not null,
+    started_at  datetime(6)   not null,
+    primary key (consumer, message_id)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_inbox_process (
+    consumer   varbinary(63) not null,
+    instance   varbinary(63) not null,
+    running    bool          not null,
+    restarts   int           not null,
+    crashed_at datetime(6),
+    lost       bigint        not null,
+    lost_at    datetime(6),
+    seen_at    datetime(6)   not null,
+    primary key (consumer, instance)
+) engine = InnoDB row_format = dynamic$$
+insert ignore into outbox_inbox_final
+select consumer, message_id, unhex(left(sha2(concat(payload, x'0a', cast(coalesce(json_unquote(
+           json_extract(convert(headers using utf8mb4), '$."outbox-redelivery"')), '') as binary),
+           x'0a'), 256), 32))
+  from outbox_inbox_dead where length(message_id) = 16$$
+create procedure if not exists outbox_inbox_login(out login varbinary(512))
+begin
+    set login = left(user(), char_length(user()) - char_length(substring_index(user(), '@', -1)) - 1);
+end$$
+create procedure if not exists outbox_inbox_check(p_consumer longblob)
+begin
+    declare me, other varbinary(512);
+    call outbox_check_consumer(p_consumer);
+    -- The user may be exempt from read_only, but a replica is no place for an inbox.
+    if concat(@@global.read_only) not in ('0', 'OFF') or @@global.innodb_read_only then
+        signal sqlstate '25006' set mysql_errno = 1836,
+            message_text = 'the database is read-only. Hint: connect to the primary';
+    end if;
+    call outbox_inbox_login(me);
+    select min(login) into other
+      from (select login from outbox_inbox_deferred where consumer = p_consumer limit 1000) d
+     where login <> me;
+    select convert(concat('messages that the login ', other, ' deferred cannot be read by ', me,
+        '. Hint: as the owner, run: update outbox_inbox_deferred set login = ', quote(me),
+        ' where consumer = ', quote(p_consumer)) using utf8mb4) as warning;
+end$$
+create procedure if not exists outbox_inbox_identify(
+    p_consumer longblob, p_id longblob, p_created_ms bigint)
+begin
+    declare other binary(16);
+    declare seen int;
+    declare known datetime(6);
+    call outbox_check_consumer(p_consumer);
+    call outbox_parse_id('id', p_id);
+    set other = unhex(left(sha2(concat(lower(hex(p_id)), p_created_ms), 256), 32));
+    select (select count(*) from outbox_inbox where consumer = p_consumer and message_id = other)
+         + (select count(*) from outbox_inbox_deferred where consumer = p_consumer and message_id = other)
+         + (select count(*) from outbox_inbox_final where consumer = p_consumer and message_id = other),
+           coalesce(
+               (select accepted_at from outbox_inbox where consumer = p_consumer and message_id = p_id),
+               (select created_at from outbox_inbox_deferred
+                 where consumer = p_consumer and message_id = p_id),
+               utc_timestamp(6))
+      into seen, known;
+    select lower(hex(if(
+        seen > 0 or p_created_ms > timestampdiff(microsecond, '1970-01-01', known) div 1000,
+        other, p_id))) as id;
+end$$
+create procedure if not exists outbox_inbox_start(
+    p_consumer longblob, p_references longblob, p_run longblob, p_alone bool)
+begin
+    declare place int default 1;
+    call outbox_check_consumer(p_consumer);
+    while place < length(p_references) do
+        -- Assignments see the ones before them, so `interrupted` comes first.
+        insert into outbox_inbox_started
+        values (p_consumer, unhex(substring(p_references, place, 32)), p_run, p_alone, 0,
+                utc_timestamp(6))
+            on duplicate key update
+            interrupted = greatest(interrupted, if(run = p_run, 0, if(alone, 2, 1))),
+            run = p_run, alone = p_alone, started_at = utc_timestamp(6);
+        set place = place + 96;
+    end while;
+end$$
+create procedure if not exists outbox_inbox_drop_letters(
+    p_consumer varbinary(63), p_id binary(16), p_topic longblob, p_partition bigint, p_offset bigint)
+begin
+    declare letter bigint default 0;
+    while letter is not null do
+        select min(id) into letter from outbox_inbox_dead
+         where consumer = p_consumer and message_id = p_id and id > letter
+           and (locate('"outbox-blocks-key"', headers) > 0
+                or topic = p_topic and record_partition = p_partition and record_offset = p_offset);
+        if letter is not null then
+            delete from outbox_inbox_dead where id = letter;
+        end if;
+    end while;
+end$$
+create procedure if not exists outbox_inbox_claim_one(
+    p_consumer varbinary(63), p_id binary(16), p_copy binary(16), p_lane binary(16), p_attempts int,
+    p_started bool, p_follows bool, p_now datetime(6), out verdict char(1) character set ascii)
+claim: begin
+    declare own_lane binary(16);
+    declare own_position, first_position bigint;
+    declare own_blocked, is_applied, is_final, interruption int;
+    declare continue handler for not found begin end;
+    declare continue handler for 1062 set verdict = 'd';
+    if p_started then
+        select interrupted into interruption from outbox_inbox_started
+         where consumer = p_consumer and message_id = p_id;
+    end if;
+    select lane, position, blocked into own_lane, own_position, own_blocked
+      from outbox_inbox_deferred where consumer = p_consumer and message_id = p_id;
+    if p_attempts is null then
+        select (select count(*) from outbox_inbox where consumer = p_consumer and message_id = p_id),
+               (select count(*) from outbox_inbox_final
+                 where consumer = p_consumer and message_id = p_id and copy = p_copy)
+          into is_applied, is_final;
+        set verdict = case when is_applied then 'd' when is_final then 'f'
+                           when not own_blocked then 'w' end;
+    else
+        set own_blocked = null;
+        if own_position is not null then
+            select blocked into own_blocked from outbox_inbox_deferred
+             where consumer = p_consumer and lane = own_lane and position = own_position
+               and message_id = p_id and attempts = p_attempts
+               for update skip locked;
+        end if;
+        if (not own_blocked) is not true then
+            set verdict = 'w';
+            leave claim;
+        end if;
+    end if;
+    if verdict is null then
+        select min(position) into first_position from outbox_inbox_deferred
+         where consumer = p_consumer and lane = coalesce(own_lane, p_lane);
+        if p_follows or first_position < coalesce(own_position, 9223372036854775807) then
+            set verdict = if(p_attempts is null, 's', 'w');
+            if verdict = 'w' and interruption is not null then
+                delete from outbox_inbox_started where consumer = p_consumer and message_id = p_id;
+            end if;
+            leave claim;
+        elseif interruption > 0 then
+            set verdict = 's';
+            leave claim;
+        end if;
+        set verdict = 'a';
+        insert into outbox_inbox (consumer, message_id, accepted_at) values (p_consumer, p_id, p_now);
+        if own_position is not null then
+            delete from outbox_inbox_deferred
+             where consumer = p_consumer and lane = own_lane and position = own_position
+               and message_id = p_id;
+            call outbox_inbox_drop_letters(p_consumer, p_id, null, null, null);
+        end if;
+    end if;
+    if interruption = 0 or interruption > 0 and verdict <> 'w' then
+        delete from outbox_inbox_started where consumer = p_consumer and message_id = p_id;
+    end if;
+end$$
+create procedure if not exists outbox_inbox_claim(
+    p_consumer longblob, p_references longblob, p_attempts int, p_started bool, p_timeout_ms bigint)
+begin
+    declare accepted datetime(6) default utc_timestamp(6);
+    declare place int default 1;
+    declare verdicts, stored_lanes longtext character set ascii default '';
+    declare verdict char(1) character set ascii;
+    declare is_plain bool default false;
+    declare continue handler for 1062 set verdict = 'd';
+    if (length(p_consumer) between 1 and 63 and length(p_references) > 0
+        and length(p_references) % 96 = 0) is not true
+    then
+        call outbox_check_consumer(p_consumer);
+        call outbox_reject('a reference has 96 hex digits');
+    end if;
+    if p_attempts is null and not p_started then
+        select not exists (select 1 from outbox_inbox_deferred where consumer = p_consumer)
+               and not exists (select 1 from outbox_inbox_final where consumer = p_consumer)
+          into is_plain;
+    end if;
+    while place < length(p_references) do
+        if is_plain then
+            set verdict = 'a';
+            insert into outbox_inbox (consumer, message_id, accepted_at)
+            values (p_consumer, unhex(substring(p_references, place, 32)), accepted);
+        else
+            call outbox_inbox_claim_one(
+                p_consumer, unhex(substring(p_references, place, 32)),
+                unhex(substring(p_references, place + 32, 32)),
+                unhex(substring(p_references, place + 64, 32)), p_attempts, p_started,
+                locate(substring(p_references, place + 64, 32), cast(stored_lanes as binary)) > 0,
+                accepted, verdict);
+            if verdict = 's' then
+                set stored_lanes = concat(stored_lanes, ' ', substring(p_references, place + 64, 32));
+            end if;
+        end if;
+        set verdicts = concat(verdicts, verdict), place = place + 96;
+    end while;
+    -- Only the loss of a savepoint shows that a transaction has ended.
+    savepoint outbox_claim;
+    select concat(verdicts, ' ', timestampdiff(microsecond, '1970-01-01', accepted)) as verdicts;
+end$$
+create procedure if not exists outbox_inbox_verify(p_ticket longblob)
+begin
+    declare exit handler for 1305
+        signal sqlstate '2D000' set message_text = 'the handler ended its transaction';
+    release savepoint outbox_claim;
+end$$
+create procedure if not exists outbox_inbox_defer(
+    p_consumer longblob, p_reference longblob, p_topic longblob, p_partition bigint, p_offset bigint,
+    p_key longblob, p_payload longblob, p_content_type longblob, p_headers longblob,
+    p_envelope longblob, p_created_ms bigint, p_attempts int, p_error longblob, p_retry_ms bigint,
+    p_ticket longblob, p_max_attempts int, p_max_pending int, p_block_key bool)
+begin
+    declare crashes_max int default 3;
+    declare its_id binary(16) default unhex(substring(p_reference, 1, 32));
+    declare its_copy binary(16) default unhex(substring(p_reference, 33, 32));
+    declare its_lane binary(16) default unhex(substring(p_reference, 65, 32));
+    declare blocks bool default p_block_key and p_key is not null;
+    declare failures int default coalesce(p_attempts, 0) + (p_error is not null);
+    declare outcome varchar(7) character set ascii default 'done';
+    declare is_committed bool;
+    declare accepted, due datetime(6);
+    declare own_lane binary(16);
+    declare own_position, place bigint;
+    declare own_attempts, own_crashes, own_blocked, interruption, crashed, matches int;
+    declare problem longblob;
+    declare me varbinary(512);
+    declare continue handler for not found begin end;
+    call outbox_check_consumer(p_consumer);
+    work: begin
+        -- The lock waits for another process that is applying the message.
+        select accepted_at into accepted from outbox_inbox
+         where consumer = p_consumer and message_id = its_id lock in share mode;
+        select lane, position into own_lane, own_position from outbox_inbox_deferred
+         where consumer = p_consumer and message_id = its_id;
+        if own_position is not null then
+            select attempts, crashes, blocked into own_attempts, own_crashes, own_blocked
+              from outbox_inbox_deferred
+             where consumer = p_consumer and lane = own_lane and position = own_position
+               and message_id = its_id
+               for update;
+            if own_blocked is null then
+                set own_position = null, own_lane = null;
+            end if;
+        end if;
+        set is_committed = coalesce(
+            cast(timestampdiff(microsecond, '1970-01-01', accepted) as binary) = p_ticket, false);
+        if own_position is null and not is_committed and p_attempts is null and p_error is not null
+           and p_retry_ms is not null and failures < p_max_attempts
+        then
+            select count(*) into matches
+              from (select 1 from outbox_inbox_deferred force index (due)
+                     where consumer = p_consumer and due_at is not null limit p_max_pending) retrying;
+            if matches >= p_max_pending then
+                set outcome = 'full';
+                leave work;
+            end if;
+        end if;
+
+        select count(*) into matches from outbox_inbox_final
+         where consumer = p_consumer and message_id = its_id and copy = its_copy;
+        if matches > 0 then
+            leave work;
+        elseif is_committed then
+            delete from outbox_inbox where consumer = p_consumer and message_id = its_id;
+        elseif accepted is not null then
+            if own_position is not null then
+                delete from outbox_inbox_deferred
+                 where consumer = p_consumer and lane = own_lane and position = own_position;
+            end if;
+            leave work;
+        elseif not (p_attempts <=> if(not own_blocked, own_attempts, null)) then
+            leave work;
+        end if;
+
+        select interrupted into interruption from outbox_inbox_started
+         where consumer = p_consumer and message_id = its_id;
+        if interruption is not null then
+            delete from outbox_inbox_started where consumer = p_consumer and message_id = its_id;
+        end if;
+        set interruption = if(p_error is null, coalesce(interruption, 0), 0);
+        set crashed = if(not own_blocked, own_crashes, 0) + (interruption = 2);
+        set problem = left(case
+            when is_committed then concat('the handler ended its transaction with a commit, so part ',
+                'of its effect may be stored. Hint: leave commit and rollback to the consumer, and ',
+                'run no DDL. It reported: ', p_error)
+            when interruption > 0 then 'the process ended while its handler ran'
+            else p_error end, 4096);
+        set outcome = if(
+            is_committed or p_error is not null and (p_retry_ms is null or failures >= p_max_attempts)
+            or interruption = 2 and (crashed >= crashes_max or failures + crashed >= p_max_attempts),
+            'dead', 'waiting');
+
+        if outcome = 'dead' then
+            set p_headers = coalesce(p_headers, '{}');
+            if json_valid(convert(p_headers using utf8mb4)) then
+                set p_headers = if(blocks,
+                    json_set(convert(p_headers using utf8mb4), '$."outbox-blocks-key"', 'true'),
+                    json_remove(convert(p_headers using utf8mb4), '$."outbox-blocks-key"'));
+            end if;
+            call outbox_inbox_drop_letters(p_consumer, its_id, p_topic, p_partition, p_offset);
+            call outbox_dead_letter(p_consumer, its_id, p_topic, p_partition, p_offset, p_key,
+                p_payload, p_content_type, p_headers, failures + crashed, problem);
+            insert into outbox_inbox_final values (p_consumer, its_id, its_copy);
+            if not blocks then
+                if own_position is not null then
+                    delete from outbox_inbox_deferred
+                     where consumer = p_consumer and lane = own_lane and position = own_position;
+                end if;
+                leave work;
+            end if;
+            set p_key = null, p_payload = '', p_envelope = '';
+        elseif p_error is not null or interruption > 0 then
+            set due = utc_timestamp(6)
+                + interval if(p_error is null, 1000, least(p_retry_ms, 1000000000000)) * 1000 microsecond;
+        end if;
+
+        call outbox_inbox_login(me);
+        if own_position is null then
+            select coalesce(if(is_committed, min(position) - 1, max(position) + 1), 0) into place
+              from outbox_inbox_deferred where consumer = p_consumer and lane = its_lane;
+            insert into outbox_inbox_deferred
+            values (p_consumer, its_lane, place, its_id, its_copy, p_partition, p_offset, p_key,
+                    coalesce(p_payload, ''), p_envelope,
+                    cast('1970-01-01' as datetime(6))
+                        + interval greatest(0, least(p_created_ms, 200000000000000)) * 1000 microsecond,
+                    failures, crashed, interruption > 0, outcome = 'dead', due, problem, me);
+        else
+            update outbox_inbox_deferred
+               set copy = its_copy, record_partition = p_partition, record_offset = p_offset,
+                   record_key = p_key, payload = coalesce(p_payload, ''), envelope = p_envelope,
+                   attempts = failures, crashes = crashed, alone = interruption > 0,
+                   blocked = outcome = 'dead', due_at = due, error = problem, login = me
+             where consumer = p_consumer and lane = own_lane and position = own_position;
+        end if;
+    end work;
+    select outcome, failures + crashed as attempts, problem as error;
+end$$
+create procedure if not exists outbox_inbox_due(p_consumer longblob)
+begin
+    declare first_lane binary(16) default unhex(left(sha2(concat(rand(), uuid()), 256), 32));
+    declare last_lane, next_lane varbinary(16) default first_lane;
+    declare wrapped bool default false;
+    declare room_rows int default 256;
+    declare room_bytes bigint default 16777216;
+    declare head, next_position, size bigint;
+    declare head_id binary(16);
+    declare head_alone, head_blocked, matches, taken int;
+    declare head_due datetime(6);
+    declare me varbinary(512);
+    declare chosen longtext character set ascii default '';
+    declare continue handler for not found begin end;
+    call outbox_check_consumer(p_consumer);
+    call outbox_inbox_login(me);
+    lanes: while room_rows > 0 and room_bytes > 0 do
+        set next_lane = null;
+        select lane, position, message_id, alone, blocked, due_at
+          into next_lane, head, head_id, head_alone, head_blocked, head_due
+          from outbox_inbox_deferred force index (primary)
+         where consumer = p_consumer and lane > last_lane order by lane, position limit 1;
+        if next_lane is null and not wrapped then
+            set wrapped = true, last_lane = '';
+            iterate lanes;
+        elseif next_lane is null or wrapped and next_lane > first_lane then
+            leave lanes;
+        end if;
+        set last_lane = next_lane, matches = 0;
+        if head_blocked then
+            select count(*) into matches from outbox_inbox_dead
+             where consumer = p_consumer and message_id = head_id
+               and (select count(*) from outbox_inbox i
+                     where i.consumer = p_consumer and i.message_id = head_id) = 0;
+        end if;
+        if matches > 0 or head_due > utc_timestamp(6) then
+            iterate lanes;
+        end if;
+        select 1 into matches from outbox_inbox_deferred
+         where consumer = p_consumer and lane = last_lane and position = head and message_id = head_id
+           and blocked = head_blocked and due_at <=> head_due
+           for update skip locked;
+        if matches = 0 then
+            iterate lanes;
+        elseif head_blocked then
+            delete from outbox_inbox_deferred
+             where consumer = p_consumer and lane = last_lane and position = head;
+            iterate lanes;
+        elseif head_alone then
+            update outbox_inbox_deferred set due_at = utc_timestamp(6) + interval 2 second
+             where consumer = p_consumer and lane = last_lane and position = head;
+        end if;
+        set next_position = head, taken = 0;
+        followers: while room_rows > 0 and room_bytes > 0 and taken < if(head_due is null, 64, 1) do
+            set size = null;
+            select position, if(not blocked and login = me and (position = head or due_at is null),
+                                length(payload) + length(envelope), null)
+              into next_position, size
+              from outbox_inbox_deferred force index (primary)
+             where consumer = p_consumer and lane = last_lane and position >= next_position
+             order by position limit 1;
+            if size is null then
+                leave followers;
+            end if;
+            set chosen = concat(chosen, ',["', hex(last_lane), '",', next_position, ']'),
+                next_position = next_position + 1, taken = taken + 1, room_rows = room_rows - 1,
+                room_bytes = room_bytes - size;
+        end while;
+    end while;
+    select lower(hex(concat(d.message_id, d.copy, d.lane))) as reference, d.attempts, d.alone,
+           d.record_partition as `partition`, d.record_offset as `offset`, d.record_key as `key`,
+           d.payload, d.envelope
+      from json_table(concat('[', substring(chosen, 2), ']'), '$[*]' columns (
+               n for ordinality, lane char(32) character set ascii path '$[0]',
+               position bigint path '$[1]')) c
+           straight_join outbox_inbox_deferred d force index (primary)
+        on d.consumer = p_consumer and d.lane = unhex(c.lane) and d.position = c.position
+     order by c.n;
+end$$
+create procedure if not exists outbox_inbox_heartbeat(
+    p_consumer longblob, p_instance longblob, p_event longblob, p_lost bigint)
+begin
+    declare other varbinary(63);
+    declare inherited int default 0;
+    declare stale binary(16);
+    declare oldest datetime(6);
+    declare continue handler for not found begin end;
+    call outbox_check_consumer(p_consumer);
+    if (p_event in ('start', 'alive', 'progress', 'stop') and length(p_instance) <= 63
+        and p_lost >= 0) is not true
+    then
+        call outbox_reject('invalid event, instance or count');
+    end if;
+    -- Rows of other processes are changed one at a time by their key, so that no range is locked.
+    select instance, restarts + 1 into other, inherited from outbox_inbox_process
+     where consumer = p_consumer and instance <> p_instance and running
+       and seen_at < utc_timestamp(6) - interval 1 minute
+     order by restarts desc limit 1;
+    if other is not null then
+        update outbox_inbox_process
+           set running = false, crashed_at = utc_timestamp(6),
+               restarts = if(p_event = 'start', 0, restarts)
+         where consumer = p_consumer and instance = other;
+    end if;
+    -- Assignments see the ones before them.
+    insert into outbox_inbox_process
+    values (p_consumer, p_instance, p_event <> 'stop', if(p_event = 'start', inherited, 0), null,
+            p_lost, if(p_lost > 0, utc_timestamp(6), null), utc_timestamp(6))
+        on duplicate key update
+        restarts = case p_event when 'start' then greatest(restarts + running, inherited)
+                                when 'alive' then restarts else 0 end,
+        crashed_at = if(p_event = 'start' and running, utc_timestamp(6), crashed_at),
+        lost = if(lost_at > utc_timestamp(6) - interval 1 day, lost, 0)
+               + least(p_lost, 1000000000000000),
+        lost_at = if(p_lost > 0, utc_timestamp(6), lost_at),
+        running = p_event <> 'stop', seen_at = utc_timestamp(6);
+    select min(instance) into other from outbox_inbox_process
+     where consumer = p_consumer and not running and seen_at < utc_timestamp(6) - interval 1 day;
+    if other is not null then
+        delete from outbox_inbox_process where consumer = p_consumer and instance = other;
+    end if;
+    select min(message_id) into stale from outbox_inbox_started
+     where consumer = p_consumer and started_at < utc_timestamp(6) - interval 1 day;
+    if stale is not null then
+        delete from outbox_inbox_started where consumer = p_consumer and message_id = stale;
+    end if;
+    if p_event = 'stop' then
+        update outbox_inbox_consumer set waits_since = null
+         where consumer = p_consumer and instance = p_instance;
+    end if;
+    select min(created_at) into oldest
+      from ((select created_at from outbox_inbox_deferred force index (due)
+              where consumer = p_consumer and due_at is not null limit 10000)
+            union all
+            (select created_at from outbox_inbox_deferred where consumer = p_consumer limit 1000)) d;
+    if oldest is not null then
+        update outbox_inbox_consumer set waits_since = least(coalesce(waits_since, oldest), oldest)
+         where consumer = p_consumer and instance = p_instance;
+    end if;
+    select count(*) > 0 as careful from outbox_inbox_process
+     where consumer = p_consumer and crashed_at > utc_timestamp(6) - interval 3 minute;
+end$$
+create table if not exists outbox_gap (
+    first_n bigint not null primary key,
+    last_n  bigint not null,
+    -- Microseconds since 1970.
+    since   bigint not null
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_advance(
+    p_version bigint, p_last_run bigint, p_released longtext character set ascii,
+    p_runs longtext character set ascii, p_newest datetime(6), p_last_seq bigint, p_high_n bigint,
+    p_high_id binary(16), p_gaps longblob, p_closed longtext character set ascii,
+    p_opened longtext character set ascii)
+work: begin
+    declare found_version, found_seq, passed, low, high bigint;
+    declare is_same bool;
+    declare i int default 0;
+    declare stamp datetime(6);
+    declare exit handler for sqlexception begin rollback; resignal; end;
+    if p_version < 0 then
+        select false as written;
+        leave work;
+    end if;
+    -- The definer may be allowed to write on a read-only server.
+    if concat(@@read_only) not in ('0', 'OFF') then
+        signal sqlstate 'HY000' set mysql_errno = 1290, message_text = 'the server is read-only';
+    end if;
+    set transaction isolation level read committed;
+    start transaction;
+    select version, last_seq into found_version, found_seq from outbox_head where one = 1 for update;
+    -- From here on, no table that this has read can be replaced or truncated.
+    select max(cursor_seq),
+           found_version <=> p_version
+           and p_last_run = coalesce((select last_seq from outbox_run
+                                       order by seq_block desc, first_seq desc limit 1), 0)
+           and (p_high_id is null
+                or p_high_id <=> (select id from outbox_message where n = p_high_n))
+      into passed, is_same from outbox_progress;
+    if passed > found_seq and p_runs <> '[]' then
+        signal sqlstate '45002' set message_text = 'the message sequence moved backwards';
+    end if;
+    if is_same then
+        while i < json_length(p_released) do
+            set low = json_extract(p_released, concat('$[', i, '][0]')),
+                high = json_extract(p_released, concat('$[', i, '][1]')), i = i + 1;
+            insert into outbox_run (seq_block, first_seq, last_seq, first_n, last_n, sequenced_at)
+            select seq_block, first_seq + high + 1 - first_n, last_seq, high + 1, last_n, sequenced_at
+              from outbox_run where first_n between high - 64 and high and last_n > high;
+            delete from outbox_run where first_n between low and high;
+            update outbox_run set last_seq = first_seq + low - 1 - first_n, last_n = low - 1
+             where first_n between low - 64 and low - 1 and last_n >= low;
+        end while;
+        set stamp = greatest(utc_timestamp(6), p_newest);
+        insert into outbox_run (seq_block, first_seq, last_seq, first_n, last_n, sequenced_at)
+        select j.first_seq div 64, j.first_seq, j.last_seq, j.first_n,
+               j.first_n + j.last_seq - j.first_seq, stamp
+          from json_table(p_runs, '$[*]' columns (first_seq bigint path '$[0]',
+                   last_seq bigint path '$[1]', first_n bigint path '$[2]')) j;
+        if p_closed is null then
+            delete from outbox_gap;
+        elseif p_closed <> '[]' then
+            delete g from json_table(p_closed, '$[*]' columns (first_n bigint path '$')) j
+                   straight_join outbox_gap g force index (primary) on g.first_n = j.first_n;
+        end if;
+        if p_opened <> '[]' then
+            insert into outbox_gap (first_n, last_n, since)
+            select j.first_n, j.last_n, j.since
+              from json_table(p_opened, '$[*]' columns (first_n bigint path '$[0]',
+                       last_n bigint path '$[1]', since bigint path '$[2]')) j;
+        end if;
+        update outbox_head
+           set high_id = if(p_high_n = high_n, high_id, p_high_id), high_n = p_high_n,
+               sequenced_at = coalesce(stamp, sequenced_at), last_seq = p_last_seq,
+               version = p_version + 1, gaps = p_gaps
+         where one = 1;
+    end if;
+    commit;
+    select is_same as written;
+end$$
+create procedure if not exists outbox_note_recovery(
+    is_failover bool, p_subject blob, p_messages bigint)
+begin
+    call outbox_note_decision(if(is_failover, 'failover', 'recover'), p_subject, p_messages, null);
+end$$
+create procedure if not exists outbox_restore_rows()
+begin
+    insert ignore into outbox_head (one) values (1);
+    insert ignore into outbox_store (one) values (1);
+    insert ignore into outbox_lock (name) values ('operator'), ('unrouted');
+    insert ignore into outbox_lease (destination, epoch, changed_at)
+    select d.name, coalesce((select epoch from outbox_former_name f where f.name = d.name), 0),
+           utc_timestamp(6)
+      from outbox_destination d
+     where d.name not in (select destination from outbox_lease);
+    insert ignore into outbox_progress (destination, start_seq, cursor_seq, settled_at)
+    select name, start_seq, greatest(start_seq, recorded), utc_timestamp(6) from (
+        select d.name,
+               coalesce((select min(from_seq) - 1 from outbox_route where destination = d.name), 0)
+                   as start_seq,
+               coalesce((select max(cursor_seq) from outbox_progress_history
+                          where destination = d.name
+                            and cursor_seq <= (select last_seq from outbox_head)), 0) as recorded
+          from outbox_destination d
+         where d.name not in (select destination from outbox_progress)) lost;
+end$$
+create procedure if not exists outbox_delete_orphans()
+begin
+    delete d from outbox_delivery d
+           left join outbox_run r
+             on r.seq_block = d.seq div 64 and d.seq between r.first_seq and r.last_seq
+           left join outbox_message m on m.n = r.first_n + d.seq - r.first_seq
+     where m.n is null;
+    select row_count() as deleted;
+end$$
+create procedure if not exists outbox_replication()
+begin
+    select count(case when user = 'system user' and command <> 'Daemon' then 1 end) as incoming,
+           count(case when command like 'Binlog Dump%' then 1 end) as outgoing
+      from information_schema.processlist;
+end$$
+create procedure if not exists outbox_procedures()
+begin
+    select routine_name from information_schema.routines
+     where routine_schema = database() and routine_name like 'outbox%';
+end$$
+create table if not exists outbox_capture (
+    table_schema varbinary(192) not null,
+    table_name   varbinary(192) not null,
+    trigger_name varbinary(192) not null,
+    backfilled   bool           not null,
+    primary key (table_schema, table_name)
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_capture_headers(
+    doc longtext character set utf8mb4, out every longtext character set utf8mb4,
+    out valid longtext character set utf8mb4)
+begin
+    declare all_names, texts, name, entry longtext character set utf8mb4 collate utf8mb4_bin;
+    declare i, bytes int default 0;
+    set every = '{}', valid = '{}', all_names = json_keys(doc), texts = json_extract(doc, '$.*');
+    while i < least(json_length(texts), 1000) do
+        set name = json_unquote(json_extract(all_names, concat('$[', i, ']'))),
+            entry = json_extract(texts, concat('$[', i, ']')),
+            i = i + 1;
+        if entry <> 'null' then
+            set entry = if(left(entry, 1) = '"', json_unquote(entry), entry),
+                every = json_merge_patch(every, json_object(name, entry));
+            if name regexp '^[!-~]+\\z' and not instr(cast(entry as binary), x'00')
+               and json_length(valid) < 63 and bytes + length(name) + length(entry) <= 15000
+            then
+                set valid = json_merge_patch(valid, json_object(name, entry)),
+                    bytes = bytes + length(name) + length(entry);
+            end if;
+        end if;
+    end while;
+end$$
+create procedure if not exists outbox_capture_row(
+    p_source longblob, inout problem longblob, p_spare_topic longblob, p_topic longblob,
+    p_payload longblob, p_content_type longblob, p_key longblob, p_headers_from longblob,
+    p_headers longblob, p_deliver_after longblob, p_id longblob)
+work: begin
+    declare doc, every, valid longtext character set utf8mb4;
+    declare cause varchar(512) character set utf8mb4;
+    declare most int;
+    set p_payload = coalesce(p_payload, '');
+    if coalesce(p_headers_from, p_headers) is not null then
+        begin
+            declare continue handler for sqlexception, sqlwarning
+                set problem = coalesce(problem, 'headers: not a JSON object'), doc = '{}';
+            set doc = convert(coalesce(nullif(p_headers_from, 'null'), '{}') using utf8mb4);
+            if (json_type(doc) = 'OBJECT') is not true then
+                signal sqlstate '22023';
+            end if;
+        end;
+        begin
+            declare exit handler for sqlexception
+                set problem = coalesce(problem, 'headers: not a JSON object of valid text');
+            set doc = json_merge_patch(doc, convert(coalesce(p_headers, '{}') using utf8mb4));
+            call outbox_capture_headers(doc, every, valid);
+        end;
+    end if;
+    if length(p_payload) > 1048576 then
+        call outbox_read_payload_limit(most);
+        if length(p_payload) > most then
+            set problem = coalesce(problem, concat('payload is longer than ', most, ' bytes'));
+        end if;
+        set problem = concat(problem, '. Only the payload''s first MiB is kept');
+    end if;
+    if problem is null then
+        begin
+            -- A message is checked before anything is written.
+            declare exit handler for sqlstate '22023' begin
+                get diagnostics condition 1 cause = message_text;
+                set problem = coalesce(cause, 'the message exceeds a limit');
+            end;
+            call outbox_enqueue_bytes(p_topic, p_payload, p_content_type, p_key, nullif(every, '{}'),
+                                      p_deliver_after, null, p_id);
+            leave work;
+        end;
+    end if;
+    if (length(p_topic) between 1 and 249 and p_topic not in ('.', '..')) is not true then
+        set p_topic = p_spare_topic;
+    end if;
+    if length(p_key) > 512 then
+        set p_key = left(convert(p_key using utf8mb4), 128);
+    end if;
+    begin
+        declare exit handler for sqlexception set p_key = null;
+        call outbox_check_text('key', p_key, 512);
+    end;
+    begin
+        declare exit handler for sqlexception set p_content_type = 'application/octet-stream';
+        call outbox_check_text('content_type', p_content_type, 127);
+    end;
+    set cause = regexp_replace(convert(concat(left(p_source, 200), ': ', left(problem, 250))
+                                       using latin1) collate latin1_bin, '[^ -~]', '?');
+    -- Relays that do not know the header take the message for expired, and do not send it.
+    call outbox_enqueue_bytes(p_topic, left(p_payload, 1048576), p_content_type, p_key,
+        json_set(coalesce(valid, '{}'), '$."outbox-capture-error"', cause), null,
+        '1970-01-01 00:00:01', p_id);
+end$$
+create procedure if not exists outbox_captures()
+begin
+    declare v_schema, v_table, v_trigger varchar(64) character set utf8mb3;
+    declare v_recorded, done bool default false;
+    declare wanted cursor for
+        select coalesce(nullif(c.table_schema, ''), cast(database() as binary)), c.table_name,
+               c.trigger_name, true
+          from outbox_capture c
+        union all
+        select cast(database() as binary), cast(t.event_object_table as binary), '', false
+          from information_schema.triggers t
+         where t.event_object_schema = database() and t.trigger_name like 'outbox\_capture\_%'
+           and cast(t.event_object_table as binary)
+               not in (select c.table_name from outbox_capture c where c.table_schema = '');
+    declare continue handler for not found set done = true;
+    open wanted;
+    each_table: loop
+        fetch wanted into v_schema, v_table, v_trigger, v_recorded;
+        if done then
+            leave each_table;
+        end if;
+        select v_schema, v_table, v_recorded, current_user(),
+               (select json_arrayagg(c.column_name) from information_schema.columns c
+                 where c.table_schema = v_schema and c.table_name = v_table),
+               t.event_object_table, t.definer, t.action_statement
+          from (select 1) one
+          left join (select event_object_table, definer, action_statement
+                       from information_schema.triggers
+                      where event_object_schema = v_schema and trigger_name like 'outbox\_capture\_%'
+                        and (cast(event_object_table as binary) = cast(v_table as binary)
+                             or cast(trigger_name as binary) = cast(v_trigger as binary))
+                      limit 100) t on true;
+    end loop;
+    close wanted;
+end$$
+create table if not exists outbox_audit_detail (
+    id         bigint      not null primary key,
+    decided_at datetime(6) not null,
+    detail     blob        not null
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_note_repair(
+    p_action varbinary(32), p_subject blob, p_messages bigint, p_actor blob, p_detail blob)
+begin
+    declare noted_at datetime(6) default utc_timestamp(6);
+    declare noted, oldest bigint;
+    insert into outbox_audit (decided_at, login, actor, action, subject, messages)
+    values (noted_at, user(), p_actor, p_action, p_subject, p_messages);
+    set noted = last_insert_id();
+    replace into outbox_audit_detail values (noted, noted_at, p_detail);
+    select min(id) into oldest from outbox_audit;
+    delete from outbox_audit_detail where id < oldest order by id limit 10000;
+end$$
+create table if not exists outbox_visit (
+    instance   varbinary(255) not null primary key,
+    visited_at datetime(6)    not null,
+    -- Microseconds.
+    valid_for  bigint         not null
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_payload_limit (
+    one   tinyint not null primary key,
+    bytes int     not null
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_read_payload_limit(out most int)
+begin
+    select coalesce(max(bytes), 1048576) into most from outbox_payload_limit;
+end$$
+create procedure if not exists outbox_payload_limit()
+begin
+    declare most int;
+    call outbox_read_payload_limit(most);
+    select most as bytes;
+end$$
+create procedure if not exists outbox_set_payload_limit(p_bytes longblob)
+begin
+    declare most bigint;
+    declare older varbinary(255);
+    if concat(@@read_only) not in ('0', 'OFF') then
+        signal sqlstate 'HY000' set mysql_errno = 1290, message_text = 'the server is read-only';
+    end if;
+    if convert(p_bytes using latin1) regexp '^[0-9]{1,9}\\z' then
+        set most = cast(convert(p_bytes using latin1) as unsigned);
+    end if;
+    if (most between 1048576 and 16777216) is not true then
+        call outbox_reject(concat('bytes is ', coalesce(left(p_bytes, 30), 'null'),
+                                  ': give 1048576 (1 MiB) to 16777216 (16 MiB)'));
+    elseif most > 1048576 then
+        if @@global.max_allowed_packet < 3 * most + 1048576 then
+            call outbox_reject(concat('max_allowed_packet is ', @@global.max_allowed_packet,
+                ', too small for payloads of ', most, ' bytes. Hint: set it to 64M on the server'));
+        end if;
+        select min(instance) into older from outbox_relay
+         where beat_at > utc_timestamp(6) - interval 1 minute
+           and not instr(coalesce(report, ''), '"large_payloads":true');
+        if older is not null then
+            call outbox_reject(concat('relay "', left(older, 40),
+                '" is too old for payloads above 1 MiB. Hint: upgrade it to 1.0 or later'));
+        end if;
+        update outbox_migrations set additive = false where version = 4;
+    end if;
+    set most = least(most, 16777215);
+    insert into outbox_payload_limit values (1, most) on duplicate key update bytes = most;
+    call outbox_note_decision('payload_limit', concat(most, ' bytes'), 0, null);
+end$$
+drop procedure if exists outbox_reject$$
+create procedure if not exists outbox_reject(problem longblob)
+work: begin
+    declare most int;
+    declare shown varchar(128) character set utf8mb4 default regexp_replace(
+        convert(left(problem, 128) using latin1) collate latin1_bin, '[^ -~]', '?');
+    if shown regexp '^(message [0-9]+: )?payload is [0-9]+ bytes long, the limit is 1048576$' then
+        call outbox_read_payload_limit(most);
+        if cast(regexp_substr(shown, '[0-9]+(?= bytes)') as unsigned) <= most then
+            leave work;
+        end if;
+        set shown = concat(substring_index(shown, 'limit is ', 1), 'limit is ', most);
+    end if;
+    signal sqlstate '22023' set message_text = shown;
+end$$
+create table if not exists outbox_timer (
+    name         varbinary(512) not null primary key,
+    id           binary(16)     not null,
+    topic        varbinary(249) not null,
+    message_key  varbinary(512),
+    content_type varbinary(127),
+    -- When a relay next handles it.
+    fire_at      datetime(6)    not null,
+    -- When it was first set. With cron: when the schedule was set, or its last occurrence.
+    since        datetime(6)    not null,
+    cron         varbinary(512),
+    time_zone    varbinary(63),
+    -- Why a relay could not fire it.
+    problem      blob,
+    headers      mediumblob,
+    payload      mediumblob     not null,
+    key fire_at (fire_at)
+) engine = InnoDB row_format = dynamic$$
+create table if not exists outbox_time_zone (
+    name varbinary(63) not null primary key
+) engine = InnoDB row_format = dynamic$$
+insert ignore into outbox_time_zone (name) values
+    ('africa/abidjan'), ('africa/accra'), ('africa/addis_ababa'), ('africa/algiers'),
+    ('africa/asmara'), ('africa/asmera'), ('africa/bamako'), ('africa/bangui'), ('africa/banjul'),
+    ('africa/bissau'), ('africa/blantyre'), ('africa/brazzaville'), ('africa/bujumbura'),
+    ('africa/cairo'), ('africa/casablanca'), ('africa/ceuta'), ('africa/conakry'), ('africa/dakar'),
+    ('africa/dar_es_salaam'), ('africa/djibouti'), ('africa/douala'), ('africa/el_aaiun'),
+    ('africa/freetown'), ('africa/gaborone'), ('africa/harare'), ('africa/johannesburg'),
+    ('africa/juba'), ('africa/kampala'), ('africa/khartoum'), ('africa/kigali'),
+    ('africa/kinshasa'), ('africa/lagos'), ('africa/libreville'), ('africa/lome'),
+    ('africa/luanda'), ('africa/lubumbashi'), ('africa/lusaka'), ('africa/malabo'),
+    ('africa/maputo'), ('africa/maseru'), ('africa/mbabane'), ('africa/mogadishu'),
+    ('africa/monrovia'), ('africa/nairobi'), ('africa/ndjamena'), ('africa/niamey'),
+    ('africa/nouakchott'), ('africa/ouagadougou'), ('africa/porto-novo'), ('africa/sao_tome'),
+    ('africa/timbuktu'), ('africa/tripoli'), ('africa/tunis'), ('africa/windhoek'),
+    ('america/adak'), ('america/anchorage'), ('america/anguilla'), ('america/antigua'),
+    ('america/araguaina'), ('america/argentina/buenos_aires'), ('america/argentina/catamarca'),
+    ('america/argentina/comodrivadavia'), ('america/argentina/cordoba'),
+    ('america/argentina/jujuy'), ('america/argentina/la_rioja'), ('america/argentina/mendoza'),
+    ('america/argentina/rio_gallegos'), ('america/argentina/salta'), ('america/argentina/san_juan'),
+    ('america/argentina/san_luis'), ('america/argentina/tucuman'), ('america/argentina/ushuaia'),
+    ('america/aruba'), ('america/asuncion'), ('america/atikokan'), ('america/atka'),
+    ('america/bahia'), ('america/bahia_banderas'), ('america/barbados'), ('america/belem'),
+    ('america/belize'), ('america/blanc-sablon'), ('america/boa_vista'), ('america/bogota'),
+    ('america/boise'), ('america/buenos_aires'), ('america/cambridge_bay'),
+    ('america/campo_grande'), ('america/cancun'), ('america/caracas'), ('america/catamarca'),
+    ('america/cayenne'), ('america/cayman'), ('america/chicago'), ('america/chihuahua'),
+    ('america/ciudad_juarez'), ('america/coral_harbour'), ('america/cordoba'),
+    ('america/costa_rica'), ('america/coyhaique'), ('america/creston'), ('america/cuiaba'),
+    ('america/curacao'), ('america/danmarkshavn'), ('america/dawson'), ('america/dawson_creek'),
+    ('america/denver'), ('america/detroit'), ('america/dominica'), ('america/edmonton'),
+    ('america/eirunepe'), ('america/el_salvador'), ('america/ensenada'), ('america/fort_nelson'),
+    ('america/fort_wayne'), ('america/fortaleza'), ('america/glace_bay'), ('america/godthab'),
+    ('america/goose_bay'), ('america/grand_turk'), ('america/grenada'), ('america/guadeloupe'),
+    ('america/guatemala'), ('america/guayaquil'), ('america/guyana'), ('america/halifax'),
+    ('america/havana'), ('america/hermosillo'), ('america/indiana/indianapolis'),
+    ('america/indiana/knox'), ('america/indiana/marengo'), ('america/indiana/petersburg'),
+    ('america/indiana/tell_city'), ('america/indiana/vevay'), ('america/indiana/vincennes'),
+    ('america/indiana/winamac'), ('america/indianapolis'), ('america/inuvik'), ('america/iqaluit'),
+    ('america/jamaica'), ('america/jujuy'), ('america/juneau'), ('america/kentucky/louisville'),
+    ('america/kentucky/monticello'), ('america/knox_in'), ('america/kralendijk'),
+    ('america/la_paz'), ('america/lima'), ('america/los_angeles'), ('america/louisville'),
+    ('america/lower_princes'), ('america/maceio'), ('america/managua'), ('america/manaus'),
+    ('america/marigot'), ('america/martinique'), ('america/matamoros'), ('america/mazatlan'),
+    ('america/mendoza'), ('america/menominee'), ('america/merida'), ('america/metlakatla'),
+    ('america/mexico_city'), ('america/miquelon'), ('america/moncton'), ('america/monterrey'),
+    ('america/montevideo'), ('america/montreal'), ('america/montserrat'), ('america/nassau'),
+    ('america/new_york'), ('america/nipigon'), ('america/nome'), ('america/noronha'),
+    ('america/north_dakota/beulah'), ('america/north_dakota/center'),
+    ('america/north_dakota/new_salem'), ('america/nuuk'), ('america/ojinaga'), ('america/panama'),
+    ('america/pangnirtung'), ('america/paramaribo'), ('america/phoenix'),
+    ('america/port-au-prince'), ('america/port_of_spain'), ('america/porto_acre'),
+    ('america/porto_velho'), ('america/puerto_rico'), ('america/punta_arenas'),
+    ('america/rainy_river'), ('america/rankin_inlet'), ('america/recife'), ('america/regina'),
+    ('america/resolute'), ('america/rio_branco'), ('america/rosario'), ('america/santa_isabel'),
+    ('america/santarem'), ('america/santiago'), ('america/santo_domingo'), ('america/sao_paulo'),
+    ('america/scoresbysund'), ('america/shiprock'), ('america/sitka'), ('america/st_barthelemy'),
+    ('america/st_johns'), ('america/st_kitts'), ('america/st_lucia'), ('america/st_thomas'),
+    ('america/st_vincent'), ('america/swift_current'), ('america/tegucigalpa'), ('america/thule'),
+    ('america/thunder_bay'), ('america/tijuana'), ('america/toronto'), ('america/tortola'),
+    ('america/vancouver'), ('america/virgin'), ('america/whitehorse'), ('america/winnipeg'),
+    ('america/yakutat'), ('america/yellowknife'), ('antarctica/casey'), ('antarctica/davis'),
+    ('antarctica/dumontdurville'), ('antarctica/macquarie'), ('antarctica/mawson'),
+    ('antarctica/mcmurdo'), ('antarctica/palmer'), ('antarctica/rothera'),
+    ('antarctica/south_pole'), ('antarctica/syowa'), ('antarctica/troll'), ('antarctica/vostok'),
+    ('arctic/longyearbyen'), ('asia/aden'), ('asia/almaty'), ('asia/amman'), ('asia/anadyr'),
+    ('asia/aqtau'), ('asia/aqtobe'), ('asia/ashgabat'), ('asia/ashkhabad'), ('asia/atyrau'),
+    ('asia/baghdad'), ('asia/bahrain'), ('asia/baku'), ('asia/bangkok'), ('asia/barnaul'),
+    ('asia/beirut'), ('asia/bishkek'), ('asia/brunei'), ('asia/calcutta'), ('asia/chita'),
+    ('asia/choibalsan'), ('asia/chongqing'), ('asia/chungking'), ('asia/colombo'), ('asia/dacca'),
+    ('asia/damascus'), ('asia/dhaka'), ('asia/dili'), ('asia/dubai'), ('asia/dushanbe'),
+    ('asia/famagusta'), ('asia/gaza'), ('asia/harbin'), ('asia/hebron'), ('asia/ho_chi_minh'),
+    ('asia/hong_kong'), ('asia/hovd'), ('asia/irkutsk'), ('asia/istanbul'), ('asia/jakarta'),
+    ('asia/jayapura'), ('asia/jerusalem'), ('asia/kabul'), ('asia/kamchatka'), ('asia/karachi'),
+    ('asia/kashgar'), ('asia/kathmandu'), ('asia/katmandu'), ('asia/khandyga'), ('asia/kolkata'),
+    ('asia/krasnoyarsk'), ('asia/kuala_lumpur'), ('asia/kuching'), ('asia/kuwait'), ('asia/macao'),
+    ('asia/macau'), ('asia/magadan'), ('asia/makassar'), ('asia/manila'), ('asia/muscat'),
+    ('asia/nicosia'), ('asia/novokuznetsk'), ('asia/novosibirsk'), ('asia/omsk'), ('asia/oral'),
+    ('asia/phnom_penh'), ('asia/pontianak'), ('asia/pyongyang'), ('asia/qatar'), ('asia/qostanay'),
+    ('asia/qyzylorda'), ('asia/rangoon'), ('asia/riyadh'), ('asia/saigon'), ('asia/sakhalin'),
+    ('asia/samarkand'), ('asia/seoul'), ('asia/shanghai'), ('asia/singapore'),
+    ('asia/srednekolymsk'), ('asia/taipei'), ('asia/tashkent'), ('asia/tbilisi'), ('asia/tehran'),
+    ('asia/tel_aviv'), ('asia/thimbu'), ('asia/thimphu'), ('asia/tokyo'), ('asia/tomsk'),
+    ('asia/ujung_pandang'), ('asia/ulaanbaatar'), ('asia/ulan_bator'), ('asia/urumqi'),
+    ('asia/ust-nera'), ('asia/vientiane'), ('asia/vladivostok'), ('asia/yakutsk'), ('asia/yangon'),
+    ('asia/yekaterinburg'), ('asia/yerevan'), ('atlantic/azores'), ('atlantic/bermuda'),
+    ('atlantic/canary'), ('atlantic/cape_verde'), ('atlantic/faeroe'), ('atlantic/faroe'),
+    ('atlantic/jan_mayen'), ('atlantic/madeira'), ('atlantic/reykjavik'),
+    ('atlantic/south_georgia'), ('atlantic/st_helena'), ('atlantic/stanley'), ('australia/act'),
+    ('australia/adelaide'), ('australia/brisbane'), ('australia/broken_hill'),
+    ('australia/canberra'), ('australia/currie'), ('australia/darwin'), ('australia/eucla'),
+    ('australia/hobart'), ('australia/lhi'), ('australia/lindeman'), ('australia/lord_howe'),
+    ('australia/melbourne'), ('australia/north'), ('australia/nsw'), ('australia/perth'),
+    ('australia/queensland'), ('australia/south'), ('australia/sydney'), ('australia/tasmania'),
+    ('australia/victoria'), ('australia/west'), ('australia/yancowinna'), ('brazil/acre'),
+    ('brazil/denoronha'), ('brazil/east'), ('brazil/west'), ('canada/atlantic'), ('canada/central'),
+    ('canada/eastern'), ('canada/mountain'), ('canada/newfoundland'), ('canada/pacific'),
+    ('canada/saskatchewan'), ('canada/yukon'), ('cet'), ('chile/continental'),
+    ('chile/easterisland'), ('cst6cdt'), ('cuba'), ('eet'), ('egypt'), ('eire'), ('est'),
+    ('est5edt'), ('etc/gmt'), ('etc/gmt+0'), ('etc/gmt+1'), ('etc/gmt+10'), ('etc/gmt+11'),
+    ('etc/gmt+12'), ('etc/gmt+2'), ('etc/gmt+3'), ('etc/gmt+4'), ('etc/gmt+5'), ('etc/gmt+6'),
+    ('etc/gmt+7'), ('etc/gmt+8'), ('etc/gmt+9'), ('etc/gmt-0'), ('etc/gmt-1'), ('etc/gmt-10'),
+    ('etc/gmt-11'), ('etc/gmt-12'), ('etc/gmt-13'), ('etc/gmt-14'), ('etc/gmt-2'), ('etc/gmt-3'),
+    ('etc/gmt-4'), ('etc/gmt-5'), ('etc/gmt-6'), ('etc/gmt-7'), ('etc/gmt-8'), ('etc/gmt-9'),
+    ('etc/gmt0'), ('etc/greenwich'), ('etc/uct'), ('etc/universal'), ('etc/utc'), ('etc/zulu'),
+    ('europe/amsterdam'), ('europe/andorra'), ('europe/astrakhan'), ('europe/athens'),
+    ('europe/belfast'), ('europe/belgrade'), ('europe/berlin'), ('europe/bratislava'),
+    ('europe/brussels'), ('europe/bucharest'), ('europe/budapest'), ('europe/busingen'),
+    ('europe/chisinau'), ('europe/copenhagen'), ('europe/dublin'), ('europe/gibraltar'),
+    ('europe/guernsey'), ('europe/helsinki'), ('europe/isle_of_man'), ('europe/istanbul'),
+    ('europe/jersey'), ('europe/kaliningrad'), ('europe/kiev'), ('europe/kirov'), ('europe/kyiv'),
+    ('europe/lisbon'), ('europe/ljubljana'), ('europe/london'), ('europe/luxembourg'),
+    ('europe/madrid'), ('europe/malta'), ('europe/mariehamn'), ('europe/minsk'), ('europe/monaco'),
+    ('europe/moscow'), ('europe/nicosia'), ('europe/oslo'), ('europe/paris'), ('europe/podgorica'),
+    ('europe/prague'), ('europe/riga'), ('europe/rome'), ('europe/samara'), ('europe/san_marino'),
+    ('europe/sarajevo'), ('europe/saratov'), ('europe/simferopol'), ('europe/skopje'),
+    ('europe/sofia'), ('europe/stockholm'), ('europe/tallinn'), ('europe/tirane'),
+    ('europe/tiraspol'), ('europe/ulyanovsk'), ('europe/uzhgorod'), ('europe/vaduz'),
+    ('europe/vatican'), ('europe/vienna'), ('europe/vilnius'), ('europe/volgograd'),
+    ('europe/warsaw'), ('europe/zagreb'), ('europe/zaporozhye'), ('europe/zurich'), ('gb'),
+    ('gb-eire'), ('gmt'), ('gmt+0'), ('gmt-0'), ('gmt0'), ('greenwich'), ('hongkong'), ('hst'),
+    ('iceland'), ('indian/antananarivo'), ('indian/chagos'), ('indian/christmas'), ('indian/cocos'),
+    ('indian/comoro'), ('indian/kerguelen'), ('indian/mahe'), ('indian/maldives'),
+    ('indian/mauritius'), ('indian/mayotte'), ('indian/reunion'), ('iran'), ('israel'), ('jamaica'),
+    ('japan'), ('kwajalein'), ('libya'), ('met'), ('mexico/bajanorte'), ('mexico/bajasur'),
+    ('mexico/general'), ('mst'), ('mst7mdt'), ('navajo'), ('nz'), ('nz-chat'), ('pacific/apia'),
+    ('pacific/auckland'), ('pacific/bougainville'), ('pacific/chatham'), ('pacific/chuuk'),
+    ('pacific/easter'), ('pacific/efate'), ('pacific/enderbury'), ('pacific/fakaofo'),
+    ('pacific/fiji'), ('pacific/funafuti'), ('pacific/galapagos'), ('pacific/gambier'),
+    ('pacific/guadalcanal'), ('pacific/guam'), ('pacific/honolulu'), ('pacific/johnston'),
+    ('pacific/kanton'), ('pacific/kiritimati'), ('pacific/kosrae'), ('pacific/kwajalein'),
+    ('pacific/majuro'), ('pacific/marquesas'), ('pacific/midway'), ('pacific/nauru'),
+    ('pacific/niue'), ('pacific/norfolk'), ('pacific/noumea'), ('pacific/pago_pago'),
+    ('pacific/palau'), ('pacific/pitcairn'), ('pacific/pohnpei'), ('pacific/ponape'),
+    ('pacific/port_moresby'), ('pacific/rarotonga'), ('pacific/saipan'), ('pacific/samoa'),
+    ('pacific/tahiti'), ('pacific/tarawa'), ('pacific/tongatapu'), ('pacific/truk'),
+    ('pacific/wake'), ('pacific/wallis'), ('pacific/yap'), ('poland'), ('portugal'), ('prc'),
+    ('pst8pdt'), ('roc'), ('rok'), ('singapore'), ('turkey'), ('uct'), ('universal'), ('us/alaska'),
+    ('us/aleutian'), ('us/arizona'), ('us/central'), ('us/east-indiana'), ('us/eastern'),
+    ('us/hawaii'), ('us/indiana-starke'), ('us/michigan'), ('us/mountain'), ('us/pacific'),
+    ('us/samoa'), ('utc'), ('w-su'), ('wet'), ('zulu')$$
+create procedure if not exists outbox_begin(out began bool)
+begin
+    declare continue handler for 1305 set began = true;
+    set began = false;
+    if @@autocommit then
+        savepoint outbox_begin;
+        release savepoint outbox_begin;
+    end if;
+    if began then
+        start transaction;
+    end if;
+end$$
+create procedure if not exists outbox_check_writable()
+begin
+    if concat(@@read_only) not in ('0', 'OFF') then
+        signal sqlstate 'HY000' set mysql_errno = 1290, message_text = 'the server is read-only';
+    end if;
+end$$
+create procedure if not exists outbox_check_name(field longblob, given longblob)
+begin
+    if coalesce(length(given), 0) = 0 then
+        call outbox_reject(concat(field, if(given is null, ' is null', ' is empty'),
+                                  ': give 1 to 512 bytes'));
+    end if;
+    call outbox_check_text(field, given, 512);
+end$$
+create procedure if not exists outbox_parse_seconds(
+    field longblob, given longblob, least_ms int, most_days int, out micros bigint)
+begin
+    declare seconds double;
+    if length(given) <= 80 and convert(given using latin1) collate latin1_bin
+        regexp '^[+]?([0-9]+[.]?[0-9]*|[.][0-9]+)([eE][+-]?[0-9]{1,2})?\\z'
+    then
+        set seconds = convert(given using latin1);
+    end if;
+    if (seconds between least_ms / 1e3 and most_days * 86400e0) is not true then
+        call outbox_reject(concat(field, ' is ', coalesce(left(given, 30), 'null'),
+            ': give seconds, from ', least_ms, ' ms to ', most_days, ' days'));
+    end if;
+    set micros = round(seconds * 1e6);
+end$$
+create procedure if not exists outbox_default_id(inout id longblob)
+begin
+    set id = coalesce(id, concat(
+        unhex(lpad(hex(timestampdiff(microsecond, '1970-01-01', utc_timestamp(6)) div 1000
+                       * 256 + 112 + ascii(random_bytes(1)) % 16), 14, '0')),
+        random_bytes(1), char(128 + ascii(random_bytes(1)) % 64), random_bytes(7)));
+end$$
+create procedure if not exists outbox_return_id(p_id binary(16))
+begin
+    declare digits char(32) character set utf8mb4 collate utf8mb4_general_ci default lower(hex(p_id));
+    select concat_ws('-', left(digits, 8), substring(digits, 9, 4), substring(digits, 13, 4),
+                     substring(digits, 17, 4), right(digits, 12)) as id;
+end$$
+create procedure if not exists outbox_check_cron(p_cron longblob)
+work: begin
+    declare months varchar(47) character set latin1
+        default 'jan,feb,mar,apr,may,jun,jul,aug,sep,oct,nov,dec';
+    declare weekdays varchar(27) character set latin1 default 'sun,mon,tue,wed,thu,fri,sat';
+    declare body, parts, part, span, low_text, high_text varchar(513) character set latin1;
+    declare place, lowest, highest, low, high, step int default 0;
+    declare first_day int default 31;
+    declare longest_month int default 0;
+    declare invalid blob default concat('cron "', left(p_cron, 40), '" is invalid: ');
+    call outbox_check_text('cron', p_cron, 512);
+    set body = trim(regexp_replace(convert(p_cron using latin1), '[ \t\n\r]+', ' '));
+    if cast(body as binary) in ('@hourly', '@daily', '@weekly', '@monthly', '@yearly') then
+        leave work;
+    elseif length(body) - length(replace(body, ' ', '')) <> 4 then
+        call outbox_reject(concat(invalid, 'give 5 fields: minute hour day-of-month month day-of-week'));
+    end if;
+    while place < 5 do
+        set place = place + 1, lowest = place in (3, 4), highest = elt(place, 59, 23, 31, 12, 7),
+            parts = concat(lower(substring_index(substring_index(body, ' ', place), ' ', -1)), ',');
+        while parts <> '' do
+            set part = substring_index(parts, ',', 1), parts = substring(parts, length(part) + 2),
+                span = substring_index(part, '/', 1), low = null,
+                low_text = substring_index(span, '-', 1), high_text = substring_index(span, '-', -1);
+            -- A range of months has two names or two numbers. A single name has no step.
+            if part collate latin1_bin regexp concat('^(', case place
+                when 4 then '[a-z]{3}\\z|[a-z]{3}-[a-z]{3}|'
+                when 5 then '([a-z]{3}|[0-9]{1,9})(-([a-z]{3}|[0-9]{1,9}))?|' else '' end,
+                '[*]|[0-9]{1,9}(-[0-9]{1,9})?)(/[0-9]{1,9})?\\z')
+            then
+                set step = if(span = part, 1, substring_index(part, '/', -1));
+                if span = '*' then
+                    set low = lowest, high = highest;
+                else
+                    set low = case when ascii(low_text) < 58 then low_text
+                                   when place = 4 then find_in_set(low_text, months)
+                                   else find_in_set(low_text, weekdays) - 1 end,
+                        high = case when span <> part and span = low_text then highest
+                                    when ascii(high_text) < 58 then high_text
+                                    when place = 4 then find_in_set(high_text, months)
+                                    else find_in_set(high_text, weekdays) - 1 end;
+                end if;
+            end if;
+            -- A range of weekdays may wrap around.
+            if (low between lowest and highest and high between lowest and highest and step > 0
+                and (place = 5 or low <= high and step <= highest)) is not true
+            then
+                call outbox_reject(concat(invalid,
+                    elt(place, 'minute', 'hour', 'day of month', 'month', 'day of week'), ' "',
+                    left(part, 12), '" is not *, N or A-B[/STEP] in ', lowest, ' to ', highest));
+            elseif place = 3 then
+                set first_day = least(first_day, low);
+            end if;
+            while place = 4 and low <= high do
+                set longest_month = greatest(longest_month, day(last_day(concat('2000-', low, '-01')))),
+                    low = low + step;
+            end while;
+        end while;
+    end while;
+    -- A restricted day of week is sufficient by itself.
+    if first_day > longest_month and substring_index(body, ' ', -1) like '*%' then
+        call outbox_reject(concat(invalid, 'none of its months has such a day'));
+    end if;
+end$$
+create procedure if not exists outbox_set_timer(
+    p_name longblob, p_topic longblob, p_payload longblob, p_content_type longblob,
+    p_fire_at longblob, p_delay_seconds longblob, p_cron longblob, p_time_zone longblob,
+    p_max_wait_seconds longblob, p_key longblob, p_headers longblob, p_id longblob)
+begin
+    declare v_now datetime(6) default utc_timestamp(6);
+    declare v_fire_at datetime(6) default v_now;
+    declare v_delay, v_max_wait bigint;
+    declare no_time, with_occurrence longblob;
+    declare is_zone, began bool default false;
+    declare exit handler for sqlexception begin if began then rollback; end if; resignal; end;
+    call outbox_check_writable();
+    call outbox_check_name('name', p_name);
+    call outbox_check_message('', p_topic, p_payload, p_content_type, p_key, p_headers, no_time,
+                              no_time, p_id);
+    if (p_fire_at is not null) + (p_delay_seconds is not null) + (p_cron is not null) <> 1 then
+        call outbox_reject('give exactly one of fire_at, delay_seconds and cron');
+    elseif p_cron is null and p_time_zone is not null then
+        call outbox_reject(concat('time_zone "', left(p_time_zone, 40), '" is allowed only with cron'));
+    elseif p_fire_at is not null then
+        call outbox_parse_time('fire_at', p_fire_at);
+        set v_fire_at = p_fire_at;
+    elseif p_delay_seconds is not null then
+        call outbox_parse_seconds('delay_seconds', p_delay_seconds, 0, 36500, v_delay);
+        set v_fire_at = v_now + interval v_delay microsecond;
+    elseif p_max_wait_seconds is not null then
+        call outbox_reject('max_wait_seconds cannot be combined with cron');
+    else
+        call outbox_check_cron(p_cron);
+        set p_time_zone = coalesce(p_time_zone, 'UTC');
+        call outbox_check_text('time_zone', p_time_zone, 63);
+        select count(*) into is_zone from outbox_time_zone
+         where name = cast(lower(convert(p_time_zone using latin1)) as binary);
+        if not is_zone then
+            call outbox_reject(concat('time_zone "', left(p_time_zone, 40),
+                '" is not a time zone. Hint: use an IANA name such as Europe/Berlin or UTC'));
+        end if;
+        set with_occurrence = json_set(convert(coalesce(p_headers, '{}') using utf8mb4),
+                                       '$."outbox-occurrence"', '2000-01-01T00:00:00Z');
+        call outbox_check_headers('', with_occurrence);
+        call outbox_begin(began);
+    end if;
+    if p_max_wait_seconds is not null then
+        call outbox_parse_seconds('max_wait_seconds', p_max_wait_seconds, 1, 36500, v_max_wait);
+    end if;
+    call outbox_default_id(p_id);
+    set p_content_type = nullif(p_content_type, 'application/json');
+    -- Each assignment sees those before it, so cron and time_zone come last.
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
+    insert into outbox_timer
+        (name, id, topic, message_key, content_type, fire_at, since, cron, time_zone, headers, payload)
+    values
+        (p_name, p_id, p_topic, p_key, p_content_type,
+         least(v_fire_at, coalesce(v_now + interval v_max_wait microsecond, v_fire_at)), v_now,
+         p_cron, p_time_zone, p_headers, p_payload)
+    on duplicate key update
+        id = if(cron = p_cron and time_zone = p_time_zone, id, p_id),
+        since = if(cron <=> p_cron and time_zone <=> p_time_zone, since, v_now),
+        fire_at = if(cron = p_cron and time_zone = p_time_zone, fire_at,
+                     least(v_fire_at, coalesce(since + interval v_max_wait microsecond, v_fire_at))),
+        topic = p_topic, message_key = p_key, content_type = p_content_type, headers = p_headers,
+        payload = p_payload, problem = null, cron = p_cron, time_zone = p_time_zone;
+    if p_cron is not null then
+        /*M!110402 set statement innodb_snapshot_isolation = off for */
+        select id into p_id from outbox_timer where name = p_name for update;
+    end if;
+    if began then
+        commit and no chain no release;
+    end if;
+    call outbox_return_id(p_id);
+end$$
+create procedure if not exists outbox_cancel_timer(p_name longblob)
+begin
+    declare cancelled int;
+    declare began bool default false;
+    declare exit handler for sqlexception begin if began then rollback; end if; resignal; end;
+    call outbox_check_writable();
+    call outbox_check_name('name', p_name);
+    call outbox_begin(began);
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
+    insert into outbox_timer (name, id, topic, fire_at, since, payload)
+    values (p_name, '', '', '9999-12-31', utc_timestamp(6), '') on duplicate key update name = name;
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
+    select topic <> '' into cancelled from outbox_timer where name = p_name for update;
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
+    delete from outbox_timer where name = p_name;
+    if began then
+        commit and no chain no release;
+    end if;
+    select cancelled;
+end$$
+create procedure if not exists outbox_prepare_strict_keys(p_timers longtext character set ascii)
+begin
+    declare v_hash binary(16);
+    declare done bool default false;
+    declare missing cursor for
+        select distinct unhex(left(sha2(concat(t.topic, ' ', t.message_key), 256), 32))
+          from json_table(p_timers, '$[*]' columns (name varchar(1024) character set ascii path '$.name')) j
+               straight_join outbox_timer t force index (primary) on t.name = unhex(j.name)
+               straight_join outbox_topic s on s.name = t.topic
+               left join outbox_strict_key k
+                 on k.hash = unhex(left(sha2(concat(t.topic, ' ', t.message_key), 256), 32))
+         where s.strict and t.message_key is not null and k.hash is null;
+    declare continue handler for not found set done = true;
+    declare continue handler for 1062, 1205, 1213 begin end;
+    -- A writer's uncommitted row counts as existing.
+    set transaction isolation level read uncommitted;
+    start transaction;
+    open missing;
+    commit;
+    hashes: loop
+        fetch missing into v_hash;
+        if done then
+            leave hashes;
+        end if;
+        insert into outbox_strict_key (hash, created_at) values (v_hash, utc_timestamp(6));
+    end loop;
+end$$
+create procedure if not exists outbox_fire_timers(p_timers longtext character set ascii, p_bytes bigint)
+begin
+    declare v_name, v_id, v_topic, v_key, v_type, v_headers, v_payload, v_problem longblob;
+    declare v_occurrence_id, v_hash longblob;
+    declare v_occurrence varchar(32) character set utf8mb4;
+    declare v_rejection text character set utf8mb4;
+    declare v_since, v_fire_at, v_next_since, v_next_fire_at datetime(6);
+    declare done, is_free, is_strict, any_strict bool default false;
+    declare fired, handled, skipped int default 0;
+    declare callers_timeout bigint default @@innodb_lock_wait_timeout;
+    declare timers cursor for
+        select unhex(j.name), unhex(j.id), j.since, j.fire_at, j.next_since, j.next_fire_at,
+               unhex(j.problem), unhex(j.occurrence_id), j.occurrence
+          from json_table(p_timers, '$[*]' columns (
+                   name varchar(1024) character set ascii path '$.name',
+                   id char(32) character set ascii path '$.id',
+                   since datetime(6) path '$.since',
+                   fire_at datetime(6) path '$.fire_at',
+                   next_since datetime(6) path '$.next_since',
+                   next_fire_at datetime(6) path '$.next_fire_at',
+                   problem text character set ascii path '$.problem',
+                   occurrence_id char(32) character set ascii path '$.occurrence_id',
+                   occurrence varchar(32) character set ascii path '$.occurrence')) j;
+    declare exit handler for sqlexception begin
+        rollback;
+        set innodb_lock_wait_timeout = callers_timeout;
+        resignal;
+    end;
+    call outbox_check_writable();
+    set innodb_lock_wait_timeout = 1;
+    select max(strict) into any_strict from outbox_topic;
+    if any_strict then
+        call outbox_prepare_strict_keys(p_timers);
+    end if;
+    set transaction isolation level read committed;
+    start transaction;
+    batch: begin
+        -- A gap lock at the end of outbox_message blocks every enqueue. The relay tries again.
+        declare exit handler for 1205, 1213 begin rollback; set fired = 0, handled = 0, skipped = 0; end;
+        declare continue handler for not found set done = true;
+        open timers;
+        due: while p_bytes > 0 do
+            set done = false;
+            fetch timers into v_name, v_id, v_since, v_fire_at, v_next_since, v_next_fire_at,
+                              v_problem, v_occurrence_id, v_occurrence;
+            if done then
+                leave batch;
+            end if;
+            set is_free = false, v_rejection = null;
+            select id = v_id and since = v_since and fire_at = v_fire_at and fire_at <= utc_timestamp(6)
+                   and (cron is null) = (v_next_fire_at is null),
+                   topic, message_key, content_type, headers, payload
+              into is_free, v_topic, v_key, v_type, v_headers, v_payload
+              from outbox_timer where name = v_name for update skip locked;
+            if is_free and v_key is not null then
+                select max(strict) into is_strict from outbox_topic where name = v_topic;
+                if is_strict and (v_next_fire_at is null or v_occurrence is not null) then
+                    set v_hash = unhex(left(sha2(concat(v_topic, ' ', v_key), 256), 32));
+                    select count(*) into is_free from outbox_strict_key
+                     where hash = v_hash for update skip locked;
+                end if;
+            end if;
+            if not is_free then
+                set skipped = skipped + 1;
+                iterate due;
+            end if;
+            if v_next_fire_at is null or v_occurrence is not null then
+                begin
+                    declare exit handler for sqlstate '22023'
+                        get diagnostics condition 1 v_rejection = message_text;
+                    if v_occurrence is not null then
+                        call outbox_check_headers('', v_headers);
+                        set v_id = v_occurrence_id,
+                            v_headers = json_set(convert(coalesce(v_headers, '{}') using utf8mb4),
+                                                 '$."outbox-occurrence"', v_occurrence);
+                    end if;
+                    call outbox_enqueue_bytes(v_topic, v_payload, v_type, v_key, v_headers, null,
+                                              null, v_id);
+                    set fired = fired + 1;
+                end;
+            end if;
+            if v_rejection is not null then
+                update outbox_timer set problem = v_rejection, fire_at = utc_timestamp(6) + interval 1 minute
+                 where name = v_name;
+            elseif v_next_fire_at is null then
+                delete from outbox_timer where name = v_name;
+            else
+                update outbox_timer set since = v_next_since, fire_at = v_next_fire_at, problem = v_problem
+                 where name = v_name;
+            end if;
+            set handled = handled + 1, p_bytes = p_bytes - length(v_payload);
+        end while;
+    end;
+    commit;
+    set innodb_lock_wait_timeout = callers_timeout;
+    select fired, handled, skipped;
+end$$
+create table if not exists outbox_dedup (
+    hash       binary(32)  not null primary key,
+    id         binary(16)  not null,
+    window_end datetime(6) not null,
+    key window_end (window_end)
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_lock_dedup(p_hash binary(32))
+begin
+    declare queue char(64) character set utf8mb4 default sha2(concat(database(), p_hash), 256);
+    declare is_visible bool;
+    declare exit handler for sqlexception begin do release_lock(queue); resignal; end;
+    if not get_lock(queue, 0) then
+        select count(*) into is_visible from outbox_dedup where hash = p_hash;
+        if not is_visible then
+            do get_lock(queue, @@innodb_lock_wait_timeout);
+        end if;
+    end if;
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
+    insert into outbox_dedup (hash, id, window_end) values (p_hash, '', '1970-01-01')
+        on duplicate key update hash = hash;
+    do release_lock(queue);
+end$$
+create procedure if not exists outbox_enqueue_once(
+    p_dedup_key longblob, p_window_seconds longblob, p_topic longblob, p_payload longblob,
+    p_content_type longblob, p_key longblob, p_headers longblob, p_deliver_after longblob,
+    p_expires_at longblob, p_id longblob)
+begin
+    declare v_hash binary(32);
+    declare v_holder binary(16);
+    declare v_window bigint;
+    declare v_window_end, v_now datetime(6);
+    declare began bool default false;
+    declare exit handler for sqlexception begin if began then rollback; end if; resignal; end;
+    call outbox_check_writable();
+    call outbox_check_name('dedup_key', p_dedup_key);
+    call outbox_parse_seconds('window_seconds', p_window_seconds, 1, 366, v_window);
+    call outbox_check_message('', p_topic, p_payload, p_content_type, p_key, p_headers,
+                              p_deliver_after, p_expires_at, p_id);
+    set v_hash = unhex(sha2(concat(p_topic, ' ', p_dedup_key), 256));
+    call outbox_begin(began);
+    call outbox_lock_dedup(v_hash);
+    /*M!110402 set statement innodb_snapshot_isolation = off for */
+    select id, window_end into v_holder, v_window_end from outbox_dedup where hash = v_hash for update;
+    set v_now = utc_timestamp(6);
+    if v_window_end <= v_now then
+        call outbox_default_id(p_id);
+        call outbox_enqueue_bytes(p_topic, p_payload, p_content_type, p_key, p_headers,
+                                  p_deliver_after, p_expires_at, p_id);
+        set v_holder = p_id;
+        /*M!110402 set statement innodb_snapshot_isolation = off for */
+        update outbox_dedup set id = p_id, window_end = v_now + interval v_window microsecond
+         where hash = v_hash;
+    end if;
+    if began then
+        commit and no chain no release;
+    end if;
+    call outbox_return_id(v_holder);
+end$$
+create procedure if not exists outbox_prune_dedup(p_limit int)
+begin
+    declare v_now datetime(6) default utc_timestamp(6);
+    declare v_hash binary(32);
+    declare done, is_free bool default false;
+    declare deleted int default 0;
+    declare expired cursor for
+        select hash from outbox_dedup where window_end <= v_now order by window_end limit p_limit;
+    declare continue handler for not found set done = true;
+    declare exit handler for sqlexception begin rollback; resignal; end;
+    call outbox_check_writable();
+    set transaction isolation level read committed;
+    start transaction;
+    open expired;
+    hashes: loop
+        fetch expired into v_hash;
+        if done then
+            leave hashes;
+        end if;
+        select count(*) into is_free from outbox_dedup force index (primary)
+         where hash = v_hash and window_end <= v_now for update skip locked;
+        if is_free then
+            delete from outbox_dedup where hash = v_hash;
+            set deleted = deleted + 1;
+        end if;
+    end loop;
+    commit;
+    select deleted;
+end$$
+create procedure if not exists outbox_erase_list(
+    field longblob, list longtext character set utf8mb4, out literals longtext character set ascii)
+begin
+    declare wrong, expected bigint;
+    select count(if(json_type(j.item) = 'STRING' and length(json_unquote(j.item)) > 0, null, 1)),
+           group_concat('x''', hex(json_unquote(j.item)), ''''),
+           sum(2 * length(json_unquote(j.item)) + 4) - 1
+      into wrong, literals, expected
+      from json_table(list, '$[*]' columns (item json path '$')) j;
+    if json_type(list) <> 'ARRAY' or wrong > 0 then
+        call outbox_reject(concat('subjects: ', field, ' must be an array of strings that are not empty'));
+    elseif not length(literals) <=> expected then
+        call outbox_reject('subjects: too many for max_allowed_packet. Hint: erase fewer at a time');
+    end if;
+end$$
+create procedure if not exists outbox_erase_condition(
+    p_subjects longblob, out matching longtext character set ascii)
+begin
+    declare doc, headers, header_names, name, wrong longtext character set utf8mb4 collate utf8mb4_bin;
+    declare literals, path longtext character set ascii;
+    declare i int default 0;
+    call outbox_check_text('subjects', p_subjects, 1073741824);
+    set doc = convert(p_subjects using utf8mb4);
+    if (case when json_valid(doc) then json_type(doc) = 'OBJECT' end) is not true then
+        call outbox_reject('subjects must be a JSON object with keys, headers, ids or topics');
+    end if;
+    set wrong = json_extract(json_keys(json_remove(doc, '$.keys', '$.headers', '$.ids', '$.topics')), '$[0]'),
+        headers = json_extract(doc, '$.headers'), header_names = json_keys(headers);
+    if wrong is not null then
+        call outbox_reject(concat('subjects: unknown field ', left(wrong, 40), ': use keys, headers, ids and topics'));
+    elseif json_type(headers) <> 'OBJECT' or json_contains(header_names, '""') then
+        call outbox_reject('subjects: headers must be an object of names, each with an array of values');
+    end if;
+
+    call outbox_erase_list('keys', json_extract(doc, '$.keys'), literals);
+    set matching = concat('<key> in (', literals, ')');
+
+    while i < json_length(header_names) do
+        set name = json_extract(header_names, concat('$[', i, ']')), path = hex(concat('$.', name)), i = i + 1;
+        call outbox_erase_list(concat('header ', left(name, 40)), json_extract(headers, concat('$.', name)), literals);
+        set matching = nullif(concat_ws(' or ', matching, concat(
+            'cast(json_unquote(json_extract(<headers>, convert(x''', path, ''' using utf8mb4))) as binary) in (',
+            literals, ')')), '');
+    end while;
+
+    call outbox_erase_list('ids', json_extract(doc, '$.ids'), literals);
+    select max(if(j.id regexp '^[0-9a-fA-F]{8}(-?[0-9a-fA-F]{4}){3}-?[0-9a-fA-F]{12}\\z', null, j.id)),
+           group_concat('x''', replace(if(length(j.id) = char_length(j.id), j.id, ''), '-', ''), '''')
+      into wrong, literals
+      from json_table(doc, '$.ids[*]' columns (id longtext character set utf8mb4 path '$')) j;
+    if wrong is not null then
+        call outbox_reject(concat('subjects: id ', json_quote(left(wrong, 60)), ' is not a UUID'));
+    end if;
+    set matching = nullif(concat_ws(' or ', matching, concat('<id> in (', literals, ')')), '');
+
+    call outbox_erase_list('topics', json_extract(doc, '$.topics'), literals);
+    select max(if(j.topic regexp '^[A-Za-z0-9._*-]{1,249}\\z', null, j.topic)),
+           group_concat('<topic> like x''', hex(replace(replace(j.topic, '_', '\\_'), '*', '%')), ''''
+                        separator ' or ')
+      into wrong, literals
+      from json_table(doc, '$.topics[*]' columns (topic longtext character set utf8mb4 path '$')) j;
+    if wrong is not null then
+        call outbox_reject(concat('subjects: topic pattern ', json_quote(left(wrong, 40)),
+                                  ' is invalid: allowed are A-Z a-z 0-9 . _ - *'));
+    elseif matching is null then
+        call outbox_reject('subjects: there is no subject: pass a key, a header value or an id');
+    end if;
+    set matching = concat('(', matching, ') and (', coalesce(literals, 'true'), ') is not false');
+end$$
+create procedure if not exists outbox_erase_select(
+    items longtext character set ascii, source longtext character set ascii,
+    out found longtext character set ascii)
+begin
+    set @outbox_query = concat('select count(*), json_arrayagg(json_array(', items, ')) ',
+                               'into @outbox_count, @outbox_found from ', source);
+    prepare outbox_query from @outbox_query;
+    set @outbox_query = null;
+    execute outbox_query;
+    deallocate prepare outbox_query;
+    set found = if(@outbox_count = 0, '[]', @outbox_found), @outbox_found = null;
+    if (case when json_valid(found) then json_length(found) = @outbox_count end) is not true then
+        call outbox_reject('subjects: too many rows match for max_allowed_packet. Hint: erase fewer at a time');
+    end if;
+end$$
+create procedure if not exists outbox_erase_find(
+    items text character set ascii, source text character set ascii, matching longtext character set ascii,
+    id text character set ascii, topic text character set ascii, message_key text character set ascii,
+    document text character set ascii, path text character set ascii, out found longtext character set ascii)
+begin
+    declare valid text character set ascii default replace(
+        'if(json_valid(convert(# using utf8mb4)), convert(# using utf8mb4), null)', '#', document);
+    set matching = replace(replace(replace(matching, '<id>', id), '<key>', message_key),
+                           '<topic>', replace(topic, '#', valid));
+    set matching = replace(matching, '<headers>', if(path = '$', valid, concat('json_extract(', valid, ', ''', path, ''')')));
+    call outbox_erase_select(items, concat(source, ' (', matching, ')'), found);
+end$$
+create procedure if not exists outbox_erase_unsent(
+    inout messages longtext character set ascii, locks bool, out waiting longtext character set ascii)
+begin
+    -- MySQL rejects a locking clause that includes a json_table. MariaDB cannot name tables in one.
+    declare locking text character set ascii default case
+        when not locks then '' when version() like '%MariaDB%' then ' lock in share mode' else ' for share of #' end;
+    declare sequenced longtext character set ascii;
+    set @outbox_rows = messages;
+    call outbox_erase_select('j.n, j.n - r.first_n + r.first_seq', concat(
+        'json_table(@outbox_rows, ''$[*]'' columns (n bigint path ''$[0]'')) j ',
+        'straight_join outbox_run r force index (first_n) ',
+        'on r.first_n between j.n - 64 and j.n and r.last_n >= j.n', replace(locking, '#', 'r')), sequenced);
+    select coalesce(json_arrayagg(json_array(n, seq)), '[]') into messages from (
+        select n, max(seq) as seq from (
+            select j.n, null as seq from json_table(messages, '$[*]' columns (n bigint path '$[0]')) j
+            union all
+            select j.n, j.seq
+              from json_table(sequenced, '$[*]' columns (n bigint path '$[0]', seq bigint path '$[1]')) j) both_lists
+         group by n) merged;
+    set @outbox_rows = messages;
+    call outbox_erase_select('t.id, j.n, j.seq', concat(
+        'json_table(@outbox_rows, ''$[*]'' columns (n bigint path ''$[0]'', seq bigint path ''$[1]'')) j ',
+        'straight_join outbox_message m force index (primary) on m.n = j.n ',
+        'straight_join outbox_destination t ',
+        'left join outbox_progress p on p.destination = t.name ',
+        'left join outbox_delivery d on d.destination = t.name and d.seq = j.seq ',
+        'left join outbox_parked_key k on k.destination = t.name and k.topic = m.topic ',
+        'and k.message_key = m.message_key ',
+        'left join outbox_route r on r.destination = t.name and (j.seq >= r.from_seq) is not false ',
+        'and (r.to_seq is null or j.seq <= r.to_seq) ',
+        'and m.topic like replace(replace(r.pattern, x''5f'', x''5c5f''), x''2a'', x''25'') ',
+        'where coalesce(d.state <> ''discarded'', r.id is not null ',
+        'and ((j.seq <= p.cursor_seq) is not true or k.from_seq <= j.seq))',
+        replace(locking, '#', 't, p, d, k, r')), waiting);
+    set @outbox_rows = null;
+end$$
+create procedure if not exists outbox_erase_messages(
+    messages longtext character set ascii, waiting longtext character set ascii)
+begin
+    declare markers longtext character set ascii;
+    declare v_destination, v_topic, v_key blob;
+    declare v_from, v_cursor, remaining bigint;
+    declare i bigint default 0;
+    select concat('[', coalesce(group_concat(distinct
+               json_array(hex(k.destination), hex(k.topic), hex(k.message_key))), ''), ']')
+      into markers
+      from json_table(messages, '$[*]' columns (n bigint path '$[0]')) j
+           straight_join outbox_message m force index (primary) on m.n = j.n
+           straight_join outbox_parked_key k on k.topic = m.topic and k.message_key = m.message_key
+      /*!80000 for share of k */ /*M! lock in share mode */;
+
+    -- A relay may hold the messages or their keys in memory. Without its lease, it can write none of
+    -- that back, and reads the store again.
+    update outbox_lease l
+       set l.owner = null, l.epoch = l.epoch + 1, l.changed_at = utc_timestamp(6)
+     where l.destination in (
+           select t.name from json_table(waiting, '$[*]' columns (id bigint path '$[0]')) j
+                  straight_join outbox_destination t on t.id = j.id
+           union
+           select unhex(j.name) from json_table(markers, '$[*]' columns (name varchar(126) path '$[0]')) j
+           union
+           select o.destination from json_table(messages, '$[*]' columns (seq bigint path '$[1]')) j
+                  straight_join outbox_request_message q force index (seq) on q.seq = j.seq
+                  straight_join outbox_request o on o.id = q.request);
+
+    update json_table(messages, '$[*]' columns (seq bigint path '$[1]')) j
+           straight_join outbox_delivery d force index (seq) on d.seq = j.seq
+       set d.state = 'discarded', d.message_key = null, d.next_attempt = null, d.last_error = 'erased',
+           d.blocks_key = false, d.updated_at = utc_timestamp(6);
+    insert ignore into outbox_delivery
+        (destination, seq, topic, state, attempts, last_error, redelivery, blocks_key, updated_at)
+    select t.name, j.seq, m.topic, 'discarded', 0, 'erased', 0, false, utc_timestamp(6)
+      from json_table(waiting, '$[*]' columns (id bigint path '$[0]', n bigint path '$[1]', seq bigint path '$[2]')) j
+           straight_join outbox_destination t on t.id = j.id
+           straight_join outbox_message m force index (primary) on m.n = j.n
+     where j.seq is not null;
+    delete e from json_table(messages, '$[*]' columns (seq bigint path '$[1]')) j
+           straight_join outbox_edited e force index (seq) on e.seq = j.seq;
+    update json_table(messages, '$[*]' columns (n bigint path '$[0]')) j
+           straight_join outbox_message m force index (primary) on m.n = j.n
+       set m.message_key = null, m.payload = '', m.headers = '{"outbox-erased": true}',
+           m.content_type = 'application/x-outbox-erased', m.deliver_after = null, m.expires_at = '1970-01-01';
+
+    -- A marker stays while it stands for a message that is not erased. Only rows up to the cursor
+    -- are locked, so no writer waits.
+    while i < json_length(markers) do
+        set v_destination = unhex(json_unquote(json_extract(markers, concat('$[', i, '][0]')))),
+            v_topic = unhex(json_unquote(json_extract(markers, concat('$[', i, '][1]')))),
+            v_key = unhex(json_unquote(json_extract(markers, concat('$[', i, '][2]')))),
+            i = i + 1;
+        select k.from_seq, p.cursor_seq into v_from, v_cursor
+          from outbox_parked_key k join outbox_progress p on p.destination = k.destination
+         where k.destination = v_destination and k.topic = v_topic and k.message_key = v_key for update;
+        select count(*) into remaining
+          from outbox_run r force index (primary)
+               straight_join outbox_message m force index (primary) on m.n between r.first_n and r.last_n
+         where r.seq_block between v_from div 64 and v_cursor div 64
+           and m.n - r.first_n + r.first_seq between v_from and v_cursor
+           and m.topic = v_topic and m.message_key = v_key
+          lock in share mode;
+        delete from outbox_parked_key
+         where destination = v_destination and topic = v_topic and message_key = v_key and remaining = 0;
+    end while;
+end$$
+create procedure if not exists outbox_erase_rows(
+    matching longtext character set ascii, dry_run bool, out counts text character set ascii)
+begin
+    declare timers, prepared, messages, found, letters, deferred longtext character set ascii;
+    declare silent, waiting, or_erased longtext character set ascii;
+    declare locked, unsent, edits, prepared_count, dead_letters bigint;
+    declare failed_since datetime(6);
+
+    -- Timers and prepared messages come first: one that becomes a message meanwhile is found below.
+    call outbox_erase_find('hex(name), hex(id)', 'outbox_timer where', matching,
+                           'id', 'topic', 'message_key', 'headers', '$', timers);
+    call outbox_erase_find('hex(id)', 'outbox_prepared where digest <> x''00000000000000000000000000000000'' and',
+                           matching, 'id', 'topic', 'message_key', 'headers', '$', prepared);
+    if not dry_run then
+        delete t from json_table(timers, '$[*]' columns (name text path '$[0]', id char(32) path '$[1]')) j
+               straight_join outbox_timer t force index (primary) on t.name = unhex(j.name) and t.id = unhex(j.id);
+        select count(*) into locked from json_table(prepared, '$[*]' columns (id char(32) path '$[0]')) j
+               straight_join outbox_prepared p force index (primary) on p.id = unhex(j.id)
+          /*!80000 for update of p */ /*M! for update */;
+    end if;
+
+    call outbox_erase_find('n', concat('outbox_message where (content_type = ''application/x-outbox-erased'' ',
+                                       'and expires_at = ''1970-01-01'') is not true and'),
+                           matching, 'id', 'topic', 'message_key', 'headers', '$', messages);
+    call outbox_erase_find('m.n', concat(
+        'outbox_edited e straight_join outbox_run r force index (primary) ',
+        'on r.seq_block = e.seq div 64 and e.seq between r.first_seq and r.last_seq ',
+        'straight_join outbox_message m force index (primary) on m.n = r.first_n + e.seq - r.first_seq where'),
+        matching, 'null', 'm.topic', 'null', 'e.headers', '$', found);
+    set messages = json_merge_preserve(messages, found);
+
+    select concat(matching, coalesce(concat(' or <id> in (', group_concat('x''', hex(m.id), ''''), ')'), ''))
+      into or_erased
+      from json_table(messages, '$[*]' columns (n bigint path '$[0]')) j
+           straight_join outbox_message m force index (primary) on m.n = j.n;
+    call outbox_erase_find('hex(id)', 'outbox_prepared where digest <> x''00000000000000000000000000000000'' and',
+                           or_erased, 'id', 'topic', 'message_key', 'headers', '$', prepared);
+    call outbox_erase_find('hex(consumer), hex(message_id), id', 'outbox_inbox_dead where', or_erased,
+                           'message_id', 'topic', 'record_key', 'headers', '$', letters);
+    call outbox_erase_find('hex(consumer), hex(message_id)', 'outbox_inbox_deferred where not blocked and',
+                           or_erased, 'message_id', 'cast(json_unquote(json_extract(#, ''$.topic'')) as binary)',
+                           'record_key', 'envelope', '$.headers', deferred);
+    set deferred = json_merge_preserve(deferred, letters), dead_letters = json_length(deferred),
+        prepared_count = json_length(prepared);
+
+    if not dry_run then
+        update json_table(prepared, '$[*]' columns (id char(32) path '$[0]')) j
+               straight_join outbox_prepared p force index (primary) on p.id = unhex(j.id)
+           set p.message_key = null, p.payload = '', p.headers = null, p.content_type = '', p.digest = '',
+               p.last_answer = null, p.state = if(p.state = 'prepared', 'rolled_back', p.state),
+               p.decided_at = coalesce(p.decided_at, utc_timestamp(6));
+
+        -- outbox_inbox_final keeps the broker's copy of a deferred message from being applied.
+        insert ignore into outbox_inbox_final (consumer, message_id, copy)
+        select d.consumer, d.message_id, d.copy
+          from json_table(deferred, '$[*]' columns (consumer varchar(126) path '$[0]', id char(32) path '$[1]')) j
+               straight_join outbox_inbox_deferred d force index (message)
+            on d.consumer = unhex(j.consumer) and d.message_id = unhex(j.id);
+        delete d from json_table(deferred, '$[*]' columns (consumer varchar(126) path '$[0]', id char(32) path '$[1]')) j
+               straight_join outbox_inbox_deferred d force index (message)
+            on d.consumer = unhex(j.consumer) and d.message_id = unhex(j.id);
+        select min(d.dead_at) into failed_since from json_table(letters, '$[*]' columns (id bigint path '$[2]')) j
+               straight_join outbox_inbox_dead d force index (primary) on d.id = j.id;
+        delete d from json_table(letters, '$[*]' columns (id bigint path '$[2]')) j
+               straight_join outbox_inbox_dead d force index (primary) on d.id = j.id;
+
+        -- Nothing connects these with a subject: attempts that outlived their messages, and the
+        -- reports of relays that are gone.
+        call outbox_erase_select('null, a.seq', concat(
+            '(select distinct seq from outbox_attempt) a where (select count(*) from outbox_run r ',
+            'straight_join outbox_message m on m.n = r.first_n + a.seq - r.first_seq ',
+            'where r.seq_block = a.seq div 64 and a.seq between r.first_seq and r.last_seq) = 0'), found);
+        call outbox_erase_select('hex(instance)',
+            'outbox_relay where beat_at < utc_timestamp(6) - interval 2 minute', silent);
+        update json_table(silent, '$[*]' columns (instance text path '$[0]')) j
+               straight_join outbox_relay r force index (primary) on r.instance = unhex(j.instance)
+           set r.report = null;
+
+        -- Settles wait from here until the transaction ends.
+        select count(*) into locked from outbox_lock where name = 'operator' for update;
+        select count(*) into locked from outbox_destination force index (primary) for update;
+    end if;
+
+    call outbox_erase_unsent(messages, not dry_run, waiting);
+    select count(distinct j.n) into unsent from json_table(waiting, '$[*]' columns (n bigint path '$[1]')) j;
+    select count(*) into edits from json_table(messages, '$[*]' columns (seq bigint path '$[1]')) j
+           straight_join outbox_edited e force index (seq) on e.seq = j.seq;
+
+    if not dry_run then
+        -- An audit record does not name the messages of a repair, so any later one may quote these.
+        select least(coalesce(min(m.created_at), failed_since), coalesce(failed_since, min(m.created_at)))
+          into failed_since
+          from json_table(messages, '$[*]' columns (n bigint path '$[0]', seq bigint path '$[1]')) j
+               straight_join outbox_message m force index (primary) on m.n = j.n
+         where (select count(*) from outbox_destination t straight_join outbox_attempt a force index (primary)
+                 where a.destination = t.name and a.seq = j.seq) > 0
+            or (select count(*) from outbox_edited e where e.seq = j.seq) > 0
+            or (select count(d.last_error) from outbox_delivery d where d.seq = j.seq) > 0
+            or m.id in (select message_id from outbox_inbox_final);
+        delete from outbox_audit_detail where decided_at >= failed_since;
+        delete a from json_table(json_merge_preserve(messages, found), '$[*]' columns (seq bigint path '$[1]')) j
+               straight_join outbox_destination t
+               straight_join outbox_attempt a force index (primary) on a.destination = t.name and a.seq = j.seq;
+        call outbox_erase_messages(messages, waiting);
+        call outbox_note_decision('erase', concat(
+            'unsent ', unsent, ', timers ', json_length(timers), ', prepared ', prepared_count, ', edits ', edits,
+            ', dead letters ', dead_letters), json_length(messages), @outbox_actor);
+    end if;
+    -- MariaDB's json_object would quote the variables.
+    set counts = concat('{"messages": ', json_length(messages), ', "unsent": ', unsent,
+                        ', "timers": ', json_length(timers), ', "prepared": ', prepared_count,
+                        ', "edits": ', edits, ', "dead_letters": ', dead_letters, '}');
+end$$
+create procedure if not exists outbox_erase(p_subjects longblob, p_dry_run bool)
+begin
+    declare matching longtext character set ascii;
+    declare counts text character set ascii;
+    declare owns_transaction bool default false;
+    declare callers_limit bigint unsigned default @@session.group_concat_max_len;
+    declare callers_id bigint unsigned default last_insert_id();
+    declare exit handler for sqlexception begin
+        set session group_concat_max_len = callers_limit;
+        if owns_transaction then
+            rollback;
+        end if;
+        resignal;
+    end;
+    if p_dry_run is null then
+        call outbox_reject('dry_run is null: pass true or false');
+    elseif not p_dry_run then
+        call outbox_check_writable();
+    end if;
+    set session group_concat_max_len = 1073741824;
+    call outbox_erase_condition(p_subjects, matching);
+    call outbox_begin(owns_transaction);
+    call outbox_erase_rows(matching, p_dry_run, counts);
+    if owns_transaction then
+        commit;
+    end if;
+    set session group_concat_max_len = callers_limit;
+    set callers_id = last_insert_id(callers_id);
+    select convert(counts using utf8mb4) as erased;
+end$$
+insert ignore into outbox_migrations values (4, 'consumers', true,
+    'a8378364dca21052e4b643a870cad70c5cb1e2493b78c30f7874b15c4042a3fec5ee625ba9076aba21e19d2556ceba8c',
+    utc_timestamp(6))$$
+commit$$
+set character_set_client = @outbox_client, character_set_results = @outbox_results,
+    collation_connection = @outbox_collation, session sql_mode = @outbox_mode,
+    @outbox_client = null, @outbox_results = null, @outbox_collation = null, @outbox_mode = null$$
+delimiter ;
