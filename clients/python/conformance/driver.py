@@ -47,6 +47,7 @@ def placeholder(number: int, type: str) -> str:
 
 async def apply(message: ReceivedMessage, execute: Execute) -> None:
     say(f"handler {message.id}")
+    say(f"type {message.id} {message.type}")
     x = message.headers.get("x")
     places = [placeholder(number, type) for number, type in enumerate(TYPES, 1)]
     payload: bytes | str = message.payload

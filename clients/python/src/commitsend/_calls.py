@@ -45,6 +45,7 @@ class TimerOptions(TypedDict, total=False):
     cron: str | None
     time_zone: str | None
     max_wait: timedelta | None
+    type: str | None
     key: Key | None
     headers: Mapping[str, str] | None
     id: UUID | str | None
@@ -126,6 +127,7 @@ def set_timer(
     cron: str | None = None,
     time_zone: str | None = None,
     max_wait: timedelta | None = None,
+    type: str | None = None,
     key: Key | None = None,
     headers: Mapping[str, str] | None = None,
     id: UUID | str | None = None,
@@ -138,6 +140,7 @@ def set_timer(
         Message(
             topic,
             payload,
+            type=type,
             key=key,
             headers=headers,
             id=id,

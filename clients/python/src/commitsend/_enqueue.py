@@ -28,7 +28,7 @@ def enqueue(
         payload: `bytes` are sent unchanged, a `str` as UTF-8 text, and anything else as JSON.
         schema: The outbox schema. It does not apply to MySQL.
         allow_autocommit: Allow the call outside a transaction.
-        **options: `key`, `headers`, `delay` and the other keyword arguments of `Message`.
+        **options: `type`, `key`, `headers` and the other keyword arguments of `Message`.
 
     Raises:
         NoTransactionError: `tx` is in autocommit mode and has no open transaction.

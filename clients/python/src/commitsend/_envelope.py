@@ -14,6 +14,7 @@ KAFKA_PREFIX = "ce_"
 AMQP_PREFIX = "cloudEvents:"
 TOMBSTONE = "outbox-tombstone"
 KEY_ENCODING = "outbox-key-encoding"
+TYPE = "ce_type"
 
 RawHeaders = Mapping[Any, object] | Iterable[tuple[Any, object]]
 
@@ -102,9 +103,16 @@ class Opened:
 
 
 def open_envelope(
-    headers: Mapping[str, str], content_type: str | None, payload: bytes, prefix: str
+    headers: Mapping[str, str],
+    content_type: str | None,
+    payload: bytes,
+    prefix: str,
+    topic: str | None = None,
 ) -> Opened:
-    """Opens a message in binary or structured format. `prefix` marks attribute headers."""
+    """Opens a message in binary or structured format.
+
+    `prefix` marks attribute headers. `topic` is the message's topic, if that is not the envelope's.
+    """
     opened = Opened(payload, content_type)
     for name, value in headers.items():
         if name.startswith(prefix):
@@ -115,7 +123,9 @@ def open_envelope(
         # A malformed document stays the payload, so that a dead letter shows it.
         with suppress(ValueError, RecursionError):
             _open_document(opened)
-    for name, default in (("ce_type", opened.topic), ("ce_source", "outbox")):
+    # The type defaults to the topic, so it must stay a header if the relay renamed the topic.
+    implied_type = opened.topic if topic in (None, opened.topic) else None
+    for name, default in ((TYPE, implied_type), ("ce_source", "outbox")):
         if opened.headers.get(name) == default:
             opened.headers.pop(name, None)
     return opened

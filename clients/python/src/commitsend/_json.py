@@ -7,9 +7,10 @@ from collections.abc import Mapping
 from datetime import UTC, date, datetime, time
 from decimal import Decimal
 from enum import Enum
+from typing import Any, cast
 from uuid import UUID
 
-_SAFE_INTEGER = 2**53 - 1
+SAFE_INTEGER = 2**53 - 1
 
 
 class EncodedJson(bytes):
@@ -45,6 +46,11 @@ def portable_json(value: object) -> bytes:
     return EncodedJson(encoded)
 
 
+def is_pydantic_1(cls: type) -> bool:
+    """Returns whether `cls` is a model of pydantic 1, or of `pydantic.v1`."""
+    return hasattr(cls, "__config__") and hasattr(cls, "parse_obj")
+
+
 def _reject_repeated_keys(pairs: list[tuple[str, object]]) -> None:
     if len(dict(pairs)) < len(pairs):
         raise ValueError(
@@ -59,7 +65,7 @@ def _portable(value: object) -> object:
         case None | str() | bool() | float():
             return value
         case int():
-            return value if abs(value) <= _SAFE_INTEGER else str(int(value))
+            return value if abs(value) <= SAFE_INTEGER else str(int(value))
         case Mapping():
             return {key: _portable(item) for key, item in value.items()}
         case list() | tuple():
@@ -71,12 +77,16 @@ def _portable(value: object) -> object:
             return (text.rstrip("0") if "." in text else text) + "Z"
     if hasattr(value, "model_dump") and not isinstance(value, type):  # pydantic
         return _portable(value.model_dump())
+    if is_pydantic_1(type(value)):
+        return _portable(cast(Any, value).dict(by_alias=True))
     return _portable(_convert(value))
 
 
 def _convert(value: object) -> object:
     if hasattr(value, "model_dump") and not isinstance(value, type):  # pydantic
         return value.model_dump(mode="json")
+    if is_pydantic_1(type(value)):
+        return json.loads(cast(Any, value).json(by_alias=True))
     if dataclasses.is_dataclass(value) and not isinstance(value, type):
         return {field.name: getattr(value, field.name) for field in dataclasses.fields(value)}
     match value:

@@ -9,7 +9,7 @@ from typing import NamedTuple, TypedDict
 from uuid import UUID
 
 from . import _json
-from ._envelope import KEY_ENCODING, TOMBSTONE, require_uuid
+from ._envelope import KEY_ENCODING, TOMBSTONE, TYPE, require_uuid
 from ._tracing import with_trace_context
 
 Key = str | int | UUID | bytes
@@ -18,6 +18,7 @@ Key = str | int | UUID | bytes
 class MessageOptions(TypedDict, total=False):
     """The keyword arguments of `Message`."""
 
+    type: str | None
     key: Key | None
     headers: Mapping[str, str] | None
     delay: timedelta | None
@@ -36,6 +37,7 @@ class Message:
     Attributes:
         topic: The topic.
         payload: `bytes` are sent unchanged, a `str` as UTF-8 text, and anything else as JSON.
+        type: The event type, such as "order.placed". It sets the header `ce_type`.
         key: Messages with the same topic and key keep their order.
         headers: Header names and values.
         delay: Deliver no sooner than this long from now, by the database's clock.
@@ -50,6 +52,7 @@ class Message:
     topic: str
     payload: object = None
     _: KW_ONLY
+    type: str | None = None
     key: Key | None = None
     headers: Mapping[str, str] | None = None
     delay: timedelta | None = None
@@ -124,6 +127,13 @@ def require_text(name: str, value: object) -> str:
     return _utf8(name, value).decode()
 
 
+def require_type(value: object) -> str:
+    """Returns `value` if it is an event type."""
+    if not (text := require_text("type", value)):
+        raise ValueError('type is empty. Hint: pass a name such as "order.placed"')
+    return text
+
+
 def _utf8(name: str, value: str) -> bytes:
     try:
         return value.encode()
@@ -171,6 +181,13 @@ def _headers(message: Message) -> Mapping[str, str]:
         require_text("a header name", name): require_text(f"header {name!r}", value)
         for name, value in given.items()
     }
+    if message.type is not None:
+        event_type = require_type(message.type)
+        if headers.setdefault(TYPE, event_type) != event_type:
+            raise ValueError(
+                f'type "{event_type}" differs from the header {TYPE}, "{headers[TYPE]}". '
+                "Hint: pass only one"
+            )
     if message.tombstone:
         headers[TOMBSTONE] = "true"
     if isinstance(message.key, bytes):

@@ -31,8 +31,8 @@ def set_timer(
         allow_autocommit: Allow the call outside a transaction.
         **options: Exactly one of `at` (a time), `after` (by the database's clock) and `cron`.
             `time_zone` is the IANA zone of `cron`, by default UTC. Replacements cannot defer the
-            timer for longer than `max_wait` after it was first set. `key`, `headers`, `id`,
-            `content_type` and `tombstone` are those of `Message`.
+            timer for longer than `max_wait` after it was first set. `type`, `key`, `headers`,
+            `id`, `content_type` and `tombstone` are those of `Message`.
 
     Raises:
         NoTransactionError: `tx` is in autocommit mode and has no open transaction.

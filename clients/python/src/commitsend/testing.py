@@ -8,7 +8,7 @@ from typing import Any
 from uuid import UUID
 
 from ._drivers import AsyncConnection, SyncConnection, async_driver, sync_driver
-from ._envelope import TOMBSTONE
+from ._envelope import TOMBSTONE, TYPE
 from ._message import require_text
 from ._sql import Query, Rows
 
@@ -49,6 +49,11 @@ class EnqueuedMessage:
     headers: Mapping[str, str]
     deliver_after: datetime | None
     expires_at: datetime | None
+
+    @property
+    def type(self) -> str:
+        """The event type: the header `ce_type`, or else the topic."""
+        return self.headers.get(TYPE) or self.topic
 
     @property
     def tombstone(self) -> bool:

@@ -3,6 +3,7 @@
 from ._consumer import AsyncConsumer, Consumer
 from ._database import AsyncDatabase, Database
 from ._errors import ConsumerError, Permanent
+from ._handlers import Handlers
 from ._received import DeadLetter, ReceivedMessage
 from ._state import Health
 
@@ -13,6 +14,7 @@ __all__ = [
     "ConsumerError",
     "Database",
     "DeadLetter",
+    "Handlers",
     "Health",
     "Permanent",
     "ReceivedMessage",

@@ -89,7 +89,7 @@ def to_job(record: Message, id_header: str | None) -> Job:
     own_id = parse_id(headers.get(id_header)) if id_header else None
     content_type = headers.pop("content-type", None)
     value = record.value()
-    opened = open_envelope(headers, content_type, value or b"", KAFKA_PREFIX)
+    opened = open_envelope(headers, content_type, value or b"", KAFKA_PREFIX, topic)
     id, timestamp = own_id or opened.id, record.timestamp()[1]
     message = ReceivedMessage(
         id=id or uuid5(_POSITION_NAMESPACE, f"{topic}\n{partition}\n{offset}"),

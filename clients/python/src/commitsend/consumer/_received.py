@@ -7,6 +7,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from uuid import UUID
 
+from .._envelope import TYPE
 from ._errors import Permanent
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -39,6 +40,11 @@ class ReceivedMessage:
     time: datetime = field(default_factory=lambda: datetime.now(UTC))
     attempt: int = 1
     tombstone: bool = False
+
+    @property
+    def type(self) -> str:
+        """The event type: the header `ce_type`, or else the topic."""
+        return self.headers.get(TYPE) or self.topic
 
     @property
     def key_text(self) -> str | None:

@@ -1,0 +1,130 @@
+"""A table of handlers by event type."""
+
+import inspect
+from collections.abc import Callable, Generator
+from types import SimpleNamespace
+from typing import Any, TypeVar, get_type_hints
+
+from .._message import require_type
+from ._errors import Permanent
+from ._payloads import payload_reader
+from ._received import ReceivedMessage
+
+Handler = Callable[[ReceivedMessage, Any], object]
+Function = TypeVar("Function", bound=Callable[..., object])
+
+
+class Handlers:
+    """Calls the handler of each message's event type. Pass it to a consumer as its `handler`.
+
+    A message with an unknown type or an unreadable payload is dead-lettered at once.
+    """
+
+    def __init__(self) -> None:
+        self._by_type: dict[str, Handler] = {}
+        self._otherwise: Handler | None = None
+
+    def on(self, type: str, payload_class: object = None) -> Callable[[Function], Function]:
+        """Returns a decorator that registers `handler(value, tx, message)` for an event type.
+
+        The handler may leave out `message`, or both `tx` and `message`.
+
+        Args:
+            type: The event type.
+            payload_class: The class of `value`. The default is that parameter's annotation.
+
+        Raises:
+            TypeError: The class is missing, or cannot be read from JSON.
+            ValueError: The type is already registered.
+        """
+        event_type = require_type(type)
+
+        def register(handler: Function) -> Function:
+            self._add(event_type, _typed(event_type, handler, payload_class))
+            return handler
+
+        return register
+
+    def ignore(self, *types: str) -> None:
+        """Acknowledges messages of these types without reading them."""
+        for each in types:
+            self._add(require_type(each), lambda message, tx: _Ignored())
+
+    def otherwise(self, handler: Function) -> Function:
+        """Registers `handler(message, tx)` for all other types. It can be used as a decorator."""
+        if not callable(handler):
+            raise TypeError("handler must be a function")
+        if self._otherwise is not None:
+            raise ValueError("otherwise is already registered. Hint: call it once")
+        self._otherwise = handler
+        return handler
+
+    def __call__(self, message: ReceivedMessage, tx: Any) -> Any:
+        """Returns the handler's result, which is awaitable if the handler is async."""
+        handler = self._by_type.get(message.type, self._otherwise)
+        if handler is None:
+            raise Permanent(
+                f'no handler for event type "{message.type}". '
+                "Hint: add a handler, or ignore the type"
+            )
+        return handler(message, tx)
+
+    def _add(self, event_type: str, handler: Handler) -> None:
+        if event_type in self._by_type:
+            raise ValueError(
+                f'event type "{event_type}" is already registered. Hint: give each type one handler'
+            )
+        self._by_type[event_type] = handler
+
+
+class _Ignored:
+    """Suits both consumers: it can be awaited, but unlike a coroutine it need not be."""
+
+    def __await__(self) -> Generator[None, None, None]:
+        yield from ()
+
+
+def _typed(event_type: str, handler: Callable[..., object], cls: object) -> Handler:
+    parameters = inspect.signature(handler).parameters.values()
+    positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
+    count = 3 if any(p.kind is p.VAR_POSITIONAL for p in parameters) else min(len(positional), 3)
+    try:
+        inspect.signature(handler).bind(*range(max(count, 1)))
+    except TypeError:
+        raise TypeError(
+            f'the handler of event type "{event_type}" cannot be called. '
+            "Hint: its parameters are (value, tx, message), of which the last two are optional"
+        ) from None
+    if cls is None:
+        if not positional or positional[0].annotation is inspect.Parameter.empty:
+            raise TypeError(
+                f'the handler of event type "{event_type}" has no payload class. Hint: annotate '
+                "its first parameter, or pass the class to `on`. `dict` takes any JSON object"
+            )
+        cls = _resolve(positional[0].annotation, handler)
+    read = payload_reader(cls)
+    name = cls.__name__ if isinstance(cls, type) else str(cls)
+
+    def handle(message: ReceivedMessage, tx: Any) -> object:
+        try:
+            value = read(message)
+        except (ValueError, RecursionError) as error:
+            raise Permanent(
+                f'the payload of event type "{event_type}" is not a valid {name}: {error}'
+            ) from error
+        return handler(*(value, tx, message)[:count])
+
+    return handle
+
+
+def _resolve(annotation: object, handler: Any) -> object:
+    """Evaluates one annotation. The others may use names that only a type checker imports."""
+    function = inspect.unwrap(getattr(handler, "func", handler))  # `func` is a partial's.
+    names = getattr(function, "__globals__", None) or vars(inspect.getmodule(function) or object)
+    try:
+        holder = SimpleNamespace(__annotations__={"value": annotation})
+        return get_type_hints(holder, dict(names))["value"]
+    except NameError as error:
+        raise TypeError(
+            f"cannot resolve the annotation {annotation!r}: {error}. Hint: pass the class to `on`"
+        ) from None
