@@ -51,8 +51,9 @@ const source = env.BROKER_URL.startsWith("kafka")
     })
   : (await import("commitsend/rabbitmq")).rabbitmq(env.BROKER_URL, { queue: env.SOURCE });
 
-async function handler({ id, topic, key, payload, attempt, tombstone, headers }, tx) {
+async function handler({ id, topic, type, key, payload, attempt, tombstone, headers }, tx) {
   print(`handler ${id}`);
+  print(`type ${id} ${type}`);
   const x = headers.x?.replaceAll("\0", "") ?? null;
   const result = await apply(tx, [id, topic, key, payload, attempt, tombstone, x]);
   const [, verb, statements] = /^(\S+) ?(.*)$/s.exec(result);

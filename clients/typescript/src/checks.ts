@@ -55,6 +55,11 @@ export function checkInteger(name: string, value: number, min: number, max: numb
   return value;
 }
 
+export function checkFunction<F>(name: string, value: F | undefined): F {
+  if (typeof value !== "function") throw new TypeError(`${name} must be a function`);
+  return value;
+}
+
 export function rejectUnknown(rest: object): void {
   const [name] = Object.keys(rest);
   if (name !== undefined) throw new TypeError(`unknown option "${name}"`);

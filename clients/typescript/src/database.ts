@@ -16,6 +16,9 @@ export interface Database<Tx> {
   query(tx: Tx, statement: Statement): Promise<unknown[]>;
 }
 
+/** The type of a database's transactions, as in `TransactionOf<typeof db>`. */
+export type TransactionOf<D> = D extends Database<infer Tx> ? Tx : never;
+
 export interface SchemaOption {
   /** The outbox's schema. Default: `outbox`. It does not apply to MySQL. */
   schema?: string | undefined;

@@ -4,12 +4,14 @@
  * `commitsend/drizzle`.
  */
 export { consume, type Consumer } from "./consumer/consume";
+export { type EventHandler, type Handler, handlers, type Handlers } from "./consumer/handlers";
 export type { Health, HealthState } from "./consumer/health";
 export { messageId } from "./consumer/identity";
-export type { Message } from "./consumer/message";
+export type { Message, TypedMessage } from "./consumer/message";
 export type { BatchConsumerOptions, ConsumerOptions, DeadLetter, Logger } from "./consumer/options";
 export type { Source } from "./consumer/source";
-export type { Database, SchemaOption, Statement } from "./database";
+export type { StandardSchema, Validator } from "./consumer/validator";
+export type { Database, SchemaOption, Statement, TransactionOf } from "./database";
 export type { DedupOptions } from "./dedup";
 export type { Erased, Subjects } from "./erase";
 export { PermanentError, SetupError } from "./errors";
@@ -17,5 +19,5 @@ export { applyOnce, type InboxEntry } from "./inbox";
 export { portableJson } from "./json";
 export type { CallOptions, Operations } from "./operations";
 export type { MessageOptions, OutgoingMessage } from "./outgoing";
-export type { EnqueuedMessage } from "./testing";
+export type { EnqueuedMessage } from "./recorder";
 export type { TimerOptions } from "./timers";

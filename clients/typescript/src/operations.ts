@@ -7,7 +7,7 @@ import { ANY_TRANSACTION, guardOnPostgres, OutsideError, type Write } from "./gu
 import { acceptOnMySql, acceptOnPostgres, type InboxEntry } from "./inbox";
 import * as mysql from "./mysql";
 import { encode, type MessageOptions, type OutgoingMessage } from "./outgoing";
-import { type EnqueuedMessage, lastSeq, messagesAfter, type Table, timerNamed } from "./testing";
+import { type EnqueuedMessage, lastSeq, messagesAfter, type Table, timerNamed } from "./recorder";
 import { cancelTimer, setTimer, type TimerOptions } from "./timers";
 
 export interface CallOptions extends SchemaOption {

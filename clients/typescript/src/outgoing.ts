@@ -1,12 +1,15 @@
 /** Validates and encodes messages before the database is touched. */
 import { types } from "node:util";
 import { checkText, checkUuid, rejectUnknown } from "./checks";
+import { typeHeader } from "./event-type";
 import { bytesOf, isBytes, portableJson, usualJson } from "./json";
 import { traceHeaders } from "./tracing";
 
 export type Key = string | number | bigint | Uint8Array;
 
 export interface MessageOptions {
+  /** The event's type, such as `order.placed`. It sets the header `ce_type`. Default: the topic. */
+  type?: string | undefined;
   /** Messages of one topic with the same key keep their order. Default: no key, no order. */
   key?: Key | null | undefined;
   headers?: Readonly<Record<string, string>> | undefined;
@@ -50,7 +53,7 @@ export interface EncodedMessage {
 }
 
 export function encode(message: OutgoingMessage): EncodedMessage {
-  const { topic, payload, key, headers, id, contentType, tombstone, ...times } = message;
+  const { topic, payload, type, key, headers, id, contentType, tombstone, ...times } = message;
   const { delayMs, deliverAfter, expiresInMs, expiresAt, portable, ...rest } = times;
   rejectUnknown(rest);
   if (delayMs !== undefined && deliverAfter !== undefined) {
@@ -70,6 +73,7 @@ export function encode(message: OutgoingMessage): EncodedMessage {
     key: key == null ? null : encodeKey("key", key),
     headers: {
       ...withTrace(headers ?? {}),
+      ...typeHeader(type, headers),
       ...(types.isUint8Array(key) && { "outbox-key-encoding": "base64" }),
       ...(tombstone && { "outbox-tombstone": "true" }),
     },

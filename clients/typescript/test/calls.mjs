@@ -57,6 +57,32 @@ export function testCalls(server, libraries, raiseLimit) {
         assert.deepEqual([ran, await pendingTimer(outside, name)], [true, undefined]);
       });
 
+      it("stores a type with each kind of message", async () => {
+        const [type, name] = ["order.placed", randomUUID()];
+        const mark = await module.markOutbox(outside);
+        await transaction(async (tx) => {
+          await assert.rejects(module.enqueue(tx, "t", 1, { type: "" }), /type is empty/);
+          const conflict = { type, headers: { ce_type: "other" } };
+          await assert.rejects(module.enqueue(tx, "t", 1, conflict), /differs from the header/);
+          await module.enqueue(tx, "t", 1, { type, headers: { ce_type: type } });
+          await module.enqueueMany(tx, [
+            { topic: "t", payload: 2, type },
+            { topic: "t", payload: 3 },
+          ]);
+          await enqueueOnce(tx, "t", 4, { type, dedupKey: name, dedupWindowMs: 1 });
+          await setTimer(tx, name, "t", 5, { type, at });
+        });
+        const stored = [
+          ...(await module.enqueuedSince(outside, mark)),
+          await pendingTimer(outside, name),
+        ];
+        const typed = [type, { ce_type: type }];
+        assert.deepEqual(
+          stored.map((each) => [each.type, each.headers]),
+          [typed, typed, ["t", {}], typed, typed],
+        );
+      });
+
       it("needs a transaction, and rolls back with it", async () => {
         const name = randomUUID();
         await assert.rejects(cancelTimer(outside, name), /cancelTimer was called outside/);

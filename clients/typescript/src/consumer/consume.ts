@@ -1,6 +1,7 @@
 import { describe, SetupError } from "../errors";
 import { Context, inTime, reason } from "./context";
 import { type Health, Status } from "./health";
+import type { TypedMessage } from "./message";
 import { type BatchConsumerOptions, type ConsumerOptions, settingsOf } from "./options";
 import { Reports } from "./reports";
 import type { Reader } from "./source";
@@ -22,14 +23,16 @@ export interface Consumer extends Promise<void> {
  * Applies each message of the source once, until `signal` aborts. Outages do not end it. Rejects
  * with `SetupError` if the schema, a privilege or a compression codec is missing.
  */
-export function consume<Tx>(options: ConsumerOptions<Tx> | BatchConsumerOptions<Tx>): Consumer {
+export function consume<Tx>(
+  options: ConsumerOptions<Tx, TypedMessage> | BatchConsumerOptions<Tx, TypedMessage>,
+): Consumer {
   const status = new Status();
   const running = run(options, status).finally(() => (status.stopped = true));
   return Object.assign(running, { health: () => status.health() });
 }
 
 async function run<Tx>(
-  options: ConsumerOptions<Tx> | BatchConsumerOptions<Tx>,
+  options: ConsumerOptions<Tx, TypedMessage> | BatchConsumerOptions<Tx, TypedMessage>,
   status: Status,
 ): Promise<void> {
   const settings = settingsOf(options);

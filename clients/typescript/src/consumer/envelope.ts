@@ -14,12 +14,16 @@ export interface Opened {
 
 const BASE64 = /^[A-Za-z0-9+/]*={0,2}$/;
 
-/** `prefix` starts the names of the attribute headers on this broker. */
+/**
+ * `prefix` starts the names of the attribute headers on this broker. `topic` is the message's
+ * topic, if the broker sets it and not the envelope.
+ */
 export function open(
   headers: Iterable<[string, string]>,
   contentType: string | null,
   payload: Buffer,
   prefix: string,
+  topic?: string,
 ): Opened {
   const opened: Opened = { payload, contentType, headers: {} };
   for (const [name, value] of headers) {
@@ -30,7 +34,8 @@ export function open(
   }
   if (contentType?.startsWith("application/cloudevents+json")) takeDocument(opened);
   // The relay adds these two to every message that does not set them.
-  if (opened.headers.ce_type === opened.topic) delete opened.headers.ce_type;
+  const type = opened.headers.ce_type;
+  if (type === opened.topic && type === (topic ?? opened.topic)) delete opened.headers.ce_type;
   if (opened.headers.ce_source === "outbox") delete opened.headers.ce_source;
   return opened;
 }

@@ -22,7 +22,7 @@ export function decode(
   headers.delete("content-type");
   // A dead letter keeps only this header, and a redrive needs it to send a null value.
   if (record.value === null) headers.set("outbox-tombstone", "true");
-  const opened = open(headers, type, record.value ?? Buffer.alloc(0), "ce_");
+  const opened = open(headers, type, record.value ?? Buffer.alloc(0), "ce_", topic);
   const id = ownId ?? opened.id;
   const message = {
     id: id ?? positionId(topic, partition, record.offset),

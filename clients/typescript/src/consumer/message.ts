@@ -1,11 +1,14 @@
 import { types } from "node:util";
 import { describe, PermanentError } from "../errors";
+import { withType } from "../event-type";
 
 /** A message as a handler receives it. */
 export interface Message {
   /** The UUID by which the inbox detects duplicates. */
   readonly id: string;
   readonly topic: string;
+  /** The event's type. Only a message that you build yourself can lack it. */
+  readonly type?: string;
   readonly key: Buffer | null;
   /** The key as UTF-8 text. Invalid bytes are replaced. */
   readonly keyText: string | null;
@@ -26,15 +29,21 @@ export interface Message {
   json<T = unknown>(): T;
 }
 
+/** A message that this package has built. */
+export interface TypedMessage extends Message {
+  /** The event's type: the header `ce_type`, or else the topic. It is not enumerable. */
+  readonly type: string;
+}
+
 /** What a source knows about a message. */
-export type Received = Omit<Message, "keyText" | "attempt" | "json">;
+export type Received = Omit<Message, "type" | "keyText" | "attempt" | "json">;
 
 export const strictUtf8: { decode(bytes: Uint8Array): string } = new TextDecoder("utf-8", {
   fatal: true,
 });
 
-export function forAttempt(received: Received, attempt: number): Message {
-  return {
+export function forAttempt(received: Received, attempt: number): TypedMessage {
+  return withType<Omit<Message, "type">>({
     ...received,
     attempt,
     keyText: received.key?.toString() ?? null,
@@ -45,7 +54,7 @@ export function forAttempt(received: Received, attempt: number): Message {
         throw new PermanentError(`the payload is not valid JSON: ${describe(cause)}`, { cause });
       }
     },
-  };
+  });
 }
 
 /** Returns a header's value as text, or `undefined` for an AMQP table or array. */

@@ -1,8 +1,9 @@
 import { hostname } from "node:os";
-import { checkInteger, checkName, checkText, rejectUnknown } from "../checks";
+import { checkFunction, checkInteger, checkName, checkText, rejectUnknown } from "../checks";
 import { type Database, schemaOf, type SchemaOption } from "../database";
 import { inTraceContext } from "../tracing";
-import type { Message } from "./message";
+import type { Handler } from "./handlers";
+import type { Message, TypedMessage } from "./message";
 import type { Source } from "./source";
 import { MAX_DELAY_MS } from "./waiting";
 
@@ -20,13 +21,13 @@ export interface DeadLetter {
   readonly error: string;
 }
 
-export interface ConsumerOptions<Tx> extends SchemaOption {
+export interface ConsumerOptions<Tx, M extends Message = Message> extends SchemaOption {
   /** Identifies the consumer in the inbox. Also the Kafka consumer group. 1 to 63 bytes. */
   name: string;
   database: Database<Tx>;
   source: Source;
   /** Applies one message. Only what it writes through `tx` takes effect exactly once. */
-  handler: (message: Message, tx: Tx) => unknown;
+  handler: (message: M, tx: Tx) => unknown;
   /** Starts a graceful shutdown when it aborts. */
   signal?: AbortSignal | undefined;
   /** How many handlers run at once. Each uses one connection. Default: 4. */
@@ -61,16 +62,19 @@ export interface ConsumerOptions<Tx> extends SchemaOption {
   logger?: Logger | undefined;
 }
 
-export interface BatchConsumerOptions<Tx> extends Omit<ConsumerOptions<Tx>, "handler"> {
+export interface BatchConsumerOptions<Tx, M extends Message = Message> extends Omit<
+  ConsumerOptions<Tx>,
+  "handler"
+> {
   /** Applies messages in one transaction. Those of one key are in order. */
-  batchHandler: (messages: Message[], tx: Tx) => unknown;
+  batchHandler: (messages: M[], tx: Tx) => unknown;
   /** The most messages for one call. Default: 256. */
   batchSize?: number | undefined;
 }
 
 type AnyOptions<Tx> = Omit<ConsumerOptions<Tx>, "handler"> &
-  Partial<Pick<ConsumerOptions<Tx>, "handler">> &
-  Partial<Pick<BatchConsumerOptions<Tx>, "batchHandler" | "batchSize">>;
+  Partial<Pick<ConsumerOptions<Tx, TypedMessage>, "handler">> &
+  Partial<Pick<BatchConsumerOptions<Tx, TypedMessage>, "batchHandler" | "batchSize">>;
 
 type WithoutDefault = "signal" | "schema" | "inboxRetentionMs" | "idHeader" | "onDeadLetter";
 type WithDefault<Tx> = Exclude<
@@ -80,7 +84,7 @@ type WithDefault<Tx> = Exclude<
 
 /** Validated options with their defaults. A single handler is a batch handler for one message. */
 export type Settings<Tx> = Pick<ConsumerOptions<Tx>, WithoutDefault> & {
-  [Name in WithDefault<Tx>]: NonNullable<BatchConsumerOptions<Tx>[Name]>;
+  [Name in WithDefault<Tx>]: NonNullable<BatchConsumerOptions<Tx, TypedMessage>[Name]>;
 };
 
 export function settingsOf<Tx>({
@@ -159,14 +163,9 @@ export function settingsOf<Tx>({
   };
 }
 
-function checkFunction<F>(name: string, value: F | undefined): F {
-  if (typeof value !== "function") throw new TypeError(`${name} must be a function`);
-  return value;
-}
-
-function forOne<Tx>(handler: ConsumerOptions<Tx>["handler"]): Settings<Tx>["batchHandler"] {
+export function forOne<Tx>(handler: Handler<Tx>): Settings<Tx>["batchHandler"] {
   return (messages, tx) => {
-    const message = messages[0] as Message;
+    const message = messages[0] as TypedMessage;
     return inTraceContext(message.headers, () => handler(message, tx));
   };
 }

@@ -1,6 +1,7 @@
 /** Reads messages and timers, so that a test can assert what the code under test has stored. */
 import { checkText } from "./checks";
 import { call, type Identifier, plain, type Query, scalar, sql, type Statement } from "./database";
+import { withType } from "./event-type";
 import { uuidText } from "./mysql";
 
 /** Where the message table is: in a PostgreSQL schema, or in the connection's MySQL database. */
@@ -9,6 +10,8 @@ export type Table = Identifier | "mysql";
 export interface EnqueuedMessage {
   readonly id: string;
   readonly topic: string;
+  /** The event's type: the header `ce_type`, or else the topic. It is not enumerable. */
+  readonly type: string;
   /** The stored key. A binary key is in base64. */
   readonly key: string | null;
   readonly payload: Buffer;
@@ -76,7 +79,7 @@ export async function timerNamed(
 
 function toMessage(row: Row): EnqueuedMessage {
   const payload = Buffer.from(row.payload, "base64");
-  return {
+  return withType({
     id: row.id,
     topic: row.topic,
     key: row.key,
@@ -86,7 +89,7 @@ function toMessage(row: Row): EnqueuedMessage {
     deliverAfter: row.after === null ? null : new Date(row.after),
     expiresAt: row.expires === null ? null : new Date(row.expires),
     json: (): unknown => JSON.parse(payload.toString()),
-  };
+  });
 }
 
 function rowsFrom(query: Query, { strings: [first, ...rest], values }: Statement): Promise<Row[]> {

@@ -1,0 +1,84 @@
+/** A table of handlers by event type. */
+import { checkFunction } from "../checks";
+import { describe, PermanentError } from "../errors";
+import { checkType, withType } from "../event-type";
+import { type Message, strictUtf8, type TypedMessage } from "./message";
+import { parserOf, type Validator } from "./validator";
+
+/** Applies one message. */
+export type Handler<Tx> = (message: TypedMessage, tx: Tx) => unknown;
+
+/** Applies one event, whose payload is `value`. */
+export type EventHandler<T, Tx> = (value: T, tx: Tx, message: TypedMessage) => unknown;
+
+/** A handler for `consume` that calls the entry for each message's type. */
+export interface Handlers<Tx> {
+  (message: Message, tx: Tx): Promise<void>;
+  /** Handles a type whose payload is JSON. Nothing checks that it is a `T`. */
+  on<T>(type: string, handler: EventHandler<T, Tx>): Handlers<Tx>;
+  /** Handles a type. A payload that `validator` rejects is dead-lettered. */
+  on<T>(type: string, validator: Validator<T>, handler: EventHandler<NoInfer<T>, Tx>): Handlers<Tx>;
+  /** Acknowledges messages of these types without reading them. */
+  ignore(...types: string[]): Handlers<Tx>;
+  /** Handles all other types, which are dead-lettered by default. */
+  otherwise(handler: Handler<Tx>): Handlers<Tx>;
+}
+
+/** The built-in type of this name needs TypeScript 5.4. */
+type NoInfer<T> = [T][T extends unknown ? 0 : never];
+
+/** Returns an empty table. `Tx` is the transaction of your database library. */
+export function handlers<Tx = unknown>(): Handlers<Tx> {
+  const entries = new Map<string, Handler<Tx>>();
+  let fallback: Handler<Tx> | undefined;
+
+  function add(type: string, handler: Handler<Tx>): void {
+    if (entries.has(checkType(type))) {
+      throw new TypeError(`event type "${type}" is registered twice. Hint: remove one entry`);
+    }
+    entries.set(type, handler);
+  }
+
+  async function dispatch(given: Message, tx: Tx): Promise<void> {
+    const message = given.type === undefined ? withType({ ...given }) : (given as TypedMessage);
+    const { type } = message;
+    const handler = entries.get(type) ?? fallback;
+    if (handler === undefined) {
+      throw new PermanentError(
+        `no handler for event type "${type}". Hint: add a handler, or ignore the type`,
+      );
+    }
+    await handler(message, tx);
+  }
+
+  const table: Handlers<Tx> = Object.assign(dispatch, {
+    on(type: string, ...rest: unknown[]) {
+      const parse = rest.length > 1 ? parserOf(rest[0]) : (value: unknown) => value;
+      const handler = checkFunction("handler", rest.at(-1) as EventHandler<unknown, Tx>);
+      add(type, async (message, tx) => handler(await read(message, parse), tx, message));
+      return table;
+    },
+    ignore(...types: string[]) {
+      for (const type of types) add(type, () => undefined);
+      return table;
+    },
+    otherwise(handler: Handler<Tx>) {
+      if (fallback) throw new TypeError("otherwise is registered twice. Hint: remove one call");
+      fallback = checkFunction("handler", handler);
+      return table;
+    },
+  });
+  return table;
+}
+
+async function read(message: TypedMessage, parse: (value: unknown) => unknown): Promise<unknown> {
+  try {
+    if (message.tombstone) throw new Error("the message is a tombstone");
+    return await parse(JSON.parse(strictUtf8.decode(message.payload)));
+  } catch (cause) {
+    throw new PermanentError(
+      `the payload of event type "${message.type}" is not a valid value: ${describe(cause)}`,
+      { cause },
+    );
+  }
+}
