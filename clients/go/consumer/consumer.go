@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"commitsend/internal/compat"
 	"commitsend/internal/metrichook"
 	"commitsend/internal/source"
 	"commitsend/internal/store"
@@ -165,12 +166,12 @@ func (r *runner) consume(from *Source, abort context.CancelFunc) {
 	}
 	var tasks sync.WaitGroup
 	for range r.Workers {
-		tasks.Go(r.work)
+		compat.Go(&tasks, r.work)
 	}
-	tasks.Go(r.pollDeferred)
-	tasks.Go(func() { r.report(session) })
+	compat.Go(&tasks, r.pollDeferred)
+	compat.Go(&tasks, func() { r.report(session) })
 	if r.InboxRetention > 0 {
-		tasks.Go(r.pruneInbox)
+		compat.Go(&tasks, r.pruneInbox)
 	}
 	session.Fetch(r.running)
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/twmb/franz-go/pkg/kgo"
 
+	"commitsend/internal/compat"
 	"commitsend/internal/source"
 )
 
@@ -74,8 +75,8 @@ func open(settings source.Settings, opts []kgo.Opt) (source.Session, error) {
 func (s *session) Fetch(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
-	tasks.Go(func() { s.watch(ctx) })
-	tasks.Go(func() {
+	compat.Go(&tasks, func() { s.watch(ctx) })
+	compat.Go(&tasks, func() {
 		for source.Sleep(ctx, commitInterval) {
 			s.commit(ctx, s.client)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"commitsend/internal/compat"
 	"commitsend/internal/store"
 )
 
@@ -103,18 +104,37 @@ func (d poolDriver) beginWith(
 	if err != nil {
 		return store.Transaction{}, err
 	}
-	var batch pgx.Batch
-	batch.BeginTx(pgx.TxOptions{IsoLevel: pgx.ReadCommitted, CommitQuery: commit})
-	batch.Queue(first.SQL, first.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(dest) })
-	results := conn.Conn.Conn().SendBatch(ctx, &batch)
-	if err := results.Close(); err != nil {
+	options := pgx.TxOptions{IsoLevel: pgx.ReadCommitted, CommitQuery: commit}
+	tx, err := beginAndScan(ctx, conn.Conn.Conn(), options, first, dest)
+	if err != nil {
 		conn.release(false)
 		return store.Transaction{}, err
 	}
-	tx := results.Tx()
 	result, low := conn.transaction(tx), tx.Conn().PgConn()
 	result.IsIntact = func() bool { return low.TxStatus() == statusOpen && !low.IsClosed() && !low.IsBusy() }
 	return result, nil
+}
+
+// beginAndScan takes one round trip if pgx can begin a transaction in a batch, and otherwise two.
+func beginAndScan(
+	ctx context.Context, conn *pgx.Conn, options pgx.TxOptions, first store.Statement, dest any,
+) (pgx.Tx, error) {
+	batch := new(pgx.Batch)
+	beginner, ok := any(batch).(interface{ BeginTx(pgx.TxOptions) })
+	if !ok {
+		tx, err := conn.BeginTx(ctx, options)
+		if err != nil {
+			return nil, err
+		}
+		return tx, tx.QueryRow(ctx, first.SQL, first.Args...).Scan(dest)
+	}
+	beginner.BeginTx(options)
+	batch.Queue(first.SQL, first.Args...).QueryRow(func(row pgx.Row) error { return row.Scan(dest) })
+	results := conn.SendBatch(ctx, batch)
+	if err := results.Close(); err != nil {
+		return nil, err
+	}
+	return results.(interface{ Tx() pgx.Tx }).Tx(), nil
 }
 
 // borrowed is a connection of a pool. own is that pool if it exists only for this connection.
@@ -137,7 +157,8 @@ func (d poolDriver) acquire(ctx context.Context, use store.Use) (borrowed, error
 	}
 	// A pool, unlike a single connection, runs the application's hooks such as BeforeConnect.
 	config := d.pool.Config()
-	config.MinConns, config.MinIdleConns = 0, 0
+	config.MinConns = 0
+	compat.Clear(config, "MinIdleConns")
 	own, err := pgxpool.NewWithConfig(ctx, config)
 	if err != nil {
 		return borrowed{}, err

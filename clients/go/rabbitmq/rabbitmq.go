@@ -13,6 +13,7 @@ import (
 
 	"commitsend/consumer"
 	"commitsend/internal/address"
+	"commitsend/internal/compat"
 	"commitsend/internal/source"
 )
 
@@ -55,7 +56,7 @@ func NewSource(url, queue string, opts ...Option) (*consumer.Source, error) {
 	for _, apply := range opts {
 		apply(&c)
 	}
-	c.client.Recovery = nil
+	compat.Clear(&c.client, "Recovery")
 	if err := c.applyURL(url); err != nil {
 		return nil, fmt.Errorf("commitsend: invalid RabbitMQ URL: %w", err)
 	}

@@ -59,7 +59,7 @@ type Statement struct {
 type Driver struct {
 	Begin func(context.Context, Use) (Transaction, error)
 	// BeginWith starts a handler's transaction and scans the value of first into dest, in one round
-	// trip. The transaction's Commit runs the SQL in commit.
+	// trip if it can. The transaction's Commit runs the SQL in commit.
 	BeginWith func(ctx context.Context, first Statement, dest any, commit string) (Transaction, error)
 	// Adapt returns the driver that a consumer uses, which may depend on the server.
 	Adapt func(context.Context) (Driver, error)

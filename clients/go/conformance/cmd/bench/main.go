@@ -94,7 +94,7 @@ func loop(ctx context.Context, pool *pgxpool.Pool, broker, topic, name string) e
 		if err := fetches.Err(); err != nil {
 			return err
 		}
-		for record := range fetches.RecordsAll() {
+		for _, record := range fetches.Records() {
 			err := pgx.BeginFunc(ctx, pool, func(tx pgx.Tx) error { return applyRecord(ctx, tx, name, record) })
 			if err != nil {
 				return err
