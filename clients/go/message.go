@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/google/uuid"
+
+	"commitsend/internal/source"
 )
 
 // ErrInvalidMessage is wrapped by the error for a message or timer that cannot be encoded. Nothing
@@ -47,6 +49,9 @@ type Message struct {
 	ExpiresAt time.Time
 	// Tombstone publishes a Kafka record with a null value. It requires a Key and no Payload.
 	Tombstone bool
+	// Type is the event's type, such as "order.placed". It sets the header ce_type. Without that
+	// header, the type is the topic.
+	Type string
 }
 
 // Mark is a position in the outbox. Tests take one before they run the code under test.
@@ -66,4 +71,9 @@ type Enqueued struct {
 	// ExpiresAt is zero if the message does not expire.
 	ExpiresAt time.Time
 	Tombstone bool
+}
+
+// Type returns the event's type: the header ce_type, or else the topic.
+func (m Enqueued) Type() string {
+	return source.TypeOf(m.Topic, m.Headers)
 }

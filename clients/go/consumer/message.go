@@ -36,6 +36,11 @@ type Message struct {
 	Offset    int64
 }
 
+// Type returns the event's type: the header ce_type, or else the topic.
+func (m Message) Type() string {
+	return source.TypeOf(m.Topic, m.Headers)
+}
+
 // KeyString returns the key as text, with invalid UTF-8 replaced.
 func (m Message) KeyString() string {
 	return source.Text(string(m.Key))

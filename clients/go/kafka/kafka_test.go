@@ -12,6 +12,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 	"github.com/twmb/franz-go/pkg/sasl"
 
+	"commitsend/consumer"
 	"commitsend/internal/source"
 )
 
@@ -78,7 +79,8 @@ func TestBothFormatsGiveTheSameMessage(t *testing.T) {
 		got.RawHeaders = nil
 		equal(t, got, source.Message{
 			ID: id, Topic: "t", Key: []byte("k"), Payload: []byte(`{"a": 1}`), ContentType: "application/json",
-			Headers: map[string]string{"ce_subject": "s"}, Time: time.Date(2020, 1, 2, 3, 4, 5, 6000, time.UTC),
+			Headers: map[string]string{"ce_subject": "s", "ce_type": "orders"},
+			Time:    time.Date(2020, 1, 2, 3, 4, 5, 6000, time.UTC),
 		})
 	}
 	for document, payload := range map[string]string{
@@ -86,6 +88,21 @@ func TestBothFormatsGiveTheSameMessage(t *testing.T) {
 	} {
 		structured.Value = []byte(document)
 		equal(t, string(toDelivery(structured, "").Message.Payload), payload)
+	}
+}
+
+func TestTypeIsDroppedOnlyIfItIsBothTopics(t *testing.T) {
+	for _, c := range []struct{ kafka, envelope, header, want string }{
+		{"orders", "orders", "orders", ""},
+		{"orders", "orders", "order.placed", "order.placed"},
+		{"eu.orders", "orders", "orders", "orders"},
+		{"eu.orders", "orders", "eu.orders", "eu.orders"},
+	} {
+		record := &kgo.Record{Topic: c.kafka, Headers: []kgo.RecordHeader{
+			{Key: "ce_topic", Value: []byte(c.envelope)}, {Key: "ce_type", Value: []byte(c.header)},
+		}}
+		m := consumer.Message(toDelivery(record, "").Message)
+		equal(t, []string{m.Topic, m.Headers["ce_type"], m.Type()}, []string{c.kafka, c.want, c.header})
 	}
 }
 

@@ -19,10 +19,11 @@ func toDelivery(record *kgo.Record, idHeader string) source.Delivery {
 	for _, header := range record.Headers {
 		headers[header.Key] = header.Value
 	}
-	envelope := source.Unwrap(headers, string(headers["content-type"]), record.Value, "ce_", idHeader)
+	envelope := source.Unwrap(
+		headers, string(headers["content-type"]), record.Value, "ce_", idHeader, record.Topic)
 	m := envelope.Message
 	delete(m.Headers, "content-type")
-	m.Topic, m.Partition, m.Offset = record.Topic, record.Partition, record.Offset
+	m.Partition, m.Offset = record.Partition, record.Offset
 	m.Key = record.Key
 	m.Tombstone = record.Value == nil
 	if m.Tombstone {

@@ -2,6 +2,7 @@ package pgxoutbox
 
 import (
 	"context"
+	"fmt"
 
 	"github.com/jackc/pgx/v5"
 
@@ -20,6 +21,16 @@ type Tx struct {
 // other fields, or for the message's id.
 func (tx Tx) Send(ctx context.Context, topic string, key, payload any) error {
 	_, err := Enqueue(ctx, tx, commitsend.Message{Topic: topic, Key: key, Payload: payload}, tx.opts...)
+	return err
+}
+
+// SendEvent is like [Tx.Send] for a message with an event type, such as "order.placed".
+func (tx Tx) SendEvent(ctx context.Context, topic, eventType string, key, payload any) error {
+	if eventType == "" {
+		return fmt.Errorf("%w: the type is empty. Hint: call Send", commitsend.ErrInvalidMessage)
+	}
+	message := commitsend.Message{Topic: topic, Type: eventType, Key: key, Payload: payload}
+	_, err := Enqueue(ctx, tx, message, tx.opts...)
 	return err
 }
 

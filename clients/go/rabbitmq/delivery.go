@@ -31,7 +31,7 @@ func toMessage(d amqp.Delivery, queue, idHeader string) source.Message {
 			headers[name] = raw
 		}
 	}
-	envelope := source.Unwrap(headers, d.ContentType, d.Body, "cloudEvents:", idHeader)
+	envelope := source.Unwrap(headers, d.ContentType, d.Body, "cloudEvents:", idHeader, "")
 	m := envelope.Message
 	m.Topic = cmp.Or(m.Topic, source.Text(d.RoutingKey))
 	m.Tombstone = source.IsTombstone(m.Payload, m.Headers)

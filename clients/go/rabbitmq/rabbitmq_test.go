@@ -49,6 +49,13 @@ func TestAttributesTakePrecedenceOverProperties(t *testing.T) {
 	})
 }
 
+func TestTypeIsReadFromTheAttributeOrAPlainHeader(t *testing.T) {
+	for _, name := range []string{"cloudEvents:type", "ce_type"} {
+		m := toMessage(amqp.Delivery{RoutingKey: "orders", Headers: amqp.Table{name: "order.paid"}}, "q", "")
+		equal(t, m.Headers, map[string]string{"ce_type": "order.paid"})
+	}
+}
+
 func TestForeignMessageIsIdentifiedByItsMessageID(t *testing.T) {
 	id := uuid.New()
 	equal(t, toMessage(amqp.Delivery{MessageId: id.String()}, "q", "").ID, id)

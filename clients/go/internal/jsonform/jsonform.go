@@ -1,5 +1,5 @@
-// Package jsonform encodes payloads as JSON. encoding/json decides which members exist and what they
-// are called. A walk over its output and the Go value then checks or replaces single values.
+// Package jsonform encodes and decodes JSON payloads. encoding/json decides which members exist and
+// what they are called. A walk over the JSON and the Go value or type checks or replaces values.
 package jsonform
 
 import (
@@ -54,18 +54,20 @@ func walk(v reflect.Value, encoded []byte) ([]byte, error) {
 				"Hint: use a *%[1]s", v.Type())
 		}
 		fields := fieldsOf(v.Type())
-		return walkObject(encoded, func(name string) reflect.Value {
+		return mapObject(encoded, func(name string, member []byte) ([]byte, error) {
 			if index, ok := fields[name]; ok {
-				return v.FieldByIndex(index)
+				return walk(v.FieldByIndex(index), member)
 			}
-			return reflect.Value{}
+			return member, nil
 		})
 	case kind == reflect.Map:
 		values, err := valuesOf(v)
 		if err != nil {
 			return nil, err
 		}
-		return walkObject(encoded, func(name string) reflect.Value { return values[name] })
+		return mapObject(encoded, func(name string, member []byte) ([]byte, error) {
+			return walk(values[name], member)
+		})
 	case kind == reflect.Array && v.Type().Elem() == reflect.TypeFor[byte]():
 		content := make([]byte, v.Len())
 		for i := range content {
@@ -73,21 +75,22 @@ func walk(v reflect.Value, encoded []byte) ([]byte, error) {
 		}
 		return Default(content)
 	case encoded[0] == '[':
-		return walkArray(v, encoded)
+		return mapArray(encoded, func(i int, item []byte) ([]byte, error) { return walk(v.Index(i), item) })
 	case v.CanFloat():
 		return encoded, nil
 	}
 	return quoteLargeInteger(encoded), nil
 }
 
-func walkArray(v reflect.Value, encoded []byte) ([]byte, error) {
+// mapArray replaces each item of a JSON array.
+func mapArray(encoded []byte, replace func(i int, item []byte) ([]byte, error)) ([]byte, error) {
 	var items []json.RawMessage
 	if err := json.Unmarshal(encoded, &items); err != nil {
 		return nil, err
 	}
 	result := []byte{'['}
 	for i, item := range items {
-		item, err := walk(v.Index(i), item)
+		item, err := replace(i, item)
 		if err != nil {
 			return nil, err
 		}
@@ -99,7 +102,8 @@ func walkArray(v reflect.Value, encoded []byte) ([]byte, error) {
 	return append(result, ']'), nil
 }
 
-func walkObject(encoded []byte, valueOf func(name string) reflect.Value) ([]byte, error) {
+// mapObject replaces the value of each member of a JSON object.
+func mapObject(encoded []byte, replace func(name string, member []byte) ([]byte, error)) ([]byte, error) {
 	decoder := json.NewDecoder(bytes.NewReader(encoded))
 	if _, err := decoder.Token(); err != nil {
 		return nil, err
@@ -117,7 +121,7 @@ func walkObject(encoded []byte, valueOf func(name string) reflect.Value) ([]byte
 		if err := decoder.Decode(&member); err != nil {
 			return nil, err
 		}
-		if member, err = walk(valueOf(name.(string)), member); err != nil {
+		if member, err = replace(name.(string), member); err != nil {
 			return nil, err
 		}
 		result = append(append(result, ':'), member...)

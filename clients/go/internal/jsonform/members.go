@@ -15,7 +15,7 @@ import (
 var fieldCache sync.Map
 
 // fieldsOf returns the index of the field behind each member's name. As in encoding/json, the least
-// deeply embedded field wins, and then a tagged one.
+// deeply embedded field wins, and then a tagged one. After a tie, neither is a member.
 func fieldsOf(t reflect.Type) map[string][]int {
 	if cached, ok := fieldCache.Load(t); ok {
 		return cached.(map[string][]int)
@@ -47,6 +47,8 @@ func fieldsOf(t reflect.Type) map[string][]int {
 			}
 			if best, ok := ranks[name]; !ok || rank < best {
 				fields[name], ranks[name] = index, rank
+			} else if rank == best {
+				delete(fields, name)
 			}
 		}
 	}

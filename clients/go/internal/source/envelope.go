@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"encoding/base64"
 	"encoding/json"
 	"strings"
@@ -13,6 +14,7 @@ import (
 const (
 	TombstoneHeader   = "outbox-tombstone"
 	KeyEncodingHeader = "outbox-key-encoding"
+	TypeHeader        = "ce_type"
 )
 
 // Envelope is a broker message with its CloudEvents attributes separated from its own headers.
@@ -23,8 +25,11 @@ type Envelope struct {
 }
 
 // Unwrap reads a message in the binary or structured format. The names of attributes start with
-// prefix. A UUID in idHeader, if that is set, takes precedence over the attribute id.
-func Unwrap(raw map[string][]byte, contentType string, payload []byte, prefix, idHeader string) Envelope {
+// prefix. A UUID in idHeader, if that is set, takes precedence over the attribute id. So does
+// topic over the attribute topic.
+func Unwrap(
+	raw map[string][]byte, contentType string, payload []byte, prefix, idHeader, topic string,
+) Envelope {
 	e := Envelope{Message: Message{
 		Payload:     payload,
 		ContentType: Text(contentType),
@@ -48,9 +53,12 @@ func Unwrap(raw map[string][]byte, contentType string, payload []byte, prefix, i
 	if e.key != nil {
 		m.Key = DecodeKey(*e.key, m.Headers)
 	}
-	// The relay adds these two if the producer did not set them.
-	if m.Headers["ce_type"] == m.Topic {
-		delete(m.Headers, "ce_type")
+	// The relay adds the type and the source if the producer did not set them. On a renamed topic,
+	// only the header still has the type.
+	enqueuedTo := m.Topic
+	m.Topic = cmp.Or(topic, enqueuedTo)
+	if m.Headers[TypeHeader] == enqueuedTo && enqueuedTo == m.Topic {
+		delete(m.Headers, TypeHeader)
 	}
 	if m.Headers["ce_source"] == "outbox" {
 		delete(m.Headers, "ce_source")
@@ -131,6 +139,11 @@ func DecodeKey(key string, headers map[string]string) []byte {
 		}
 	}
 	return []byte(key)
+}
+
+// TypeOf returns a message's event type.
+func TypeOf(topic string, headers map[string]string) string {
+	return cmp.Or(headers[TypeHeader], topic)
 }
 
 // IsTombstone reports whether a message was enqueued as a tombstone.

@@ -59,6 +59,7 @@ func handle(ctx context.Context, tx transaction, m consumer.Message) error {
 		header = strings.ReplaceAll(value, "\x00", "")
 	}
 	fmt.Println("handler", m.ID)
+	fmt.Println("type", m.ID, m.Type())
 	result, err := tx.apply(ctx,
 		m.ID, m.Topic, m.Key, append([]byte{}, m.Payload...), m.Attempt, m.Tombstone, header)
 	if err != nil {
