@@ -22,6 +22,7 @@ export function enqueueOnce(
   const message = encode(outgoing);
   const document = { ...message, dedup_key: key, window_ms: windowMs };
   return {
+    onFake: (fake) => fake.enqueueOnce(message, key, windowMs),
     async onMySql(write) {
       const row = mysql.toRow(message, mysql.isRelative(message) ? await mysql.now(query) : 0);
       const values = [key, mysql.seconds(windowMs), ...mysql.argumentsOf(row)];

@@ -1,9 +1,8 @@
 /** The outbox and the inbox for Drizzle with node-postgres or mysql2. */
-import { sql } from "drizzle-orm";
 import type { Pool, PoolClient } from "pg";
-import type { Database, Statement } from "./database";
+import type { Database } from "./database";
+import { clientOf, isMySql, query } from "./drizzle-query";
 import { hasEnded } from "./lease";
-import { rowsOf } from "./mysql";
 import { guardedQuery, mysqlDatabase, promised } from "./mysql-pool";
 import { operations, type Operations } from "./operations";
 import { postgresDatabase } from "./pool";
@@ -24,15 +23,9 @@ interface DrizzleDatabase<Tx> {
   ): Promise<T>;
 }
 
-/** What Drizzle's types do not declare. */
-interface Internals {
-  dialect?: { escapeName(name: string): string };
-  session?: { client?: object };
-}
-
 type Api = Operations<DrizzleConnection>;
 
-const api: Api = operations({
+const api: Api = operations<DrizzleConnection>({
   query,
   isMySql,
   inTransaction: (tx) => ("rollback" in tx && !hasEnded(clientOf(tx)) ? "ask" : "no"),
@@ -126,19 +119,4 @@ async function adopt<Tx>(
   const tx = await wrap(view).transaction((opened) => Promise.resolve(opened));
   opening = false;
   return tx;
-}
-
-function clientOf(tx: DrizzleConnection): object {
-  return (tx as Internals).session?.client ?? {};
-}
-
-function isMySql(tx: DrizzleConnection): boolean {
-  return (tx as Internals).dialect?.escapeName("") === "``";
-}
-
-async function query(tx: DrizzleConnection, { strings, values }: Statement): Promise<unknown[]> {
-  const statement = sql(Object.assign([...strings], { raw: strings }), ...values);
-  const result = (await tx.execute(statement as never)) as unknown[] | { rows: unknown[] };
-  if (!Array.isArray(result)) return result.rows;
-  return isMySql(tx) ? rowsOf(result[0]) : result;
 }

@@ -36,6 +36,9 @@ export function erase(schema: Identifier, subjects: Subjects, dryRun: boolean): 
   if (typeof dryRun !== "boolean") throw new TypeError("dryRun must be a boolean");
   const document = encodeSubjects(subjects);
   return {
+    onFake() {
+      throw new Error("FakeOutbox cannot erase. Hint: test erasure on PostgreSQL or MySQL");
+    },
     onMySql: async (write) =>
       parse(await mysql.text(write, mysql.procedure("erase", document, Number(dryRun)), ROLE)),
     async onPostgres(write) {

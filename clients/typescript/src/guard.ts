@@ -3,6 +3,7 @@
  * enough: a rollback may already be queued, and MySQL ends a transaction after a deadlock.
  */
 import { call, type Query, type Statement } from "./database";
+import type { Fake } from "./fake-switch";
 import { rowsOf } from "./mysql";
 
 /** The write did not run. */
@@ -10,6 +11,7 @@ export class OutsideError extends Error {}
 
 /** A call that writes, for each database. `role` is the one that it needs. */
 export interface Write<T> {
+  onFake(fake: Fake): T;
   onMySql(write: Query): Promise<T>;
   onPostgres(
     write: (statement: (transaction: string) => Statement, role?: string) => Promise<string>,

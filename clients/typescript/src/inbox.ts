@@ -10,6 +10,7 @@ import {
   type Statement,
 } from "./database";
 import { EndedTransactionError } from "./errors";
+import { activeFake, type Fake } from "./fake-switch";
 import { ANY_TRANSACTION, guardOnPostgres } from "./guard";
 import * as mysql from "./mysql";
 import { explainAborted, intactOnMySql, unchecked } from "./transaction";
@@ -31,6 +32,16 @@ export async function applyOnce<Tx>(
   entry: InboxEntry,
   handler: (tx: Tx) => unknown,
 ): Promise<boolean> {
+  const fake = activeFake();
+  if (fake) {
+    return await database.transaction((tx) =>
+      fake.atomically(async () => {
+        if (!acceptOnFake(fake, entry)) return false;
+        await handler(tx);
+        return true;
+      }),
+    );
+  }
   return await unchecked(database, async (tx) => {
     const query: Query = (statement) => database.query(tx, statement);
     if (database.dialect === "mysql") {
@@ -52,6 +63,11 @@ function checkEntry(entry: InboxEntry): { consumer: string; id: string; schema: 
   rejectUnknown(rest);
   const id = checkUuid("messageId", messageId);
   return { schema: schemaOf({ schema }), consumer: checkName("consumer", consumer), id };
+}
+
+export function acceptOnFake(fake: Fake, entry: InboxEntry): boolean {
+  const { consumer, id } = checkEntry(entry);
+  return fake.accept(consumer, id);
 }
 
 /** Returns whether the message is new. */

@@ -2,10 +2,17 @@
 import type { Knex } from "knex";
 import type { Database, Statement } from "./database";
 import { EndedTransactionError, spoilsConnection } from "./errors";
+import { unsupported } from "./fake-switch";
 import { guardOnMySql, isCore, OutsideError } from "./guard";
 import { rowsOf, withoutAutocommit } from "./mysql";
 import { operations, type Operations } from "./operations";
 import { publish } from "./transaction";
+
+const OTHER_DATABASES: Record<string, string> = {
+  sqlite3: "SQLite",
+  mssql: "SQL Server",
+  oracle: "Oracle",
+};
 
 type Api = Operations<Knex>;
 
@@ -60,7 +67,7 @@ export function database(knex: Knex): Database<Knex.Transaction> {
     };
     try {
       await knex.transaction((trx) => (working = run(trx)), {
-        isolationLevel: "read committed",
+        ...(otherDatabase(knex) === undefined && { isolationLevel: "read committed" }),
         connection,
       });
     } finally {
@@ -117,7 +124,14 @@ function isMySql(knex: Knex): boolean {
   return ["mysql", "mariadb"].includes((knex.client as Client).dialect);
 }
 
+/** Returns the name of a database that has no outbox. */
+function otherDatabase(knex: Knex): string | undefined {
+  return OTHER_DATABASES[(knex.client as Client).dialect];
+}
+
 async function query(trx: Knex, { strings, values }: Statement): Promise<unknown[]> {
+  const other = otherDatabase(trx);
+  if (other) throw unsupported(other);
   if (isCompleted(trx)) throw new EndedTransactionError();
   const text = strings.map((part) => part.replaceAll("?", "\\?")).join("?");
   if (isMySql(trx)) return rowsOf((await trx.raw<unknown[]>(text, values))[0]);

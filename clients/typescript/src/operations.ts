@@ -3,11 +3,12 @@ import { type Query, schemaOf, type SchemaOption, type Statement } from "./datab
 import { type DedupOptions, enqueueOnce } from "./dedup";
 import { enqueueBatch, enqueueOne } from "./enqueue";
 import { erase, type Erased, type Subjects } from "./erase";
+import { activeFake } from "./fake-switch";
 import { ANY_TRANSACTION, guardOnPostgres, OutsideError, type Write } from "./guard";
-import { acceptOnMySql, acceptOnPostgres, type InboxEntry } from "./inbox";
+import { acceptOnFake, acceptOnMySql, acceptOnPostgres, type InboxEntry } from "./inbox";
 import * as mysql from "./mysql";
 import { encode, type MessageOptions, type OutgoingMessage } from "./outgoing";
-import { type EnqueuedMessage, lastSeq, messagesAfter, type Table, timerNamed } from "./recorder";
+import { type EnqueuedMessage, lastSeq, storedAfter, type Table, timerNamed } from "./recorder";
 import { cancelTimer, setTimer, type TimerOptions } from "./timers";
 
 export interface CallOptions extends SchemaOption {
@@ -107,6 +108,8 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
     complaint: string,
     write: Write<T>,
   ): Promise<T> {
+    const fake = activeFake();
+    if (fake) return write.onFake(fake);
     try {
       const known = anywhere ? "yes" : driver.inTransaction(tx);
       if (known === "no") throw new OutsideError();
@@ -145,6 +148,7 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
     async enqueue(tx, topic, payload, { schema, allowAutocommit, ...options } = {}) {
       const message = encode({ ...options, topic, payload });
       return await guarded(tx, allowAutocommit, enqueueOutside, {
+        onFake: (fake) => fake.enqueue(message),
         onMySql: async (write) => (await mysql.enqueue(on(tx), write, [message]))[0] as string,
         onPostgres: (write) => write((within) => enqueueOne(schemaOf({ schema }), message, within)),
       });
@@ -153,6 +157,7 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
       rejectUnknown(rest);
       const encoded = Array.from(messages, encode);
       return await guarded(tx, allowAutocommit, enqueueOutside, {
+        onFake: (fake) => encoded.map((message) => fake.enqueue(message)),
         onMySql: (write) => mysql.enqueue(on(tx), write, encoded),
         async onPostgres(write) {
           if (encoded.length === 0) return [];
@@ -182,17 +187,25 @@ export function operations<Tx extends object>(driver: Driver<Tx>): Operations<Tx
     },
     accept: (tx, entry) =>
       guarded(tx, false, acceptOutside, {
+        onFake: (fake) => acceptOnFake(fake, entry),
         onMySql: (write) => acceptOnMySql(write, entry),
         onPostgres: async (write) =>
           (await write((within) => acceptOnPostgres(entry, within))) === "true",
       }),
     async markOutbox(connection, options = {}) {
-      return await lastSeq(on(connection), tableOf(connection, options));
+      return (
+        activeFake()?.lastSeq() ?? (await lastSeq(on(connection), tableOf(connection, options)))
+      );
     },
     async enqueuedSince(connection, mark, options = {}) {
-      return await messagesAfter(on(connection), tableOf(connection, options), mark);
+      const fake = activeFake();
+      if (fake) return fake.messagesAfter(mark);
+      const stored = await storedAfter(on(connection), tableOf(connection, options), mark);
+      return stored.map(({ message }) => message);
     },
     async pendingTimer(connection, name, options = {}) {
+      const fake = activeFake();
+      if (fake) return fake.timerNamed(name);
       return await timerNamed(on(connection), tableOf(connection, options), name);
     },
   };

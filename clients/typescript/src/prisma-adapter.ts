@@ -27,6 +27,13 @@ interface Adapter {
   startTransaction(...parameters: unknown[]): Promise<Transaction>;
 }
 
+/** By the words before SAVEPOINT. */
+const SAVEPOINT_METHODS = {
+  "": "createSavepoint",
+  "release ": "releaseSavepoint",
+  "rollback to ": "rollbackToSavepoint",
+} as const;
+
 /** Values of Prisma's `ColumnTypeEnum`. */
 const TEXT = 7;
 const BYTES = 13;
@@ -63,6 +70,7 @@ function adapt(transaction: Transaction): Transaction {
 
   async function queryRaw(query: { sql: string }): Promise<ResultSet> {
     let { sql } = query;
+    const savepoint = /^(|release |rollback to )savepoint (commitsend(?:_test)?)$/.exec(sql);
     if (sql.startsWith(GUARDED)) {
       if (hasEnded) throw new Error("the transaction has ended");
       // Outside a transaction, a savepoint ends with its statement.
@@ -73,10 +81,9 @@ function adapt(transaction: Transaction): Transaction {
       // Each write of a handler that has ignored a deadlock would otherwise commit by itself.
       usesInbox = true;
       await run("set @commitsend_autocommit = @@autocommit, autocommit = 0");
-    } else if (/^(release )?savepoint commitsend$/.test(sql)) {
-      await transaction[sql.startsWith("release") ? "releaseSavepoint" : "createSavepoint"](
-        "commitsend",
-      );
+    } else if (savepoint) {
+      const [, verb = "", name = ""] = savepoint;
+      await transaction[SAVEPOINT_METHODS[verb as keyof typeof SAVEPOINT_METHODS]](name);
       return { columnNames: [], columnTypes: [], rows: [] };
     }
     return await rowsOf(transaction, { ...query, sql });

@@ -1,6 +1,7 @@
 /** The outbox and the inbox for Prisma. */
 import { type Database, numbered, type Statement } from "./database";
 import { mysqlErrno, rootMessage, SetupError } from "./errors";
+import { unsupported } from "./fake-switch";
 import { OutsideError } from "./guard";
 import { operations, type Operations } from "./operations";
 import { GUARDED } from "./prisma-adapter";
@@ -20,6 +21,12 @@ export interface PrismaTransactionOptions {
   /** How long a transaction may take. Default: 60,000, or in `consume` its handler timeout. */
   timeout?: number;
 }
+
+const OTHER_DATABASES = new Map<unknown, string>([
+  ["sqlite", "SQLite"],
+  ["sqlserver", "SQL Server"],
+  ["mongodb", "MongoDB"],
+]);
 
 type Api = Operations<PrismaConnection>;
 
@@ -79,16 +86,27 @@ export function database<Tx extends PrismaConnection>(
       prisma.$transaction(work, {
         maxWait,
         timeout: timeout ?? timeoutMs,
-        isolationLevel: "ReadCommitted",
+        ...(otherDatabase(prisma) === undefined && { isolationLevel: "ReadCommitted" }),
       }),
   });
 }
 
+function providerOf(client: object): unknown {
+  return (client as { _activeProvider?: unknown })._activeProvider;
+}
+
 function isMySql(client: object): boolean {
-  return (client as { _activeProvider?: unknown })._activeProvider === "mysql";
+  return providerOf(client) === "mysql";
+}
+
+/** Returns the name of a database that has no outbox. */
+function otherDatabase(client: object): string | undefined {
+  return OTHER_DATABASES.get(providerOf(client));
 }
 
 async function query(tx: PrismaConnection, statement: Statement): Promise<unknown[]> {
+  const other = otherDatabase(tx);
+  if (other) throw unsupported(other);
   if (!isMySql(tx))
     return (await tx.$queryRawUnsafe(numbered(statement), ...statement.values)) as unknown[];
   const text = statement.strings.join("?");

@@ -23,7 +23,16 @@ export interface EnqueuedMessage {
   json(): unknown;
 }
 
+/** A row of the message table. `createdAt` is in milliseconds. */
+export interface StoredMessage {
+  readonly seq: bigint;
+  readonly createdAt: number;
+  readonly message: EnqueuedMessage;
+}
+
 interface Row {
+  position: string;
+  created: string;
   id: string;
   topic: string;
   key: string | null;
@@ -44,11 +53,11 @@ export async function lastSeq(query: Query, schema: Table): Promise<bigint> {
   return BigInt(await scalar(query, statement, ROLE));
 }
 
-export async function messagesAfter(
+export async function storedAfter(
   query: Query,
   schema: Table,
   seq: bigint,
-): Promise<EnqueuedMessage[]> {
+): Promise<StoredMessage[]> {
   const rows =
     schema === "mysql"
       ? await mysqlRows(query, ["outbox_message where n > ", " order by n"], String(seq))
@@ -56,7 +65,11 @@ export async function messagesAfter(
           query,
           sql`${schema}.message where seq > ${String(seq)}::bigint order by seq`,
         );
-  return rows.map(toMessage);
+  return rows.map((row) => ({
+    seq: BigInt(row.position),
+    createdAt: Date.parse(row.created),
+    message: toMessage(row),
+  }));
 }
 
 export async function timerNamed(
@@ -65,13 +78,15 @@ export async function timerNamed(
   name: string,
 ): Promise<EnqueuedMessage | undefined> {
   const hex = Buffer.from(checkText("name", name)).toString("hex");
-  const start = "(select t.*, fire_at as deliver_after, null as expires_at from outbox_timer t";
+  const start = `(select t.*, 0 as n, since as created_at, fire_at as deliver_after,
+                         null as expires_at from outbox_timer t`;
   const rows =
     schema === "mysql"
       ? await mysqlRows(query, [`${start} where name = unhex(`, ")) timer"], hex)
       : await rowsFrom(
           query,
-          sql`(select *, fire_at as deliver_after, null::timestamptz as expires_at
+          sql`(select *, 0 as seq, since as created_at, fire_at as deliver_after,
+                      null::timestamptz as expires_at
                from ${schema}.timer where name = ${name}) timer`,
         );
   return rows.map(toMessage)[0];
@@ -95,6 +110,7 @@ function toMessage(row: Row): EnqueuedMessage {
 function rowsFrom(query: Query, { strings: [first, ...rest], values }: Statement): Promise<Row[]> {
   const select = `
     select id::text, topic, key, encode(payload, 'base64') as payload,
+           seq::text as position, to_json(created_at) #>> '{}' as created,
            coalesce(content_type, 'application/json') as type,
            coalesce(headers, '{}')::text as headers,
            to_json(deliver_after) #>> '{}' as after, to_json(expires_at) #>> '{}' as expires
@@ -107,7 +123,8 @@ async function mysqlRows(query: Query, from: [string, string], value: string): P
   const select = `
     select hex(id) as id, hex(topic) as topic, hex(message_key) as \`key\`,
            to_base64(payload) as payload, hex(coalesce(content_type, 'application/json')) as type,
-           hex(coalesce(headers, '{}')) as headers,
+           hex(coalesce(headers, '{}')) as headers, concat(n) as position,
+           concat(replace(created_at, ' ', 'T'), 'Z') as created,
            concat(replace(deliver_after, ' ', 'T'), 'Z') as after,
            concat(replace(expires_at, ' ', 'T'), 'Z') as expires
     from ${from[0]}`;

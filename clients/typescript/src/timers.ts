@@ -3,7 +3,7 @@ import { checkText } from "./checks";
 import { type Identifier, sql } from "./database";
 import type { Write } from "./guard";
 import * as mysql from "./mysql";
-import { duration, encode, instant, type MessageOptions } from "./outgoing";
+import { duration, encode, type EncodedMessage, instant, type MessageOptions } from "./outgoing";
 
 const TIMES = ["delayMs", "deliverAfter", "expiresInMs", "expiresAt"] as const;
 
@@ -21,6 +21,16 @@ export interface TimerOptions extends Omit<MessageOptions, (typeof TIMES)[number
   maxWaitMs?: number | undefined;
 }
 
+/** A timer as its statement reads it from JSON. */
+export interface EncodedTimer extends EncodedMessage {
+  name: string;
+  fire_at: string | null;
+  after_ms: number | null;
+  cron: string | null;
+  time_zone: string | null;
+  max_wait_ms: number | null;
+}
+
 export function setTimer(
   schema: Identifier,
   name: string,
@@ -32,7 +42,7 @@ export function setTimer(
   }
   const time = TIMES.find((option) => (options as MessageOptions)[option] !== undefined);
   if (time) throw new TypeError(`a timer's message cannot have ${time}`);
-  const timer = {
+  const timer: EncodedTimer = {
     ...encode({ ...options, topic, payload }),
     name: checkText("name", name),
     fire_at: instant("at", at),
@@ -42,6 +52,7 @@ export function setTimer(
     max_wait_ms: duration("maxWaitMs", maxWaitMs),
   };
   return {
+    onFake: (fake) => fake.setTimer(timer),
     onMySql(write) {
       const row = mysql.toRow(timer, 0);
       const call = mysql.procedure(
@@ -81,6 +92,7 @@ export function setTimer(
 export function cancelTimer(schema: Identifier, name: string): Write<boolean> {
   checkText("name", name);
   return {
+    onFake: (fake) => fake.cancelTimer(name),
     onMySql: async (write) =>
       (await mysql.number(write, mysql.procedure("cancel_timer", name))) === 1,
     onPostgres: async (write) =>

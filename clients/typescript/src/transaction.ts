@@ -7,6 +7,7 @@ import {
   mysqlErrno,
   sqlState,
 } from "./errors";
+import { activeFake } from "./fake-switch";
 
 /** A local setting lasts as long as its transaction. Unlike a query, SET takes no snapshot. */
 export const MARK = "set local commitsend.transaction = 'open'";
@@ -48,6 +49,7 @@ export function publish<Tx>(
     dialect: own.dialect ?? "postgresql",
     query: (tx, statement) => own.query(tx, statement),
     transaction: (work) =>
+      activeFake()?.transaction((inner) => own.unchecked(inner), work) ??
       own.transaction?.(work) ??
       own.unchecked((tx) =>
         intact(

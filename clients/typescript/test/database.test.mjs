@@ -3,7 +3,25 @@ import "./enqueue.mjs";
 import "./transactions.mjs";
 import "./inbox.mjs";
 import "./consumer.mjs";
+import pg from "pg";
 import { testCalls } from "./calls.mjs";
-import { libraries } from "./support.mjs";
+import { libraries, pool } from "./support.mjs";
+import { testTestOutbox } from "./test-outbox.mjs";
 
 testCalls("PostgreSQL", libraries, "do $$ begin perform outbox.set_payload_limit(2097152); end $$");
+
+const second = { secs: 1, nanos: 0 };
+const destination = {
+  ...{ name: "d", patterns: [], broker: "", order: "key", on_dead: "skip", start: "end" },
+  paused: false,
+  retry: { initial: second, max: second, max_age: null, multiplier: 1, jitter: 0, max_attempts: 1 },
+};
+testTestOutbox("PostgreSQL", libraries, {
+  async connect() {
+    const client = new pg.Client(pool.options);
+    await client.connect();
+    return client;
+  },
+  addDestination: `insert into outbox.destination (name, publisher, config)
+                   values ('d', 'd', '${JSON.stringify(destination)}')`,
+});

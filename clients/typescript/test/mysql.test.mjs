@@ -17,6 +17,7 @@ import mysql from "mysql2/promise";
 import { PrismaClient } from "../build/prisma-mysql/index.js";
 import { testCalls } from "./calls.mjs";
 import { consumeFromMemory, message } from "./source.mjs";
+import { testTestOutbox } from "./test-outbox.mjs";
 
 const uri = process.env.OUTBOX_TEST_MYSQL_URL;
 if (!uri) throw new Error("set OUTBOX_TEST_MYSQL_URL to a MySQL superuser's URL");
@@ -99,6 +100,11 @@ const libraries = {
 };
 
 testCalls("MySQL", libraries, "call outbox_set_payload_limit(2097152)");
+testTestOutbox("MySQL", libraries, {
+  connect: () => mysql.createConnection(options),
+  addDestination: `insert into outbox_destination (name, publisher, config, paused)
+                   values ('d', 'd', '{}', false)`,
+});
 
 const rows = async (text, ...values) => (await admin.query(text, values))[0];
 const effects = async (id) => (await rows("select 1 from effect where name = ?", id)).length;
