@@ -110,6 +110,7 @@ final class Driver {
 
   private static void handle(ReceivedMessage message, Connection tx) throws Exception {
     System.out.println("handler " + message.id());
+    System.out.println("type " + message.id() + " " + message.type());
     String[] result = apply(message, tx).split(" ", 2);
     switch (result[0]) {
       case "ok" -> {}

@@ -171,7 +171,7 @@ final class Attempt {
     rollBackAfterEarlierCommit();
     var messages = new ArrayList<ReceivedMessage>(jobs.size());
     for (Job job : applying()) {
-      messages.add(new ReceivedMessage(job.envelope, job.attempt(), settings.serializer()));
+      messages.add(settings.received(job.envelope, job.attempt()));
     }
     if (messages.isEmpty()) {
       return;

@@ -42,7 +42,7 @@ record Calls(Schema schema, Connection tx) {
       timer.timeZone,
       mysql ? seconds(timer.maxWait) : Objects.toString(timer.maxWait, null),
       message.key,
-      mysql ? encoded.headersOrNull() : Json.object(encoded.headers()),
+      mysql ? encoded.headersOrNull() : Json.write(encoded.headers()),
       mysql ? MySqlEnqueue.id(message) : Objects.toString(message.id, null)
     };
     return UUID.fromString(

@@ -29,6 +29,14 @@ final class Checks {
     return value;
   }
 
+  static String type(String value) {
+    if (text("type", value).isEmpty()) {
+      throw new IllegalArgumentException(
+          "the event type is empty. Hint: use a name such as order.placed");
+    }
+    return value;
+  }
+
   static int positive(String what, int value) {
     if (value < 1) {
       throw new IllegalArgumentException(what + " must be positive, but is " + value);

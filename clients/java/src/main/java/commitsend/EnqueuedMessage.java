@@ -10,7 +10,6 @@ import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
-import tools.jackson.core.JsonParser;
 
 /** A message as the outbox stores it, returned by {@link OutboxRecorder}. */
 public final class EnqueuedMessage {
@@ -34,13 +33,9 @@ public final class EnqueuedMessage {
       contentType = text(row, "content_type", Message.JSON);
       deliverAfter = time(row.getString("deliver_after"));
       expiresAt = time(row.getString("expires_at"));
-      try (JsonParser json =
-          Json.parser(text(row, "headers", "{}").getBytes(StandardCharsets.UTF_8))) {
-        json.nextToken();
-        for (String name = json.nextName(); name != null; name = json.nextName()) {
-          headers.put(name, json.nextStringValue());
-        }
-      }
+      JsonValue.parse(text(row, "headers", "{}"))
+          .members()
+          .forEach((name, value) -> headers.put(name, value.text()));
       return;
     }
     id = row.getObject("id", UUID.class);
@@ -72,6 +67,11 @@ public final class EnqueuedMessage {
   /** Returns the topic. */
   public String topic() {
     return topic;
+  }
+
+  /** Returns the event type: the header {@code ce_type}, or else the topic. */
+  public String type() {
+    return Message.typeOf(headers, topic);
   }
 
   /** Returns the key, or null. A binary key is returned as base64. */

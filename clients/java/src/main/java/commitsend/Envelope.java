@@ -4,13 +4,10 @@ import java.nio.charset.StandardCharsets;
 import java.time.Instant;
 import java.time.OffsetDateTime;
 import java.time.format.DateTimeParseException;
-import java.util.Arrays;
 import java.util.Base64;
 import java.util.LinkedHashMap;
 import java.util.Map;
 import java.util.UUID;
-import tools.jackson.core.JsonParser;
-import tools.jackson.core.JsonToken;
 
 /**
  * A broker message without its CloudEvents envelope, in binary or structured format. The source
@@ -35,6 +32,9 @@ final class Envelope {
   /** The record's timestamp while its id needs {@code inbox_identify}, and otherwise negative. */
   long positionTimestamp = -1;
 
+  /** The type was dropped from the headers, because it repeats the envelope's topic. */
+  private boolean typeIsTopic;
+
   /** {@code prefix} marks attributes in this broker's headers. {@code idHeader} may be null. */
   Envelope(
       Map<String, byte[]> raw, String contentType, byte[] payload, String prefix, String idHeader) {
@@ -52,11 +52,20 @@ final class Envelope {
     if (contentType != null && contentType.startsWith("application/cloudevents+json")) {
       openDocument();
     }
-    headers.remove("ce_type", topic);
+    typeIsTopic = headers.remove(Message.TYPE, topic);
     headers.remove("ce_source", "outbox");
     UUID named = idHeader == null ? null : Ids.ofHeader(raw.get(idHeader));
     id = named != null ? named : id;
     tombstone = this.payload.length == 0 && "true".equals(headers.get(Message.TOMBSTONE));
+  }
+
+  /** Replaces the envelope's topic with the broker's, and keeps the type if they differ. */
+  void moveTo(String brokerTopic) {
+    if (typeIsTopic && !brokerTopic.equals(topic)) {
+      headers.put(Message.TYPE, topic);
+      typeIsTopic = false;
+    }
+    topic = brokerTopic;
   }
 
   static String text(byte[] value) {
@@ -106,27 +115,17 @@ final class Envelope {
   private void openDocument() {
     var attributes = new LinkedHashMap<String, String>();
     byte[] data = null;
-    try (JsonParser parser = Json.parser(payload)) {
-      if (parser.nextToken() != JsonToken.START_OBJECT) {
-        return;
-      }
-      parser.nextToken();
-      while (parser.currentToken() == JsonToken.PROPERTY_NAME) {
-        String name = parser.currentName();
-        JsonToken kind = parser.nextToken();
-        if (kind == JsonToken.VALUE_NULL) {
-          parser.nextToken();
-        } else if (name.equals("data")) {
-          data = rawValue(parser);
-        } else if (kind == JsonToken.VALUE_STRING) {
-          attributes.put(name, parser.getString());
-          parser.nextToken();
-        } else {
-          attributes.put(name, text(rawValue(parser)));
+    try {
+      for (var member : JsonValue.parse(payload).members().entrySet()) {
+        JsonValue value = member.getValue();
+        if (value.isNull()) {
+          continue;
         }
-      }
-      if (parser.nextToken() != null) {
-        return;
+        if (member.getKey().equals("data")) {
+          data = value.bytes();
+        } else {
+          attributes.put(member.getKey(), value.text());
+        }
       }
       String base64 = attributes.remove("data_base64");
       if (data == null) {
@@ -138,17 +137,5 @@ final class Envelope {
     payload = data;
     contentType = attributes.remove("datacontenttype");
     attributes.forEach(this::setAttribute);
-  }
-
-  /** Returns the exact bytes of the current value, and advances to the token after it. */
-  private byte[] rawValue(JsonParser parser) {
-    int start = (int) parser.currentTokenLocation().getByteOffset();
-    parser.skipChildren();
-    parser.nextToken();
-    int end = (int) parser.currentTokenLocation().getByteOffset();
-    while (", \t\r\n".indexOf(payload[end - 1]) >= 0) {
-      end--;
-    }
-    return Arrays.copyOfRange(payload, start, end);
   }
 }

@@ -1,7 +1,6 @@
 package commitsend;
 
-import tools.jackson.databind.JsonNode;
-import tools.jackson.databind.json.JsonMapper;
+import java.util.Map;
 
 /**
  * What an erasure has removed, or would remove.
@@ -16,13 +15,17 @@ import tools.jackson.databind.json.JsonMapper;
 public record Erased(
     long messages, long unsent, long timers, long prepared, long edits, long deadLetters) {
   static Erased parse(String json) {
-    JsonNode counts = JsonMapper.shared().readTree(json);
+    Map<String, JsonValue> counts = JsonValue.parse(json).members();
     return new Erased(
-        counts.required("messages").asLong(),
-        counts.required("unsent").asLong(),
-        counts.required("timers").asLong(),
-        counts.required("prepared").asLong(),
-        counts.required("edits").asLong(),
-        counts.required("dead_letters").asLong());
+        count(counts, "messages"),
+        count(counts, "unsent"),
+        count(counts, "timers"),
+        count(counts, "prepared"),
+        count(counts, "edits"),
+        count(counts, "dead_letters"));
+  }
+
+  private static long count(Map<String, JsonValue> counts, String name) {
+    return Long.parseLong(counts.get(name).text());
   }
 }

@@ -92,7 +92,7 @@ public final class InboxConsumer implements AutoCloseable {
 
     private String instance;
     private String idHeader;
-    private JsonSerializer serializer = Json.DEFAULT;
+    private JsonSerializer serializer;
 
     private Builder(Inbox inbox, Source source) {
       this.inbox = Objects.requireNonNull(inbox, "inbox");
@@ -219,7 +219,10 @@ public final class InboxConsumer implements AutoCloseable {
       return this;
     }
 
-    /** Sets the serializer for {@link ReceivedMessage#json}. The default is Jackson 3. */
+    /**
+     * Sets the serializer for {@link ReceivedMessage#json} and {@link EventHandlers}. Without it,
+     * the former uses Jackson's defaults, and the latter {@link TransactionRunner#eventSerializer}.
+     */
     public Builder serializer(JsonSerializer serializer) {
       this.serializer = Objects.requireNonNull(serializer, "serializer");
       return this;
@@ -271,7 +274,8 @@ public final class InboxConsumer implements AutoCloseable {
               onDeadLetter,
               instance != null ? instance : hostName(),
               idHeader,
-              serializer,
+              serializer != null ? serializer : DefaultJson.INSTANCE,
+              serializer != null ? serializer : inbox.transactions.eventSerializer(),
               Meters.of(inbox.consumer, meterRegistry));
       var consumer = new InboxConsumer(settings, source);
       consumer.reader.start();

@@ -134,7 +134,7 @@ final class InboxFunctions {
         message.key,
         message.payload,
         clean(message.contentType, Integer.MAX_VALUE, storable),
-        Json.object(headers),
+        Json.write(headers),
         StoredEnvelope.write(message),
         message.boundedTime().toEpochMilli(),
         job.attempts,

@@ -1,58 +1,16 @@
 package commitsend;
 
-import java.io.StringWriter;
+import java.util.List;
 import java.util.Map;
-import java.util.function.Consumer;
-import tools.jackson.core.JsonGenerator;
-import tools.jackson.core.JsonParser;
-import tools.jackson.core.ObjectReadContext;
-import tools.jackson.core.ObjectWriteContext;
-import tools.jackson.core.StreamReadConstraints;
-import tools.jackson.core.json.JsonFactory;
 
-/** JSON that the library itself reads and writes, independent of the user's serializer. */
+/** Writes the library's own JSON. It uses no Jackson, whose version the application chooses. */
 final class Json {
-  /** Creates its mapper on first use, so an application with its own serializer never loads it. */
-  static final JsonSerializer DEFAULT =
-      new JsonSerializer() {
-        @Override
-        public byte[] serialize(Object value) {
-          return new Jackson3Serializer().serialize(value);
-        }
-
-        @Override
-        public <T> T deserialize(byte[] json, Class<T> type) {
-          return new Jackson3Serializer().deserialize(json, type);
-        }
-      };
-
-  /** The base64 of a 16 MiB payload in a structured event exceeds Jackson 3.0's default limit. */
-  private static final JsonFactory FACTORY =
-      JsonFactory.builder()
-          .streamReadConstraints(
-              StreamReadConstraints.builder().maxStringLength(Integer.MAX_VALUE).build())
-          .build();
-
   private Json() {}
 
-  static JsonParser parser(byte[] json) {
-    return FACTORY.createParser(ObjectReadContext.empty(), json);
-  }
-
-  static String object(Map<String, String> members) {
-    return write(
-        generator -> {
-          generator.writeStartObject();
-          members.forEach(generator::writeStringProperty);
-          generator.writeEndObject();
-        });
-  }
-
-  static String write(Consumer<JsonGenerator> content) {
-    var out = new StringWriter();
-    try (JsonGenerator generator = FACTORY.createGenerator(ObjectWriteContext.empty(), out)) {
-      content.accept(generator);
-    }
+  /** Writes maps with text keys, lists, strings, booleans and null. */
+  static String write(Object value) {
+    var out = new StringBuilder();
+    append(out, value);
     return out.toString();
   }
 
@@ -60,5 +18,44 @@ final class Json {
     if (!Double.isFinite(value)) {
       throw new IllegalArgumentException("JSON cannot represent the number " + value);
     }
+  }
+
+  private static void append(StringBuilder out, Object value) {
+    String separator = "";
+    if (value instanceof Map<?, ?> members) {
+      out.append('{');
+      for (var member : members.entrySet()) {
+        quote(out.append(separator), (String) member.getKey());
+        append(out.append(':'), member.getValue());
+        separator = ",";
+      }
+      out.append('}');
+    } else if (value instanceof List<?> elements) {
+      out.append('[');
+      for (Object element : elements) {
+        append(out.append(separator), element);
+        separator = ",";
+      }
+      out.append(']');
+    } else if (value instanceof String text) {
+      quote(out, text);
+    } else {
+      out.append((Boolean) value);
+    }
+  }
+
+  private static void quote(StringBuilder out, String text) {
+    out.append('"');
+    int copied = 0;
+    for (int i = 0; i < text.length(); i++) {
+      char c = text.charAt(i);
+      if (c < ' ' || c == '"' || c == '\\') {
+        int known = JsonValue.UNESCAPED.indexOf(c);
+        out.append(text, copied, i).append('\\');
+        out.append(known >= 0 ? JsonValue.ESCAPED.charAt(known) : "u%04x".formatted((int) c));
+        copied = i + 1;
+      }
+    }
+    out.append(text, copied, text.length()).append('"');
   }
 }

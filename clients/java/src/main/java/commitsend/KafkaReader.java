@@ -182,7 +182,7 @@ final class KafkaReader implements ConsumerRebalanceListener {
     byte[] payload = record.value() == null ? new byte[0] : record.value();
     var envelope =
         new Envelope(headers, type == null ? null : Envelope.text(type), payload, "ce_", idHeader);
-    envelope.topic = record.topic();
+    envelope.moveTo(record.topic());
     envelope.partition = record.partition();
     envelope.offset = record.offset();
     envelope.key = record.key();

@@ -13,11 +13,13 @@ import java.util.UUID;
 public final class Message {
   static final String KEY_ENCODING = "outbox-key-encoding";
   static final String TOMBSTONE = "outbox-tombstone";
+  static final String TYPE = "ce_type";
   static final String JSON = "application/json";
 
   final String topic;
   final Object payload;
   final Map<String, String> headers = new LinkedHashMap<>();
+  String type;
   String contentType;
   String key;
   UUID id;
@@ -62,6 +64,17 @@ public final class Message {
     return of(topic, new byte[0]).header(TOMBSTONE, "true");
   }
 
+  /**
+   * Sets the event type, which is the header {@code ce_type}. The default is the topic.
+   *
+   * @throws IllegalArgumentException if the type is empty, or differs from that header
+   */
+  public Message type(String type) {
+    requireSameType(Checks.type(type), headers.get(TYPE));
+    this.type = type;
+    return this;
+  }
+
   /** Sets the key. Messages with the same topic and key are delivered in order. */
   public Message key(String key) {
     this.key = Checks.text("key", key);
@@ -87,6 +100,9 @@ public final class Message {
 
   /** Sets a header. */
   public Message header(String name, String value) {
+    if (TYPE.equals(name)) {
+      requireSameType(type, value);
+    }
     headers.put(Checks.text("header name", name), Checks.text("header \"" + name + "\"", value));
     return this;
   }
@@ -135,5 +151,18 @@ public final class Message {
     this.expiresAt = Objects.requireNonNull(time, "expiresAt");
     this.expiresIn = null;
     return this;
+  }
+
+  static String typeOf(Map<String, String> headers, String topic) {
+    String type = headers.get(TYPE);
+    return type == null || type.isEmpty() ? topic : type;
+  }
+
+  private static void requireSameType(String type, String header) {
+    if (type != null && header != null && !type.equals(header)) {
+      throw new IllegalArgumentException(
+          "the type \"%s\" differs from the header ce_type \"%s\". Hint: set only the type"
+              .formatted(type, header));
+    }
   }
 }

@@ -5,7 +5,9 @@ import java.sql.SQLException;
 import java.time.Duration;
 import java.time.Instant;
 import java.time.temporal.ChronoUnit;
+import java.util.ArrayList;
 import java.util.Base64;
+import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
@@ -20,7 +22,7 @@ final class MySqlEnqueue {
   record Encoded(Message message, byte[] payload, Map<String, String> headers) {
     /** Returns null for no headers, which spares the procedure their validation. */
     String headersOrNull() {
-      return headers.isEmpty() ? null : Json.object(headers);
+      return headers.isEmpty() ? null : Json.write(headers);
     }
   }
 
@@ -57,29 +59,24 @@ final class MySqlEnqueue {
   }
 
   private static String document(List<Encoded> batch, List<UUID> ids, Instant now) {
-    return Json.write(
-        json -> {
-          json.writeStartArray();
-          for (int i = 0; i < batch.size(); i++) {
-            Encoded each = batch.get(i);
-            Message message = each.message();
-            json.writeStartObject()
-                .writeStringProperty("topic", message.topic)
-                .writeStringProperty(
-                    "payload_base64", Base64.getEncoder().encodeToString(each.payload()))
-                .writeStringProperty("content_type", message.contentType)
-                .writeStringProperty("key", message.key)
-                .writeStringProperty(
-                    "deliver_after", time(message.deliverAfter, now, message.delay))
-                .writeStringProperty("expires_at", time(message.expiresAt, now, message.expiresIn))
-                .writeStringProperty("id", ids.get(i).toString());
-            if (!each.headers().isEmpty()) {
-              json.writeName("headers").writeRawValue(Json.object(each.headers()));
-            }
-            json.writeEndObject();
-          }
-          json.writeEndArray();
-        });
+    var document = new ArrayList<Map<String, Object>>();
+    for (int i = 0; i < batch.size(); i++) {
+      Encoded each = batch.get(i);
+      Message message = each.message();
+      var json = new LinkedHashMap<String, Object>();
+      json.put("topic", message.topic);
+      json.put("payload_base64", Base64.getEncoder().encodeToString(each.payload()));
+      json.put("content_type", message.contentType);
+      json.put("key", message.key);
+      json.put("deliver_after", time(message.deliverAfter, now, message.delay));
+      json.put("expires_at", time(message.expiresAt, now, message.expiresIn));
+      json.put("id", ids.get(i).toString());
+      if (!each.headers().isEmpty()) {
+        json.put("headers", each.headers());
+      }
+      document.add(json);
+    }
+    return Json.write(document);
   }
 
   /** Returns the server's time, or null if no message has a relative time. */

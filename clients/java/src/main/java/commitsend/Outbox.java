@@ -36,9 +36,9 @@ public final class Outbox {
   final JsonSerializer serializer;
   private final boolean autoCommitAllowed;
 
-  /** Uses the schema {@code outbox} and Jackson 3. */
+  /** Uses the schema {@code outbox} and the default serializer. */
   public Outbox() {
-    this(Schema.DEFAULT, Json.DEFAULT, false);
+    this(Schema.DEFAULT, DefaultJson.INSTANCE, false);
   }
 
   private Outbox(Schema schema, JsonSerializer serializer, boolean autoCommitAllowed) {
@@ -169,6 +169,9 @@ public final class Outbox {
       throw new IllegalArgumentException("a tombstone needs a key. Hint: call Message.key");
     }
     var headers = new LinkedHashMap<>(message.headers);
+    if (message.type != null) {
+      headers.put(Message.TYPE, message.type);
+    }
     Tracing.inject(headers);
     return headers;
   }
@@ -181,7 +184,7 @@ public final class Outbox {
       encoded.payload(),
       message.contentType,
       message.key,
-      Json.object(encoded.headers()),
+      Json.write(encoded.headers()),
       Objects.toString(message.deliverAfter, null),
       Objects.toString(message.delay, null),
       Objects.toString(message.expiresAt, null),

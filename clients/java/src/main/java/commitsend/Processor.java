@@ -198,6 +198,6 @@ final class Processor {
   }
 
   private ReceivedMessage message(Job job) {
-    return new ReceivedMessage(job.envelope, job.attempt(), settings.serializer());
+    return settings.received(job.envelope, job.attempt());
   }
 }

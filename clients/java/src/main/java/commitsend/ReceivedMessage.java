@@ -10,11 +10,14 @@ public final class ReceivedMessage {
   private final Envelope envelope;
   private final int attempt;
   private final JsonSerializer serializer;
+  private final JsonSerializer eventSerializer;
 
-  ReceivedMessage(Envelope envelope, int attempt, JsonSerializer serializer) {
+  ReceivedMessage(
+      Envelope envelope, int attempt, JsonSerializer serializer, JsonSerializer eventSerializer) {
     this.envelope = envelope;
     this.attempt = attempt;
     this.serializer = serializer;
+    this.eventSerializer = eventSerializer;
   }
 
   /** Returns the id by which the inbox detects duplicates. */
@@ -25,6 +28,11 @@ public final class ReceivedMessage {
   /** Returns the topic. */
   public String topic() {
     return envelope.topic;
+  }
+
+  /** Returns the event type: the header {@code ce_type}, or else the topic. */
+  public String type() {
+    return Message.typeOf(envelope.headers, envelope.topic);
   }
 
   /** Returns a copy of the key, or null. */
@@ -54,6 +62,17 @@ public final class ReceivedMessage {
       throw new PermanentException(
           "the payload is not valid JSON for " + type.getName() + ": " + e.getMessage(), e);
     }
+  }
+
+  /** Reads the payload for a typed handler, as the inverse of {@link Message#of}. */
+  <T> T event(Class<T> type) {
+    if (type == byte[].class) {
+      return type.cast(payload());
+    }
+    if (type == String.class && (contentType() == null || !contentType().contains("json"))) {
+      return type.cast(Envelope.text(envelope.payload));
+    }
+    return eventSerializer.deserializeEvent(envelope.payload, type);
   }
 
   /** Returns the media type, or null. */

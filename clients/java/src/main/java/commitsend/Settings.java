@@ -24,8 +24,13 @@ record Settings(
     String instance,
     String idHeader,
     JsonSerializer serializer,
+    JsonSerializer eventSerializer,
     Meters meters) {
   private static final System.Logger LOG = System.getLogger("commitsend");
+
+  ReceivedMessage received(Envelope envelope, int attempt) {
+    return new ReceivedMessage(envelope, attempt, serializer, eventSerializer);
+  }
 
   ThreadFactory daemons(String role) {
     var count = new AtomicInteger();

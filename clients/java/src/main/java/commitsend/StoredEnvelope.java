@@ -2,51 +2,60 @@ package commitsend;
 
 import java.nio.charset.StandardCharsets;
 import java.time.OffsetDateTime;
+import java.util.ArrayList;
+import java.util.Arrays;
 import java.util.Base64;
-import tools.jackson.databind.JsonNode;
-import tools.jackson.databind.json.JsonMapper;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.Objects;
 
 /** The column {@code inbox_deferred.envelope}, which consumers in all languages read and write. */
 final class StoredEnvelope {
   private StoredEnvelope() {}
 
   static byte[] write(Envelope message) {
-    String document =
-        Json.write(
-            json -> {
-              json.writeStartObject()
-                  .writeStringProperty("topic", message.topic)
-                  .writeStringProperty("content_type", message.contentType)
-                  .writeStringProperty("time", message.boundedTime().toString())
-                  .writeBooleanProperty("tombstone", message.tombstone);
-              json.writeName("headers").writeRawValue(Json.object(message.headers));
-              json.writeArrayPropertyStart("raw_headers");
-              message.rawHeaders.forEach(
-                  (name, value) ->
-                      json.writeStartArray()
-                          .writeString(name)
-                          .writeString(
-                              value == null ? null : Base64.getEncoder().encodeToString(value))
-                          .writeEndArray());
-              json.writeEndArray().writeEndObject();
-            });
-    return document.getBytes(StandardCharsets.UTF_8);
+    var rawHeaders = new ArrayList<List<String>>();
+    message.rawHeaders.forEach(
+        (name, value) ->
+            rawHeaders.add(
+                Arrays.asList(
+                    name, value == null ? null : Base64.getEncoder().encodeToString(value))));
+    var json = new LinkedHashMap<String, Object>();
+    json.put("topic", message.topic);
+    json.put("content_type", message.contentType);
+    json.put("time", message.boundedTime().toString());
+    json.put("tombstone", message.tombstone);
+    json.put("headers", message.headers);
+    json.put("raw_headers", rawHeaders);
+    return Json.write(json).getBytes(StandardCharsets.UTF_8);
   }
 
   /** Sets the fields of {@code message}, or throws a runtime exception. */
   static void read(byte[] document, Envelope message) {
-    JsonNode json = JsonMapper.shared().readTree(document);
-    message.topic = json.required("topic").asString();
-    message.contentType = json.path("content_type").stringValue(null);
-    message.time = OffsetDateTime.parse(json.required("time").asString()).toInstant();
-    message.tombstone = json.path("tombstone").booleanValue(false);
-    for (var header : json.path("headers").properties()) {
-      message.headers.put(header.getKey(), header.getValue().asString());
+    Map<String, JsonValue> json = JsonValue.parse(document).members();
+    json.values().removeIf(JsonValue::isNull);
+    message.topic = Objects.requireNonNull(text(json, "topic"), "topic");
+    message.contentType = text(json, "content_type");
+    message.time =
+        OffsetDateTime.parse(Objects.requireNonNull(text(json, "time"), "time")).toInstant();
+    message.tombstone = "true".equals(text(json, "tombstone"));
+    if (json.containsKey("headers")) {
+      json.get("headers")
+          .members()
+          .forEach((name, value) -> message.headers.put(name, Objects.toString(value.text(), "")));
     }
-    for (JsonNode pair : json.path("raw_headers")) {
-      String value = pair.required(1).stringValue(null);
-      message.rawHeaders.put(
-          pair.required(0).asString(), value == null ? null : Base64.getDecoder().decode(value));
+    if (json.containsKey("raw_headers")) {
+      for (JsonValue header : json.get("raw_headers").elements()) {
+        List<JsonValue> pair = header.elements();
+        String value = pair.get(1).text();
+        message.rawHeaders.put(
+            pair.get(0).text(), value == null ? null : Base64.getDecoder().decode(value));
+      }
     }
+  }
+
+  private static String text(Map<String, JsonValue> json, String name) {
+    return json.containsKey(name) ? json.get(name).text() : null;
   }
 }

@@ -7,7 +7,6 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
-import tools.jackson.core.JsonGenerator;
 
 /**
  * Whose data to erase. A message matches if one key, header or id does. Each method adds to this
@@ -63,20 +62,6 @@ public final class Subjects {
   }
 
   String toJson() {
-    return Json.write(
-        json -> {
-          json.writeStartObject();
-          array(json, "keys", keys);
-          json.writeName("headers").writeStartObject();
-          headers.forEach((name, values) -> array(json, name, values));
-          json.writeEndObject();
-          array(json, "ids", ids);
-          array(json, "topics", topics);
-          json.writeEndObject();
-        });
-  }
-
-  private static void array(JsonGenerator json, String name, List<String> values) {
-    json.writeName(name).writeArray(values.toArray(String[]::new), 0, values.size());
+    return Json.write(Map.of("keys", keys, "headers", headers, "ids", ids, "topics", topics));
   }
 }

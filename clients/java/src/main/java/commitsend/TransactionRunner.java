@@ -6,4 +6,9 @@ import java.sql.SQLException;
 public interface TransactionRunner {
   /** Runs {@code work} in a transaction that commits if it returns, and rolls back if it throws. */
   <E extends Exception> void run(TransactionalWork<E> work) throws SQLException, E;
+
+  /** Returns the serializer for typed handlers. In Spring Boot, that is the application's. */
+  default JsonSerializer eventSerializer() {
+    return DefaultJson.INSTANCE;
+  }
 }

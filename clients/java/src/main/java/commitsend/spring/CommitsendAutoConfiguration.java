@@ -7,6 +7,7 @@ import commitsend.Outbox;
 import commitsend.TransactionRunner;
 import javax.sql.DataSource;
 import org.springframework.beans.factory.BeanFactory;
+import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
@@ -31,14 +32,12 @@ public final class CommitsendAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
   JsonSerializer commitsendSerializer(BeanFactory beans) {
-    var mapper = beans.getBeanProvider(tools.jackson.databind.json.JsonMapper.class).getIfUnique();
-    if (mapper != null) {
-      return new Jackson3Serializer(mapper);
-    }
-    String jackson2 = "com.fasterxml.jackson.databind.ObjectMapper";
     JsonSerializer serializer =
-        ClassUtils.isPresent(jackson2, getClass().getClassLoader()) ? Jackson2.find(beans) : null;
-    return serializer != null ? serializer : new Jackson3Serializer();
+        has("tools.jackson.databind.json.JsonMapper") ? Jackson3.find(beans) : null;
+    if (serializer == null && has("com.fasterxml.jackson.databind.ObjectMapper")) {
+      serializer = Jackson2.find(beans);
+    }
+    return serializer != null ? serializer : JsonSerializer.standard();
   }
 
   @Bean
@@ -60,8 +59,24 @@ public final class CommitsendAutoConfiguration {
   @ConditionalOnMissingBean
   @DependsOnDatabaseInitialization
   TransactionRunner commitsendTransactions(
-      DataSource dataSource, PlatformTransactionManager manager) {
-    return new SpringTransactions(dataSource, manager);
+      DataSource dataSource,
+      PlatformTransactionManager manager,
+      ObjectProvider<JsonSerializer> serializer) {
+    return new SpringTransactions(
+        dataSource, manager, serializer.getIfUnique(JsonSerializer::standard));
+  }
+
+  private static boolean has(String className) {
+    return ClassUtils.isPresent(className, CommitsendAutoConfiguration.class.getClassLoader());
+  }
+
+  /** Loaded only if Jackson 3 is on the class path. */
+  private static final class Jackson3 {
+    static JsonSerializer find(BeanFactory beans) {
+      var mapper =
+          beans.getBeanProvider(tools.jackson.databind.json.JsonMapper.class).getIfUnique();
+      return mapper == null ? null : new Jackson3Serializer(mapper);
+    }
   }
 
   /** Loaded only if Jackson 2 is on the class path. */

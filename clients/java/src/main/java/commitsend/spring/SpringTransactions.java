@@ -1,5 +1,6 @@
 package commitsend.spring;
 
+import commitsend.JsonSerializer;
 import commitsend.NoTransactionException;
 import commitsend.TransactionRunner;
 import commitsend.TransactionalWork;
@@ -26,9 +27,17 @@ public final class SpringTransactions implements TransactionRunner {
   private final DataSource dataSource;
   private final PlatformTransactionManager manager;
   private final BoundTransaction transaction;
+  private final JsonSerializer serializer;
 
   /** {@code dataSource} must be the one that {@code manager} uses. */
   public SpringTransactions(DataSource dataSource, PlatformTransactionManager manager) {
+    this(dataSource, manager, JsonSerializer.standard());
+  }
+
+  /** Also sets the serializer for the typed handlers of consumers that use these transactions. */
+  public SpringTransactions(
+      DataSource dataSource, PlatformTransactionManager manager, JsonSerializer serializer) {
+    this.serializer = Objects.requireNonNull(serializer, "serializer");
     this.dataSource = target(dataSource);
     this.manager = Objects.requireNonNull(manager, "manager");
     this.transaction = new BoundTransaction(this.dataSource);
@@ -39,6 +48,11 @@ public final class SpringTransactions implements TransactionRunner {
     return dataSource instanceof TransactionAwareDataSourceProxy proxy
         ? proxy.getTargetDataSource()
         : Objects.requireNonNull(dataSource, "dataSource");
+  }
+
+  @Override
+  public JsonSerializer eventSerializer() {
+    return serializer;
   }
 
   @Override
