@@ -1,8 +1,10 @@
 /** The outbox and the inbox for Drizzle with node-postgres or mysql2. */
 import type { Pool, PoolClient } from "pg";
-import type { Database } from "./database";
+import { type Database, plain } from "./database";
 import { clientOf, isMySql, query } from "./drizzle-query";
+import { activeFake } from "./fake-switch";
 import { hasEnded } from "./lease";
+import { migrateMySql, migratePostgres } from "./migrate";
 import { guardedQuery, mysqlDatabase, promised } from "./mysql-pool";
 import { operations, type Operations } from "./operations";
 import { postgresDatabase } from "./pool";
@@ -54,6 +56,16 @@ export const markOutbox: Api["markOutbox"] = api.markOutbox;
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
+
+/** Installs or upgrades the outbox's schema. On MySQL, that commits an open transaction. */
+export async function migrate(db: DrizzleConnection): Promise<void> {
+  if (activeFake()) return;
+  if (isMySql(db)) return await migrateMySql(clientOf(db));
+  await migratePostgres((script) => query(db, plain(script))).catch((error: unknown) => {
+    // Drizzle's own error quotes the whole script.
+    throw (error as Error).cause ?? error;
+  });
+}
 
 /**
  * Returns a database for `consume` and `applyOnce`. Handlers receive a Drizzle transaction.

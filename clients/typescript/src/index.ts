@@ -20,4 +20,5 @@ export { portableJson } from "./json";
 export type { CallOptions, Operations } from "./operations";
 export type { MessageOptions, OutgoingMessage } from "./outgoing";
 export type { EnqueuedMessage } from "./recorder";
+export { mysqlTables } from "./scripts";
 export type { TimerOptions } from "./timers";

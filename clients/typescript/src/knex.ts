@@ -2,8 +2,9 @@
 import type { Knex } from "knex";
 import type { Database, Statement } from "./database";
 import { EndedTransactionError, spoilsConnection } from "./errors";
-import { unsupported } from "./fake-switch";
+import { activeFake, unsupported } from "./fake-switch";
 import { guardOnMySql, isCore, OutsideError } from "./guard";
+import { migrateMySql, migratePostgres } from "./migrate";
 import { rowsOf, withoutAutocommit } from "./mysql";
 import { operations, type Operations } from "./operations";
 import { publish } from "./transaction";
@@ -48,6 +49,21 @@ export const markOutbox: Api["markOutbox"] = api.markOutbox;
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
+
+/** Installs or upgrades the outbox's schema. On MySQL, that commits an open transaction. */
+export async function migrate(knex: Knex): Promise<void> {
+  if (activeFake()) return;
+  checkSupported(knex);
+  // knex.raw would take the script's question marks for placeholders.
+  const client = knex.client as Client;
+  const connection = await client.acquireConnection();
+  try {
+    if (isMySql(knex)) await migrateMySql(connection);
+    else await migratePostgres((script) => connection.query(script));
+  } finally {
+    await client.releaseConnection(connection);
+  }
+}
 
 /** Returns a database for `consume` and `applyOnce`. Handlers receive a Knex transaction. */
 export function database(knex: Knex): Database<Knex.Transaction> {
@@ -106,6 +122,7 @@ export function database(knex: Knex): Database<Knex.Transaction> {
 interface Connection {
   __knex__disposed?: unknown;
   threadId?: number;
+  query(text: string): Promise<unknown>;
   destroy?(): void;
 }
 
@@ -129,9 +146,13 @@ function otherDatabase(knex: Knex): string | undefined {
   return OTHER_DATABASES[(knex.client as Client).dialect];
 }
 
-async function query(trx: Knex, { strings, values }: Statement): Promise<unknown[]> {
-  const other = otherDatabase(trx);
+function checkSupported(knex: Knex): void {
+  const other = otherDatabase(knex);
   if (other) throw unsupported(other);
+}
+
+async function query(trx: Knex, { strings, values }: Statement): Promise<unknown[]> {
+  checkSupported(trx);
   if (isCompleted(trx)) throw new EndedTransactionError();
   const text = strings.map((part) => part.replaceAll("?", "\\?")).join("?");
   if (isMySql(trx)) return rowsOf((await trx.raw<unknown[]>(text, values))[0]);

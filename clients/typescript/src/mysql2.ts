@@ -2,6 +2,7 @@
 import type { Connection, Pool, PoolConnection } from "mysql2/promise";
 import type { Database } from "./database";
 import { hasEnded } from "./lease";
+import { migrateMySql } from "./migrate";
 import { guardedQuery, mysqlDatabase, promised, query } from "./mysql-pool";
 import { operations, type Operations } from "./operations";
 
@@ -35,6 +36,11 @@ export const markOutbox: Api["markOutbox"] = api.markOutbox;
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
+
+/** Installs or upgrades the outbox's schema. If it has to, that commits an open transaction. */
+export function migrate(connection: Connection | Pool): Promise<void> {
+  return migrateMySql(connection);
+}
 
 /** Returns a database for `consume` and `applyOnce`. Handlers receive a connection of the pool. */
 export function database(pool: Pool): Database<PoolConnection> {

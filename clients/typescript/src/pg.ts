@@ -2,6 +2,7 @@
 import type { ClientBase, Pool, PoolClient } from "pg";
 import type { Database } from "./database";
 import { hasEnded } from "./lease";
+import { migratePostgres } from "./migrate";
 import { operations, type Operations } from "./operations";
 import { postgresDatabase, query } from "./pool";
 
@@ -41,6 +42,11 @@ export const markOutbox: Api["markOutbox"] = api.markOutbox;
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
+
+/** Installs or upgrades the outbox's schema, in or outside a transaction. */
+export function migrate(client: ClientBase | Pool): Promise<void> {
+  return migratePostgres((script) => client.query(script));
+}
 
 /** Returns a database for `consume` and `applyOnce`. Handlers receive a client of the pool. */
 export function database(pool: Pool): Database<PoolClient> {

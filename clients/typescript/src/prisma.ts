@@ -1,8 +1,9 @@
 /** The outbox and the inbox for Prisma. */
-import { type Database, numbered, type Statement } from "./database";
+import { type Database, numbered, plain, type Statement } from "./database";
 import { mysqlErrno, rootMessage, SetupError } from "./errors";
-import { unsupported } from "./fake-switch";
+import { activeFake, unsupported } from "./fake-switch";
 import { OutsideError } from "./guard";
+import { isCurrentOnMySql, migratePostgres } from "./migrate";
 import { operations, type Operations } from "./operations";
 import { GUARDED } from "./prisma-adapter";
 import { publish } from "./transaction";
@@ -68,6 +69,18 @@ export const markOutbox: Api["markOutbox"] = api.markOutbox;
 export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
+
+/** Installs or upgrades the outbox's schema. On MySQL, it only checks that the schema is current. */
+export async function migrate(prisma: PrismaConnection): Promise<void> {
+  if (activeFake()) return;
+  const run = (text: string): Promise<unknown[]> => query(prisma, plain(text));
+  if (!isMySql(prisma)) return await migratePostgres(run);
+  if (await isCurrentOnMySql(run)) return;
+  throw new SetupError(
+    "the outbox's schema is missing or old, and Prisma's prepared statements cannot create " +
+      'procedures on MySQL. Hint: call migrate of "commitsend/mysql2", or run `outbox migrate`',
+  );
+}
 
 /** Returns a database for `consume` and `applyOnce`. Handlers receive a Prisma transaction. */
 export function database<Tx extends PrismaConnection>(

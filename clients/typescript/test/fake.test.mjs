@@ -43,6 +43,7 @@ describe("FakeOutbox", () => {
       await assert.rejects(enqueue(null, "t", 1, { kye: 1 }), /unknown option "kye"/);
       await assert.rejects(withPg.accept(null, { consumer: "c" }), /must be a UUID/);
       await assert.rejects(withPg.erase(null, { keys: [1] }), /cannot erase/);
+      for (const { migrate } of [withPg, withKnex]) await migrate(null);
       await assert.rejects(fake.advance(-1), RangeError);
       assert.throws(() => fake.subscribe(() => {}), /needs a topic/);
       await enqueue(null, "t", 1);

@@ -1,0 +1,48 @@
+// Compiled, and never run.
+import {
+  consume,
+  type ConsumerOptions,
+  handlers,
+  type Message,
+  type Source,
+  type TransactionOf,
+} from "commitsend";
+import * as withDrizzle from "commitsend/drizzle";
+import { database, migrate } from "commitsend/pg";
+import { FakeOutbox, runHandler, TestOutbox } from "commitsend/testing";
+import { drizzle } from "drizzle-orm/node-postgres";
+import type { Knex } from "knex";
+import type { Pool, PoolClient } from "pg";
+import * as v from "valibot";
+import { z } from "zod";
+import { billing } from "./manual.mjs";
+
+declare const pool: Pool, client: PoolClient, trx: Knex.Transaction, source: Source;
+declare const released: ConsumerOptions<PoolClient>, handBuilt: Omit<Message, "type">;
+
+await migrate(pool);
+await consume({ name: "a", database: database(pool), source, handler: billing });
+await consume({ name: "a", database: database(pool), source, handler: (m) => m.type.length });
+await consume(released);
+await released.handler(handBuilt, client);
+await runHandler(billing, client, "orders", {}, { type: "a", attempt: 2 });
+(await TestOutbox.start(client)).subscribe(billing, "orders");
+(await TestOutbox.start(database(pool))).subscribe(billing, "orders");
+FakeOutbox.current<PoolClient>().subscribe(billing, "orders");
+// @ts-expect-error -- the handler needs another library's transaction
+(await TestOutbox.start(trx)).subscribe(billing, "orders");
+
+const db = withDrizzle.database(pool, (each) => drizzle(each));
+const isText = (value: unknown): value is string => typeof value === "string";
+const table = handlers<TransactionOf<typeof db>>()
+  .on("a", v.object({ n: v.number() }), ({ n }, tx) => tx.execute(n.toFixed()))
+  .on("b", isText, (text) => text.length)
+  .on(
+    "c",
+    async (value) => Number(value),
+    (n) => n.toFixed(),
+  )
+  .on("d", (order: { id: number }) => order.id)
+  // @ts-expect-error -- the schema has no such field
+  .on("e", z.object({ n: z.number() }), ({ m }) => m);
+await consume({ name: "a", database: db, source, handler: table });
