@@ -2,7 +2,8 @@
 //
 // Packages pgxoutbox and sqloutbox enqueue messages in a pgx or database/sql transaction on
 // PostgreSQL, package mysqloutbox does so on MySQL, and package gormoutbox on both. Package consumer
-// applies each message once, reading from package kafka or rabbitmq.
+// applies each message once, reading from package kafka or rabbitmq. Package outboxtest delivers
+// messages in tests.
 package commitsend
 
 import (

@@ -15,7 +15,7 @@ import (
 func EnqueueOnce(
 	ctx context.Context, tx *gorm.DB, message commitsend.Message, dedup commitsend.Dedup,
 ) (uuid.UUID, error) {
-	return within(tx).EnqueueOnce(ctx, message, dedup)
+	return within(ctx, tx).EnqueueOnce(ctx, message, dedup)
 }
 
 // SetTimer sets or replaces a timer in tx, and returns its message's id. A relay enqueues the
@@ -23,7 +23,7 @@ func EnqueueOnce(
 func SetTimer(
 	ctx context.Context, tx *gorm.DB, timer commitsend.Timer,
 ) (uuid.UUID, error) {
-	return within(tx).SetTimer(ctx, timer)
+	return within(ctx, tx).SetTimer(ctx, timer)
 }
 
 // CancelTimer cancels a timer in tx. After true and a commit, the timer never fires. False means
@@ -31,24 +31,24 @@ func SetTimer(
 func CancelTimer(
 	ctx context.Context, tx *gorm.DB, name string,
 ) (bool, error) {
-	return within(tx).CancelTimer(ctx, name)
+	return within(ctx, tx).CancelTimer(ctx, name)
 }
 
 // Erase removes the subjects' data in tx. It requires the role outbox_operator.
 func Erase(
 	ctx context.Context, tx *gorm.DB, subjects commitsend.Subjects,
 ) (commitsend.Erased, error) {
-	return within(tx).Erase(ctx, subjects, false)
+	return within(ctx, tx).Erase(ctx, subjects, false)
 }
 
 // PreviewErase is a dry run of [Erase]: it returns the counts and changes nothing.
 func PreviewErase(
 	ctx context.Context, tx *gorm.DB, subjects commitsend.Subjects,
 ) (commitsend.Erased, error) {
-	return within(tx).Erase(ctx, subjects, true)
+	return within(ctx, tx).Erase(ctx, subjects, true)
 }
 
-func within(tx *gorm.DB) store.Tx {
-	dialect, q, err := unwrap(tx)
+func within(ctx context.Context, tx *gorm.DB) store.Tx {
+	dialect, q, err := unwrap(ctx, tx)
 	return store.Tx{Dialect: dialect, Query: q, Check: store.VerifyTx, Err: err}
 }

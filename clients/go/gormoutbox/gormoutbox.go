@@ -13,6 +13,7 @@ import (
 
 	"commitsend"
 	"commitsend/consumer"
+	"commitsend/internal/gormdb"
 	"commitsend/internal/store"
 	"commitsend/mysqloutbox"
 	"commitsend/sqloutbox"
@@ -35,7 +36,7 @@ func (Schema) Initialize(*gorm.DB) error { return nil }
 
 // Enqueue writes a message in tx and returns its id. The relay publishes it if tx commits.
 func Enqueue(ctx context.Context, tx *gorm.DB, message commitsend.Message) (uuid.UUID, error) {
-	dialect, q, err := unwrap(tx)
+	dialect, q, err := unwrap(ctx, tx)
 	if err != nil {
 		return uuid.Nil, err
 	}
@@ -47,7 +48,7 @@ func Enqueue(ctx context.Context, tx *gorm.DB, message commitsend.Message) (uuid
 func EnqueueMany(
 	ctx context.Context, tx *gorm.DB, messages []commitsend.Message,
 ) ([]uuid.UUID, error) {
-	dialect, q, err := unwrap(tx)
+	dialect, q, err := unwrap(ctx, tx)
 	if err != nil {
 		return nil, err
 	}
@@ -57,7 +58,7 @@ func EnqueueMany(
 // Accept records in tx that the named consumer applies the message id. It returns false if the
 // consumer has already applied it.
 func Accept(ctx context.Context, tx *gorm.DB, name string, id uuid.UUID) (bool, error) {
-	dialect, q, err := unwrap(tx)
+	dialect, q, err := unwrap(ctx, tx)
 	if err != nil {
 		return false, err
 	}
@@ -71,6 +72,9 @@ func Once(
 	ctx context.Context, db *gorm.DB, name string, id uuid.UUID,
 	handle func(ctx context.Context, tx *gorm.DB) error,
 ) (bool, error) {
+	if fake := store.FakeOf(ctx); fake != nil {
+		return store.FakeOnce(ctx, fake, gormdb.Transactor(db), name, id, handle)
+	}
 	inbox, err := NewInbox(db)
 	if err != nil {
 		return false, err
@@ -103,10 +107,7 @@ func NewInbox(db *gorm.DB) (*consumer.Inbox[*gorm.DB], error) {
 
 // Join returns a session of db that runs in tx, such as the transaction of a consumer's handler.
 func Join(ctx context.Context, db *gorm.DB, tx *sql.Tx) *gorm.DB {
-	// A session with a context has its own copy of the statement.
-	session := db.Session(&gorm.Session{Context: ctx, NewDB: true})
-	session.Statement.ConnPool = tx
-	return session
+	return gormdb.Join(ctx, db, tx)
 }
 
 func optionsOf(db *gorm.DB) []commitsend.Option {
@@ -123,26 +124,27 @@ func dialectOf(db *gorm.DB) (store.Dialect, error) {
 	case "mysql":
 		return store.MySQL{}, nil
 	default:
-		return nil, fmt.Errorf("commitsend: the database is %s, and gormoutbox needs PostgreSQL or MySQL", name)
+		return nil, fmt.Errorf(
+			"commitsend: the database is %s, and gormoutbox needs PostgreSQL or MySQL. %s", name, store.FakeHint)
 	}
 }
 
-func unwrap(tx *gorm.DB) (store.Dialect, store.Query, error) {
-	dialect, err := dialectOf(tx)
-	if err != nil {
+func unwrap(ctx context.Context, tx *gorm.DB) (store.Writer, store.Query, error) {
+	var writer store.Writer
+	var err error
+	if fake := store.FakeOf(ctx); fake != nil && tx == nil {
+		return fake, nil, nil
+	} else if fake != nil {
+		writer = fake
+	} else if writer, err = dialectOf(tx); err != nil {
 		return nil, nil, err
 	}
 	if tx.Error != nil {
 		return nil, nil, tx.Error
 	}
-	pool := tx.Statement.ConnPool
-	if prepared, ok := pool.(*gorm.PreparedStmtTX); ok {
-		// MySQL cannot prepare a savepoint.
-		pool = prepared.Tx
-	}
-	native, ok := pool.(mysqloutbox.Tx)
+	native, ok := gormdb.Pool(tx).(mysqloutbox.Tx)
 	if !ok {
 		return nil, nil, ErrNoTransaction
 	}
-	return dialect, store.SQLQuery(native), nil
+	return writer, store.SQLQuery(native), nil
 }

@@ -14,7 +14,7 @@ import (
 func EnqueueOnce(
 	ctx context.Context, tx Tx, message commitsend.Message, dedup commitsend.Dedup,
 ) (uuid.UUID, error) {
-	return within(tx).EnqueueOnce(ctx, message, dedup)
+	return within(ctx, tx).EnqueueOnce(ctx, message, dedup)
 }
 
 // SetTimer sets or replaces a timer in tx, and returns its message's id. A relay enqueues the
@@ -22,7 +22,7 @@ func EnqueueOnce(
 func SetTimer(
 	ctx context.Context, tx Tx, timer commitsend.Timer,
 ) (uuid.UUID, error) {
-	return within(tx).SetTimer(ctx, timer)
+	return within(ctx, tx).SetTimer(ctx, timer)
 }
 
 // CancelTimer cancels a timer in tx. After true and a commit, the timer never fires. False means
@@ -30,21 +30,21 @@ func SetTimer(
 func CancelTimer(
 	ctx context.Context, tx Tx, name string,
 ) (bool, error) {
-	return within(tx).CancelTimer(ctx, name)
+	return within(ctx, tx).CancelTimer(ctx, name)
 }
 
 // Erase removes the subjects' data in tx. It requires the role outbox_operator.
 func Erase(
 	ctx context.Context, tx Tx, subjects commitsend.Subjects,
 ) (commitsend.Erased, error) {
-	return within(tx).Erase(ctx, subjects, false)
+	return within(ctx, tx).Erase(ctx, subjects, false)
 }
 
 // PreviewErase is a dry run of [Erase]: it returns the counts and changes nothing.
 func PreviewErase(
 	ctx context.Context, tx Tx, subjects commitsend.Subjects,
 ) (commitsend.Erased, error) {
-	return within(tx).Erase(ctx, subjects, true)
+	return within(ctx, tx).Erase(ctx, subjects, true)
 }
 
 // PendingTimer returns the message of a waiting timer, or nil. Its DeliverAfter is when the timer
@@ -52,9 +52,13 @@ func PreviewErase(
 func PendingTimer(
 	ctx context.Context, db Querier, name string,
 ) (*commitsend.Enqueued, error) {
-	return store.MySQL{}.PendingTimer(ctx, store.SQLQuery(db), name)
+	return writer(ctx).PendingTimer(ctx, store.SQLQuery(db), name)
 }
 
-func within(tx Tx) store.Tx {
-	return store.Tx{Dialect: store.MySQL{}, Query: store.SQLQuery(tx), Check: store.VerifyTx}
+func within(ctx context.Context, tx Tx) store.Tx {
+	return store.Tx{Dialect: writer(ctx), Query: store.SQLQuery(tx), Check: store.VerifyTx}
+}
+
+func writer(ctx context.Context) store.Writer {
+	return store.Route(ctx, store.MySQL{})
 }

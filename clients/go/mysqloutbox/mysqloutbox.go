@@ -39,13 +39,13 @@ type Tx interface {
 
 // Enqueue writes a message in tx and returns its id. The relay publishes it if tx commits.
 func Enqueue(ctx context.Context, tx Tx, message commitsend.Message) (uuid.UUID, error) {
-	return store.MySQL{}.Enqueue(ctx, store.SQLQuery(tx), message, store.VerifyTx)
+	return writer(ctx).Enqueue(ctx, store.SQLQuery(tx), message, store.VerifyTx)
 }
 
 // EnqueueMany writes at most 10,000 messages in tx with one call, and returns their ids in the same
 // order.
 func EnqueueMany(ctx context.Context, tx Tx, messages []commitsend.Message) ([]uuid.UUID, error) {
-	return store.MySQL{}.EnqueueMany(ctx, store.SQLQuery(tx), messages, store.VerifyTx)
+	return writer(ctx).EnqueueMany(ctx, store.SQLQuery(tx), messages, store.VerifyTx)
 }
 
 // EnqueueWithoutTx writes messages through a pool or connection. Each commits immediately and
@@ -53,13 +53,13 @@ func EnqueueMany(ctx context.Context, tx Tx, messages []commitsend.Message) ([]u
 func EnqueueWithoutTx(
 	ctx context.Context, db Querier, messages []commitsend.Message,
 ) ([]uuid.UUID, error) {
-	return store.MySQL{}.EnqueueMany(ctx, store.SQLQuery(db), messages, store.TrustTx)
+	return writer(ctx).EnqueueMany(ctx, store.SQLQuery(db), messages, store.TrustTx)
 }
 
 // Mark returns the current end of the outbox, for [EnqueuedSince]. It is meant for tests, and
 // requires SELECT on outbox_message.
 func Mark(ctx context.Context, db Querier) (commitsend.Mark, error) {
-	return store.MySQL{}.Mark(ctx, store.SQLQuery(db))
+	return writer(ctx).Mark(ctx, store.SQLQuery(db))
 }
 
 // EnqueuedSince returns the messages enqueued after mark, oldest first. If db is a transaction,
@@ -67,13 +67,13 @@ func Mark(ctx context.Context, db Querier) (commitsend.Mark, error) {
 func EnqueuedSince(
 	ctx context.Context, db Querier, mark commitsend.Mark,
 ) ([]commitsend.Enqueued, error) {
-	return store.MySQL{}.EnqueuedSince(ctx, store.SQLQuery(db), mark)
+	return writer(ctx).EnqueuedSince(ctx, store.SQLQuery(db), mark)
 }
 
 // Accept records in tx that the named consumer applies the message id. It returns false if the
 // consumer has already applied it.
 func Accept(ctx context.Context, tx Tx, name string, id uuid.UUID) (bool, error) {
-	return store.MySQL{}.Accept(ctx, store.SQLQuery(tx), name, id)
+	return writer(ctx).Accept(ctx, store.SQLQuery(tx), name, id)
 }
 
 // Once runs [Accept] and handle in one new transaction, and reports whether that committed. For a
@@ -83,6 +83,9 @@ func Once(
 	ctx context.Context, db *sql.DB, name string, id uuid.UUID,
 	handle func(ctx context.Context, tx *sql.Tx) error,
 ) (bool, error) {
+	if fake := store.FakeOf(ctx); fake != nil {
+		return store.FakeOnce(ctx, fake, store.SQLTransactor(db), name, id, handle)
+	}
 	return store.Once(ctx, NewInbox(db), name, id, handle)
 }
 

@@ -26,20 +26,20 @@ type Beginner interface {
 func Enqueue(
 	ctx context.Context, tx pgx.Tx, message commitsend.Message, opts ...commitsend.Option,
 ) (uuid.UUID, error) {
-	if err := checkOpen(tx); err != nil {
+	if err := checkOpen(ctx, tx); err != nil {
 		return uuid.Nil, err
 	}
-	return store.SchemaOf(opts).Enqueue(ctx, query(tx), message, store.TrustTx)
+	return writer(ctx, opts).Enqueue(ctx, query(tx), message, store.TrustTx)
 }
 
 // EnqueueMany writes messages in tx with one statement, and returns their ids in the same order.
 func EnqueueMany(
 	ctx context.Context, tx pgx.Tx, messages []commitsend.Message, opts ...commitsend.Option,
 ) ([]uuid.UUID, error) {
-	if err := checkOpen(tx); err != nil {
+	if err := checkOpen(ctx, tx); err != nil {
 		return nil, err
 	}
-	return store.SchemaOf(opts).EnqueueMany(ctx, query(tx), messages, store.TrustTx)
+	return writer(ctx, opts).EnqueueMany(ctx, query(tx), messages, store.TrustTx)
 }
 
 // EnqueueWithoutTx writes messages through a pool or connection. They commit immediately and
@@ -47,13 +47,13 @@ func EnqueueMany(
 func EnqueueWithoutTx(
 	ctx context.Context, db Querier, messages []commitsend.Message, opts ...commitsend.Option,
 ) ([]uuid.UUID, error) {
-	return store.SchemaOf(opts).EnqueueMany(ctx, query(db), messages, store.TrustTx)
+	return writer(ctx, opts).EnqueueMany(ctx, query(db), messages, store.TrustTx)
 }
 
 // Mark returns the current end of the outbox, for [EnqueuedSince]. It is meant for tests, and
 // requires the schema's owner or a member of outbox_reader.
 func Mark(ctx context.Context, db Querier, opts ...commitsend.Option) (commitsend.Mark, error) {
-	return store.SchemaOf(opts).Mark(ctx, query(db))
+	return writer(ctx, opts).Mark(ctx, query(db))
 }
 
 // EnqueuedSince returns the messages enqueued after mark, oldest first. If db is a transaction,
@@ -61,7 +61,7 @@ func Mark(ctx context.Context, db Querier, opts ...commitsend.Option) (commitsen
 func EnqueuedSince(
 	ctx context.Context, db Querier, mark commitsend.Mark, opts ...commitsend.Option,
 ) ([]commitsend.Enqueued, error) {
-	return store.SchemaOf(opts).EnqueuedSince(ctx, query(db), mark)
+	return writer(ctx, opts).EnqueuedSince(ctx, query(db), mark)
 }
 
 // Accept records in tx that the named consumer applies the message id. It returns false if the
@@ -69,10 +69,10 @@ func EnqueuedSince(
 func Accept(
 	ctx context.Context, tx pgx.Tx, name string, id uuid.UUID, opts ...commitsend.Option,
 ) (bool, error) {
-	if err := checkOpen(tx); err != nil {
+	if err := checkOpen(ctx, tx); err != nil {
 		return false, err
 	}
-	return store.SchemaOf(opts).Accept(ctx, query(tx), name, id)
+	return writer(ctx, opts).Accept(ctx, query(tx), name, id)
 }
 
 // Once runs [Accept] and handle in one new transaction, and reports whether that committed. For a
@@ -82,6 +82,9 @@ func Once(
 	ctx context.Context, db Beginner, name string, id uuid.UUID,
 	handle func(ctx context.Context, tx pgx.Tx) error, opts ...commitsend.Option,
 ) (bool, error) {
+	if fake := store.FakeOf(ctx); fake != nil {
+		return store.FakeOnce(ctx, fake, transactor(db), name, id, handle)
+	}
 	return store.Once(ctx, NewInbox(db, opts...), name, id, handle)
 }
 

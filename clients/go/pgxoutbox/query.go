@@ -71,7 +71,11 @@ func connOf(tx pgx.Tx) *pgx.Conn {
 }
 
 // checkOpen fails if a statement has ended tx. pgx would run the next one in autocommit mode.
-func checkOpen(tx pgx.Tx) error {
+func checkOpen(ctx context.Context, tx pgx.Tx) error {
+	if store.FakeOf(ctx) != nil {
+		// tx may be nil.
+		return nil
+	}
 	if conn := connOf(tx); conn != nil && conn.PgConn().TxStatus() == statusIdle {
 		return ended(pgx.ErrTxClosed)
 	}

@@ -37,6 +37,9 @@ func (tx Tx) SendEvent(ctx context.Context, topic, eventType string, key, payloa
 // Transact runs work in a new transaction. It returns nil only if that transaction has committed.
 // It rolls back if work returns an error or panics.
 func Transact(ctx context.Context, db Beginner, work func(Tx) error, opts ...commitsend.Option) error {
+	if store.FakeOf(ctx) != nil {
+		return transactor(db)(ctx, func(_ context.Context, tx pgx.Tx) error { return work(Tx{tx, opts}) })
+	}
 	return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{BeginQuery: "begin; " + store.MarkSQL},
 		func(tx pgx.Tx) error {
 			if err := work(Tx{tx, opts}); err != nil {
@@ -44,6 +47,16 @@ func Transact(ctx context.Context, db Beginner, work func(Tx) error, opts ...com
 			}
 			return store.CheckMark(ctx, store.SchemaOf(opts), query(tx))
 		})
+}
+
+// transactor starts the transactions of a test that uses the fake. db may be nil.
+func transactor(db Beginner) store.Transactor[pgx.Tx] {
+	if store.IsNil(db) {
+		return store.NoTransactor[pgx.Tx](nil)
+	}
+	return func(ctx context.Context, work func(context.Context, pgx.Tx) error) error {
+		return pgx.BeginTxFunc(ctx, db, pgx.TxOptions{}, func(tx pgx.Tx) error { return work(ctx, tx) })
+	}
 }
 
 // URL is a database's connection string. It opens a connection for each transaction, which suits a

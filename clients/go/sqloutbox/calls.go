@@ -16,7 +16,7 @@ func EnqueueOnce(
 	ctx context.Context, tx *sql.Tx, message commitsend.Message, dedup commitsend.Dedup,
 	opts ...commitsend.Option,
 ) (uuid.UUID, error) {
-	return within(tx, opts).EnqueueOnce(ctx, message, dedup)
+	return within(ctx, tx, opts).EnqueueOnce(ctx, message, dedup)
 }
 
 // SetTimer sets or replaces a timer in tx, and returns its message's id. A relay enqueues the
@@ -24,7 +24,7 @@ func EnqueueOnce(
 func SetTimer(
 	ctx context.Context, tx *sql.Tx, timer commitsend.Timer, opts ...commitsend.Option,
 ) (uuid.UUID, error) {
-	return within(tx, opts).SetTimer(ctx, timer)
+	return within(ctx, tx, opts).SetTimer(ctx, timer)
 }
 
 // CancelTimer cancels a timer in tx. After true and a commit, the timer never fires. False means
@@ -32,21 +32,21 @@ func SetTimer(
 func CancelTimer(
 	ctx context.Context, tx *sql.Tx, name string, opts ...commitsend.Option,
 ) (bool, error) {
-	return within(tx, opts).CancelTimer(ctx, name)
+	return within(ctx, tx, opts).CancelTimer(ctx, name)
 }
 
 // Erase removes the subjects' data in tx. It requires the role outbox_operator.
 func Erase(
 	ctx context.Context, tx *sql.Tx, subjects commitsend.Subjects, opts ...commitsend.Option,
 ) (commitsend.Erased, error) {
-	return within(tx, opts).Erase(ctx, subjects, false)
+	return within(ctx, tx, opts).Erase(ctx, subjects, false)
 }
 
 // PreviewErase is a dry run of [Erase]: it returns the counts and changes nothing.
 func PreviewErase(
 	ctx context.Context, tx *sql.Tx, subjects commitsend.Subjects, opts ...commitsend.Option,
 ) (commitsend.Erased, error) {
-	return within(tx, opts).Erase(ctx, subjects, true)
+	return within(ctx, tx, opts).Erase(ctx, subjects, true)
 }
 
 // PendingTimer returns the message of a waiting timer, or nil. Its DeliverAfter is when the timer
@@ -54,9 +54,13 @@ func PreviewErase(
 func PendingTimer(
 	ctx context.Context, db Querier, name string, opts ...commitsend.Option,
 ) (*commitsend.Enqueued, error) {
-	return store.SchemaOf(opts).PendingTimer(ctx, store.SQLQuery(db), name)
+	return writer(ctx, opts).PendingTimer(ctx, store.SQLQuery(db), name)
 }
 
-func within(tx *sql.Tx, opts []commitsend.Option) store.Tx {
-	return store.Tx{Dialect: store.SchemaOf(opts), Query: store.SQLQuery(tx), Check: store.VerifyTx}
+func within(ctx context.Context, tx *sql.Tx, opts []commitsend.Option) store.Tx {
+	return store.Tx{Dialect: writer(ctx, opts), Query: store.SQLQuery(tx), Check: store.VerifyTx}
+}
+
+func writer(ctx context.Context, opts []commitsend.Option) store.Writer {
+	return store.Route(ctx, store.SchemaOf(opts))
 }

@@ -27,14 +27,14 @@ type Beginner interface {
 func Enqueue(
 	ctx context.Context, tx *sql.Tx, message commitsend.Message, opts ...commitsend.Option,
 ) (uuid.UUID, error) {
-	return store.SchemaOf(opts).Enqueue(ctx, store.SQLQuery(tx), message, store.VerifyTx)
+	return writer(ctx, opts).Enqueue(ctx, store.SQLQuery(tx), message, store.VerifyTx)
 }
 
 // EnqueueMany writes messages in tx with one statement, and returns their ids in the same order.
 func EnqueueMany(
 	ctx context.Context, tx *sql.Tx, messages []commitsend.Message, opts ...commitsend.Option,
 ) ([]uuid.UUID, error) {
-	return store.SchemaOf(opts).EnqueueMany(ctx, store.SQLQuery(tx), messages, store.VerifyTx)
+	return writer(ctx, opts).EnqueueMany(ctx, store.SQLQuery(tx), messages, store.VerifyTx)
 }
 
 // EnqueueWithoutTx writes messages through a pool or connection. They commit immediately and
@@ -42,13 +42,13 @@ func EnqueueMany(
 func EnqueueWithoutTx(
 	ctx context.Context, db Querier, messages []commitsend.Message, opts ...commitsend.Option,
 ) ([]uuid.UUID, error) {
-	return store.SchemaOf(opts).EnqueueMany(ctx, store.SQLQuery(db), messages, store.TrustTx)
+	return writer(ctx, opts).EnqueueMany(ctx, store.SQLQuery(db), messages, store.TrustTx)
 }
 
 // Mark returns the current end of the outbox, for [EnqueuedSince]. It is meant for tests, and
 // requires the schema's owner or a member of outbox_reader.
 func Mark(ctx context.Context, db Querier, opts ...commitsend.Option) (commitsend.Mark, error) {
-	return store.SchemaOf(opts).Mark(ctx, store.SQLQuery(db))
+	return writer(ctx, opts).Mark(ctx, store.SQLQuery(db))
 }
 
 // EnqueuedSince returns the messages enqueued after mark, oldest first. If db is a transaction,
@@ -56,7 +56,7 @@ func Mark(ctx context.Context, db Querier, opts ...commitsend.Option) (commitsen
 func EnqueuedSince(
 	ctx context.Context, db Querier, mark commitsend.Mark, opts ...commitsend.Option,
 ) ([]commitsend.Enqueued, error) {
-	return store.SchemaOf(opts).EnqueuedSince(ctx, store.SQLQuery(db), mark)
+	return writer(ctx, opts).EnqueuedSince(ctx, store.SQLQuery(db), mark)
 }
 
 // Accept records in tx that the named consumer applies the message id. It returns false if the
@@ -64,7 +64,7 @@ func EnqueuedSince(
 func Accept(
 	ctx context.Context, tx *sql.Tx, name string, id uuid.UUID, opts ...commitsend.Option,
 ) (bool, error) {
-	return store.SchemaOf(opts).Accept(ctx, store.SQLQuery(tx), name, id)
+	return writer(ctx, opts).Accept(ctx, store.SQLQuery(tx), name, id)
 }
 
 // Once runs [Accept] and handle in one new transaction, and reports whether that committed. For a
@@ -74,6 +74,9 @@ func Once(
 	ctx context.Context, db Beginner, name string, id uuid.UUID,
 	handle func(ctx context.Context, tx *sql.Tx) error, opts ...commitsend.Option,
 ) (bool, error) {
+	if fake := store.FakeOf(ctx); fake != nil {
+		return store.FakeOnce(ctx, fake, store.SQLTransactor(db), name, id, handle)
+	}
 	return store.Once(ctx, NewInbox(db, opts...), name, id, handle)
 }
 

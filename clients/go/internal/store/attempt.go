@@ -105,7 +105,7 @@ func (a *Attempt) Finish(ctx context.Context, cause error) *Failure {
 	}
 	if !hasEnded(problem) {
 		if cause == nil {
-			cause = cannotCommit(problem)
+			cause = CannotCommit(problem)
 		}
 		return a.failure(cause)
 	}

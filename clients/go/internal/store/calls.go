@@ -16,7 +16,7 @@ const operatorRole = "outbox_operator"
 
 // Tx is the caller's transaction, for timers, enqueue once and erasure.
 type Tx struct {
-	Dialect Dialect
+	Dialect Writer
 	Query   Query
 	Check   TxCheck
 	// Err is why the driver cannot use the transaction. Every method returns it.

@@ -3,6 +3,7 @@ package store
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -12,8 +13,8 @@ import (
 	"commitsend"
 )
 
-// Dialect is the outbox's SQL for one kind of server: a [Schema] or [MySQL].
-type Dialect interface {
+// Writer is where an application's calls go: a [Dialect], or a [Fake] in tests.
+type Writer interface {
 	Enqueue(context.Context, Query, commitsend.Message, TxCheck) (uuid.UUID, error)
 	EnqueueMany(context.Context, Query, []commitsend.Message, TxCheck) ([]uuid.UUID, error)
 	Accept(ctx context.Context, q Query, consumer string, id uuid.UUID) (bool, error)
@@ -22,10 +23,18 @@ type Dialect interface {
 	cancelTimer(ctx context.Context, tx Tx, dest any, name string) error
 	enqueueOnce(ctx context.Context, tx Tx, dest any, dedup commitsend.Dedup, e encoded) error
 	erase(ctx context.Context, tx Tx, dest any, subjects string, dryRun bool) error
-	// statement calls one of the outbox's functions.
-	statement(function string, args ...any) Statement
 	// hint adds the fix to an error about a missing schema or privilege.
 	hint(err error, role string) error
+	Mark(context.Context, Query) (commitsend.Mark, error)
+	EnqueuedSince(context.Context, Query, commitsend.Mark) ([]commitsend.Enqueued, error)
+	PendingTimer(ctx context.Context, q Query, name string) (*commitsend.Enqueued, error)
+}
+
+// Dialect is the outbox's SQL for one kind of server: a [Schema] or [MySQL].
+type Dialect interface {
+	Writer
+	// statement calls one of the outbox's functions.
+	statement(function string, args ...any) Statement
 	// acceptAndMark records id in the inbox, and marks the transaction for checkMark.
 	acceptAndMark(ctx context.Context, q Query, consumer string, id uuid.UUID) (bool, error)
 	// checkMark fails if the marked transaction has ended.
@@ -45,6 +54,21 @@ func sqlState(err error) string {
 		return server.SQLState()
 	}
 	return ""
+}
+
+// FakeHint ends the error for an unsupported database.
+const FakeHint = "Hint: in tests, turn on the fake with outboxtest.Fake or outboxtest.FakeAll"
+
+// isSQLite recognizes the error types of SQLite's drivers.
+func isSQLite(err error) bool {
+	return err != nil && strings.Contains(strings.ToLower(fmt.Sprintf("%T", err)), "sqlite")
+}
+
+func hintSQLite(err error) error {
+	if isSQLite(err) {
+		return fmt.Errorf("commitsend: the database is SQLite, not PostgreSQL or MySQL: %w. %s", err, FakeHint)
+	}
+	return err
 }
 
 // IsMisconfigured reports whether an error of [Consumer.Probe] means that the schema or a privilege

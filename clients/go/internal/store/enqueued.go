@@ -56,25 +56,33 @@ func readEnqueued[T any](
 ) ([]commitsend.Enqueued, error) {
 	var messages []commitsend.Enqueued
 	err := q.each(ctx, statement, []any{arg}, func(rows Rows) error {
-		var m commitsend.Enqueued
-		var headers string
-		var deliverAfter, expiresAt T
-		err := rows.Scan(
-			&m.ID, &m.Topic, &m.Key, &m.Payload, &m.ContentType, &headers, &deliverAfter, &expiresAt)
-		if err != nil {
-			return err
-		}
-		if err := json.Unmarshal([]byte(headers), &m.Headers); err != nil {
-			return err
-		}
-		m.Key = string(source.DecodeKey(m.Key, m.Headers))
-		m.DeliverAfter, m.ExpiresAt = toTime(deliverAfter), toTime(expiresAt)
-		m.Tombstone = source.IsTombstone(m.Payload, m.Headers)
+		m, err := scanEnqueued(rows, toTime)
 		messages = append(messages, m)
-		return nil
+		return err
 	})
 	if err != nil {
 		return nil, err
 	}
 	return messages, nil
+}
+
+// scanEnqueued reads the columns of enqueuedSQL, and stores those that follow in more.
+func scanEnqueued[T any](rows Rows, toTime func(T) time.Time, more ...any) (commitsend.Enqueued, error) {
+	var m commitsend.Enqueued
+	var headers string
+	var deliverAfter, expiresAt T
+	columns := []any{&m.ID, &m.Topic, &m.Key, &m.Payload, &m.ContentType, &headers, &deliverAfter, &expiresAt}
+	if err := rows.Scan(append(columns, more...)...); err != nil {
+		return m, err
+	}
+	m.DeliverAfter, m.ExpiresAt = toTime(deliverAfter), toTime(expiresAt)
+	return withHeaders(m, headers)
+}
+
+// withHeaders decodes a stored message's headers, and what depends on them.
+func withHeaders(m commitsend.Enqueued, headers string) (commitsend.Enqueued, error) {
+	err := json.Unmarshal([]byte(headers), &m.Headers)
+	m.Key = string(source.DecodeKey(m.Key, m.Headers))
+	m.Tombstone = source.IsTombstone(m.Payload, m.Headers)
+	return m, err
 }

@@ -46,10 +46,11 @@ func CheckMark(ctx context.Context, d Dialect, q Query) error {
 	if err == nil || ctx.Err() != nil {
 		return err
 	}
-	return cannotCommit(err)
+	return CannotCommit(err)
 }
 
-func cannotCommit(err error) error {
+// CannotCommit explains an error that keeps a handler's transaction from committing.
+func CannotCommit(err error) error {
 	return fmt.Errorf("commitsend: cannot commit the handler's transaction: %w. Hint: the handler "+
 		"must return database errors, close its rows and leave the transaction open", err)
 }

@@ -76,7 +76,7 @@ func (s Schema) sql(statement string) string {
 	return strings.ReplaceAll(statement, "{schema}", string(s))
 }
 
-// hint adds the fix to an error about a missing schema or privilege. Other errors are unchanged.
+// hint adds the fix to an error about a missing schema or privilege, or about SQLite.
 func (s Schema) hint(err error, role string) error {
 	switch sqlState(err) {
 	case "3F000", "42883", "42P01":
@@ -86,7 +86,7 @@ func (s Schema) hint(err error, role string) error {
 		return fmt.Errorf("commitsend: the role lacks a privilege in schema %s: %w. "+
 			"Hint: run `grant %s to ROLE`", s, err, role)
 	}
-	return err
+	return hintSQLite(err)
 }
 
 // orNull returns SQL NULL for the zero value.

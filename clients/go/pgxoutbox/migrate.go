@@ -1,0 +1,24 @@
+package pgxoutbox
+
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5/pgconn"
+
+	"commitsend/internal/schema"
+	"commitsend/internal/store"
+)
+
+// Execer is a *pgxpool.Pool, a *pgx.Conn or a pgx.Tx.
+type Execer interface {
+	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
+}
+
+// Migrate installs or upgrades the schema "outbox". It does nothing if the schema is current or
+// newer. In a transaction, the change commits or rolls back with that transaction.
+func Migrate(ctx context.Context, db Execer) error {
+	return store.Migrate(ctx, db, func() error {
+		_, err := db.Exec(ctx, schema.Postgres)
+		return err
+	})
+}
