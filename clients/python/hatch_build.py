@@ -1,11 +1,11 @@
-"""Adds the repository's schema script and licenses to the wheel and the sdist."""
+"""Adds the repository's schema scripts and licenses to the wheel and the sdist."""
 
 from pathlib import Path
 from typing import Any
 
 from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-SHARED = ("../schema.sql", "../../LICENSE-APACHE", "../../LICENSE-MIT")
+SHARED = ("../schema.sql", "../schema.mysql.sql", "../../LICENSE-APACHE", "../../LICENSE-MIT")
 
 
 class SharedFiles(BuildHookInterface):  # type: ignore[type-arg]

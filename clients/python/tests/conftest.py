@@ -4,6 +4,7 @@ from importlib.resources import files
 
 import django
 import psycopg
+import pymysql
 import pytest
 import sqlalchemy
 from django.conf import settings
@@ -39,6 +40,24 @@ def new_database(admin):
     yield create
     for name in names:
         admin.execute(f"drop database {name} with (force)")
+
+
+@pytest.fixture(scope="session")
+def new_mysql():
+    """Creates empty databases, and returns the arguments of `pymysql.connect` for each."""
+    url = sqlalchemy.make_url(os.environ["OUTBOX_TEST_MYSQL_URL"])
+    login = {**url.translate_connect_args(username="user"), "ssl_disabled": True}
+    names = []
+    with pymysql.connect(**login) as admin, admin.cursor() as cursor:
+
+        def create():
+            names.append(name := f"python_{uuid.uuid4().hex}")
+            cursor.execute(f"create database {name}")
+            return {**login, "database": name}
+
+        yield create
+        for name in names:
+            cursor.execute(f"drop database {name}")
 
 
 @pytest.fixture(scope="session")

@@ -119,7 +119,7 @@ def test_quickstart_code_enqueues_an_order():
     [code] = [b for b in re.findall(r"```python\n(.*?)```", page, re.S) if "atomic" in b]
     with capture(connection) as sent:
         exec(code, {})
-    assert [(m.topic, m.json()) for m in sent] == [("orders.placed", {"id": 42})]
+    assert [(m.topic, m.type, m.json()) for m in sent] == [("orders", "order.placed", {"id": 42})]
 
 
 def test_timers_enqueue_once_and_erase_follow_the_alias():

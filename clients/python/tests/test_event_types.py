@@ -45,6 +45,9 @@ class Address(TypedDict):
 
 
 class Customer(pydantic.BaseModel):
+    # Later versions read a field's name without it.
+    model_config = pydantic.ConfigDict(populate_by_name=pydantic.VERSION.startswith("2.0"))
+
     full_name: str = pydantic.Field(alias="fullName")
     credit: Decimal
 

@@ -12,6 +12,7 @@ from ._errors import NoTransactionError, TransactionAbortedError
 from ._inbox import accept, apply_once
 from ._json import portable_json
 from ._message import Message
+from ._migrate import migrate
 from ._timers import cancel_timer, set_timer
 
 __all__ = [
@@ -27,6 +28,7 @@ __all__ = [
     "enqueue_once",
     "erase",
     "message_id",
+    "migrate",
     "portable_json",
     "set_timer",
 ]

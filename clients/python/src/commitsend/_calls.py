@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 from typing import Generic, TypedDict, TypeVar
 from uuid import UUID
 
-from . import _mysql
-from ._drivers import AsyncDriver, Driver, no_transaction
+from . import _fake, _mysql
+from ._drivers import Driver, async_driver, no_transaction, sync_driver
 from ._envelope import require_uuid
 from ._message import Key, Message, key_text, require_text, to_row, to_seconds, to_time
 from ._sql import Query, Rows
@@ -92,18 +92,25 @@ class Call(Generic[T]):
     params: tuple[object, ...]
     mysql_arguments: Callable[[Driver], tuple[object, ...]]
     parse: Callable[[str], T]
+    on_fake: Callable[[_fake.Fake], T]
     role: str = "outbox_writer"
 
-    def run(self, driver: Driver, schema: str, allow_autocommit: bool) -> T:
+    def run(self, tx: object, schema: str, allow_autocommit: bool) -> T:
         query = self._query(schema, allow_autocommit)
+        if _fake.active is not None:
+            return self.on_fake(_fake.active)
+        driver = sync_driver(tx)
         if not allow_autocommit and driver.autocommits():
             raise no_transaction(self.name)
         if driver.mysql:
             query = _mysql.call(self.name, *self.mysql_arguments(driver), role=self.role)
         return self._result(driver.fetch(query))
 
-    async def run_async(self, driver: AsyncDriver, schema: str, allow_autocommit: bool) -> T:
+    async def run_async(self, tx: object, schema: str, allow_autocommit: bool) -> T:
         query = self._query(schema, allow_autocommit)
+        if _fake.active is not None:
+            return self.on_fake(_fake.active)
+        driver = async_driver(tx)
         if not allow_autocommit and await driver.autocommits():
             raise no_transaction(self.name)
         return self._result(await driver.fetch(query))
@@ -161,12 +168,25 @@ def set_timer(
         row.key,
     )
     on_mysql = (*common, _mysql.headers_of(row), _mysql.id_of(row).bytes)
-    return Call("set_timer", _SET_TIMER, (*common, row.headers, row.id), lambda _: on_mysql, UUID)
+    params = (*common, row.headers, row.id)
+
+    def on_fake(fake: _fake.Fake) -> UUID:
+        schedule = None if cron is None else (cron, time_zone or "UTC")
+        return fake.set_timer(name, row, at or after, schedule, max_wait)
+
+    return Call("set_timer", _SET_TIMER, params, lambda _: on_mysql, UUID, on_fake)
 
 
 def cancel_timer(name: str) -> Call[bool]:
     params = (require_text("name", name),)
-    return Call("cancel_timer", _CANCEL_TIMER, params, lambda _: params, lambda text: text == "1")
+    return Call(
+        "cancel_timer",
+        _CANCEL_TIMER,
+        params,
+        lambda _: params,
+        lambda text: text == "1",
+        lambda fake: fake.cancel_timer(name),
+    )
 
 
 def enqueue_once(message: Message, dedup_key: Key, dedup_window: timedelta) -> Call[UUID]:
@@ -178,7 +198,10 @@ def enqueue_once(message: Message, dedup_key: Key, dedup_window: timedelta) -> C
     def on_mysql(driver: Driver) -> tuple[object, ...]:
         return *dedup, *_mysql.arguments(driver, row, _mysql.id_of(row))
 
-    return Call("enqueue_once", _ENQUEUE_ONCE, (*dedup, *row), on_mysql, UUID)
+    def on_fake(fake: _fake.Fake) -> UUID:
+        return fake.enqueue_once(row, dedup[0], dedup_window)
+
+    return Call("enqueue_once", _ENQUEUE_ONCE, (*dedup, *row), on_mysql, UUID, on_fake)
 
 
 def erase(
@@ -203,7 +226,11 @@ def erase(
         "topics": _each("topics", topics, require_text),
     }
     params = (json.dumps(subjects, ensure_ascii=False), dry_run)
-    return Call("erase", _ERASE, params, lambda _: params, _erased, "outbox_operator")
+
+    def on_fake(fake: _fake.Fake) -> Erased:
+        return Erased(**fake.erase(subjects, dry_run))
+
+    return Call("erase", _ERASE, params, lambda _: params, _erased, on_fake, "outbox_operator")
 
 
 def _each(name: str, values: object, convert: Callable[[str, object], T]) -> list[T]:

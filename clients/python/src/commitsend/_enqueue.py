@@ -5,7 +5,7 @@ from datetime import timedelta
 from typing import Unpack
 from uuid import UUID
 
-from . import _calls, _mysql, _sql
+from . import _calls, _fake, _mysql, _sql
 from ._drivers import SyncConnection, no_transaction, sync_driver
 from ._message import Key, Message, MessageOptions, to_rows
 
@@ -46,6 +46,8 @@ def enqueue_many(
     allow_autocommit: bool = False,
 ) -> list[UUID]:
     """Enqueues `messages` with one statement and returns their IDs in order. See `enqueue`."""
+    if _fake.active is not None:
+        return _fake.active.enqueue(to_rows(list(messages)))
     driver = sync_driver(tx)
     rows = to_rows(list(messages))
     query = _sql.enqueue(rows, schema, allow_autocommit)
@@ -75,4 +77,4 @@ def enqueue_once(
     ID. A concurrent call waits for the first one's transaction, whose rollback frees the key.
     """
     call = _calls.enqueue_once(Message(topic, payload, **options), dedup_key, dedup_window)
-    return call.run(sync_driver(tx), schema, allow_autocommit)
+    return call.run(tx, schema, allow_autocommit)

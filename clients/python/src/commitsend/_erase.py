@@ -4,7 +4,7 @@ from typing import Unpack
 
 from . import _calls
 from ._calls import Erased, Subjects
-from ._drivers import SyncConnection, sync_driver
+from ._drivers import SyncConnection
 
 
 def erase(
@@ -25,4 +25,4 @@ def erase(
         **subjects: A message matches if one of `keys`, `ids` or `headers` (names, each with a list
             of values) does. `topics` limits the erasure to topics that match one of its patterns.
     """
-    return _calls.erase(dry_run, **subjects).run(sync_driver(tx), schema, allow_autocommit)
+    return _calls.erase(dry_run, **subjects).run(tx, schema, allow_autocommit)

@@ -7,6 +7,10 @@ MYSQL_DOES_NOT_EXIST = 1305  # A procedure or a savepoint.
 MYSQL_MISSING = (1046, 1146, MYSQL_DOES_NOT_EXIST)
 MYSQL_DENIED = (1044, 1142, 1143, 1370)
 
+# In place of a role's name: the statement needs the schema's owner.
+OWNER = ""
+FAKE_HINT = "In tests without PostgreSQL or MySQL, use commitsend.testing.FakeOutbox"
+
 
 class NoTransactionError(RuntimeError):
     """A function that must be part of a transaction was called outside one."""
@@ -59,6 +63,10 @@ def add_hint(error: BaseException, schema: str, role: str = "outbox_writer") -> 
     """Adds a note, once, to a driver error that means the setup is incomplete."""
     if sqlstate(error) in MISSING_SCHEMA:
         hint = f'schema "{schema}" is missing or outdated in this database. Run `outbox init`'
+    elif role == OWNER and (
+        sqlstate(error) == MISSING_PRIVILEGE or mysql_number(error) in MYSQL_DENIED
+    ):
+        hint = "connect as the owner of the outbox's tables"
     elif sqlstate(error) == MISSING_PRIVILEGE:
         hint = f"run `grant {role} to ROLE` for this connection's role"
     elif mysql_number(error) in MYSQL_MISSING:

@@ -6,8 +6,9 @@ from contextlib import contextmanager
 from typing import Any, TypeVar
 from uuid import UUID
 
-from . import _mysql, _sql
+from . import _fake, _mysql, _sql
 from ._drivers import Driver, SyncConnection, no_transaction, sync_driver
+from ._drivers.bridge import finish
 from ._errors import TransactionAbortedError, sqlstate
 
 Connection = TypeVar("Connection", bound=SyncConnection)
@@ -28,6 +29,8 @@ def accept(
     Raises:
         NoTransactionError: `tx` is in autocommit mode and has no open transaction.
     """
+    if _fake.active is not None:
+        return _fake.active.accept(consumer, message_id)
     return bool(_accept(sync_driver(tx), consumer, message_id, schema)[0])
 
 
@@ -56,6 +59,8 @@ def apply_once(
     Raises:
         TransactionAbortedError: The handler swallowed a database error or ended the transaction.
     """
+    if _fake.active is not None:
+        return finish(_fake.active.apply_once(connection, consumer, message_id, handler, False))
     driver = sync_driver(connection)
     with driver.transaction():
         accepted = _accept(driver, consumer, message_id, schema)

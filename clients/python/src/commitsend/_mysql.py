@@ -68,7 +68,7 @@ def arguments(driver: Driver, row: Row, id: UUID) -> tuple[object, ...]:
 
 def id_of(row: Row) -> UUID:
     """Returns the row's ID, or a new one."""
-    return _uuid7() if row.id is None else UUID(row.id)
+    return uuid7() if row.id is None else UUID(row.id)
 
 
 def headers_of(row: Row) -> str | None:
@@ -118,7 +118,8 @@ def in_transaction(driver: Driver) -> bool:
         return False
 
 
-def _uuid7() -> UUID:
+def uuid7() -> UUID:
+    """Returns a new message ID."""
     data = bytearray((time.time_ns() // 1_000_000).to_bytes(6) + os.urandom(10))
     data[6] = data[6] & 0x0F | 0x70
     data[8] = data[8] & 0x3F | 0x80

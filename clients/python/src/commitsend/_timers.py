@@ -5,7 +5,7 @@ from uuid import UUID
 
 from . import _calls
 from ._calls import TimerOptions
-from ._drivers import SyncConnection, sync_driver
+from ._drivers import SyncConnection
 
 
 def set_timer(
@@ -39,7 +39,7 @@ def set_timer(
         TypeError, ValueError: An argument is invalid. The transaction is still usable.
     """
     call = _calls.set_timer(name, topic, payload, **options)
-    return call.run(sync_driver(tx), schema, allow_autocommit)
+    return call.run(tx, schema, allow_autocommit)
 
 
 def cancel_timer(
@@ -50,4 +50,4 @@ def cancel_timer(
     After `True` and a commit, the timer never fires. `False` means that it has fired already, or
     that no timer has this name.
     """
-    return _calls.cancel_timer(name).run(sync_driver(tx), schema, allow_autocommit)
+    return _calls.cancel_timer(name).run(tx, schema, allow_autocommit)

@@ -5,12 +5,14 @@ from datetime import timedelta
 from typing import Any, TypeVar, Unpack
 from uuid import UUID
 
-from . import _calls, _sql
+from . import _calls, _fake, _sql
 from ._calls import Erased, Subjects, TimerOptions
 from ._drivers import AsyncConnection, AsyncDriver, async_driver, no_transaction
+from ._drivers.bridge import Bridge
 from ._errors import TransactionAbortedError
 from ._inbox import detecting_abort
 from ._message import Key, Message, MessageOptions, to_rows
+from ._migrate import install
 
 __all__ = [
     "accept",
@@ -20,6 +22,7 @@ __all__ = [
     "enqueue_many",
     "enqueue_once",
     "erase",
+    "migrate",
     "set_timer",
 ]
 
@@ -48,6 +51,8 @@ async def enqueue_many(
     allow_autocommit: bool = False,
 ) -> list[UUID]:
     """Enqueues `messages` with one statement. See `commitsend.enqueue_many`."""
+    if _fake.active is not None:
+        return _fake.active.enqueue(to_rows(list(messages)))
     driver = async_driver(tx)
     batch = list(messages)
     query = _sql.enqueue(to_rows(batch), schema, allow_autocommit)
@@ -69,7 +74,7 @@ async def enqueue_once(
 ) -> UUID:
     """Enqueues a message unless it is a duplicate. See `commitsend.enqueue_once`."""
     call = _calls.enqueue_once(Message(topic, payload, **options), dedup_key, dedup_window)
-    return await call.run_async(async_driver(tx), schema, allow_autocommit)
+    return await call.run_async(tx, schema, allow_autocommit)
 
 
 async def set_timer(
@@ -84,7 +89,7 @@ async def set_timer(
 ) -> UUID:
     """Sets a timer, and returns its message's ID. See `commitsend.set_timer`."""
     call = _calls.set_timer(name, topic, payload, **options)
-    return await call.run_async(async_driver(tx), schema, allow_autocommit)
+    return await call.run_async(tx, schema, allow_autocommit)
 
 
 async def cancel_timer(
@@ -92,7 +97,7 @@ async def cancel_timer(
 ) -> bool:
     """Cancels a timer, and returns whether that was in time. See `commitsend.cancel_timer`."""
     call = _calls.cancel_timer(name)
-    return await call.run_async(async_driver(tx), schema, allow_autocommit)
+    return await call.run_async(tx, schema, allow_autocommit)
 
 
 async def erase(
@@ -105,13 +110,21 @@ async def erase(
 ) -> Erased:
     """Erases the subjects' data. See `commitsend.erase`."""
     call = _calls.erase(dry_run, **subjects)
-    return await call.run_async(async_driver(tx), schema, allow_autocommit)
+    return await call.run_async(tx, schema, allow_autocommit)
+
+
+async def migrate(connection: AsyncConnection) -> None:
+    """Installs or upgrades the schema. See `commitsend.migrate`. It also works on MySQL."""
+    if _fake.active is None:
+        await install(Bridge(connection, is_async=True))
 
 
 async def accept(
     tx: AsyncConnection, consumer: str, message_id: UUID | str, *, schema: str = "outbox"
 ) -> bool:
     """Records that `consumer` applies a message. See `commitsend.accept`."""
+    if _fake.active is not None:
+        return _fake.active.accept(consumer, message_id)
     return bool((await _accept(async_driver(tx), consumer, message_id, schema))[0])
 
 
@@ -133,6 +146,8 @@ async def apply_once(
     schema: str = "outbox",
 ) -> bool:
     """Runs `accept` and the handler in one transaction. See `commitsend.apply_once`."""
+    if _fake.active is not None:
+        return await _fake.active.apply_once(connection, consumer, message_id, handler, True)
     driver = async_driver(connection)
     async with driver.transaction():
         is_new, transaction_id = await _accept(driver, consumer, message_id, schema)

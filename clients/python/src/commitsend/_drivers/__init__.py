@@ -4,7 +4,7 @@ import sys
 from contextlib import AbstractAsyncContextManager, AbstractContextManager
 from typing import TYPE_CHECKING, Any, Protocol, TypeAlias
 
-from .._errors import NoTransactionError
+from .._errors import FAKE_HINT, NoTransactionError
 from .._sql import Query, Rows
 
 if TYPE_CHECKING:
@@ -44,6 +44,12 @@ class Driver(Protocol):
     def fetch(self, query: Query) -> Rows:
         """Runs `query`."""
 
+    def execute(self, script: str) -> None:
+        """Runs one statement unchanged: without parameters or escaping."""
+
+    def in_transaction(self) -> bool:
+        """Returns whether `transaction` would begin a savepoint."""
+
     def transaction(self) -> AbstractContextManager[object]:
         """Begins a transaction, or a savepoint if one is open."""
 
@@ -56,6 +62,12 @@ class AsyncDriver(Protocol):
 
     async def fetch(self, query: Query) -> Rows:
         """Runs `query`."""
+
+    async def execute(self, script: str) -> None:
+        """Runs one statement unchanged: without parameters or escaping."""
+
+    def in_transaction(self) -> bool:
+        """Returns whether `transaction` would begin a savepoint."""
 
     def transaction(self) -> AbstractAsyncContextManager[object]:
         """Begins a transaction, or a savepoint if one is open."""
@@ -132,15 +144,11 @@ def _find_sync(connection: Any) -> Driver | None:
         from .pymysql import PyMySQL
 
         return PyMySQL(connection)
-    if _is(connection, "sqlalchemy", "Connection") or _is(
-        connection, "sqlalchemy.orm", "Session", "scoped_session"
-    ):
+    if is_sqlalchemy(connection):
         from .sqlalchemy import SQLAlchemy
 
         return SQLAlchemy(connection)
-    if _is(connection, "django.db.backends.base.base", "BaseDatabaseWrapper") or _is(
-        connection, "django.utils.connection", "ConnectionProxy"
-    ):
+    if is_django(connection):
         from .django import Django
 
         return Django(connection)
@@ -156,12 +164,32 @@ def _find_async(connection: Any) -> AsyncDriver | None:
         from .asyncpg import Asyncpg
 
         return Asyncpg(connection)
-    classes = ("AsyncConnection", "AsyncSession", "async_scoped_session")
-    if _is(connection, "sqlalchemy.ext.asyncio", *classes):
+    if is_async_sqlalchemy(connection):
         from .sqlalchemy_asyncio import AsyncSQLAlchemy
 
         return AsyncSQLAlchemy(connection)
     return None
+
+
+def is_django(connection: object) -> bool:
+    return _is(connection, "django.db.backends.base.base", "BaseDatabaseWrapper") or _is(
+        connection, "django.utils.connection", "ConnectionProxy"
+    )
+
+
+def is_sqlalchemy(connection: object) -> bool:
+    return _is(connection, "sqlalchemy", "Connection") or _is(
+        connection, "sqlalchemy.orm", "Session", "scoped_session"
+    )
+
+
+def is_async_sqlalchemy(connection: object) -> bool:
+    classes = ("AsyncConnection", "AsyncSession", "async_scoped_session")
+    return _is(connection, "sqlalchemy.ext.asyncio", *classes)
+
+
+def is_sqlite(connection: object) -> bool:
+    return _is(connection, "sqlite3", "Connection")
 
 
 def _is(value: object, module: str, *classes: str) -> bool:
@@ -177,5 +205,5 @@ def _unsupported(connection: object) -> TypeError:
     return TypeError(
         f"{_name(connection)} is not a connection of psycopg, psycopg2, asyncpg, PyMySQL, "
         "SQLAlchemy or Django. Hint: pass the connection or session that runs your transaction, "
-        "not a pool or an engine"
+        f"not a pool or an engine. {FAKE_HINT}"
     )

@@ -20,5 +20,11 @@ class Asyncpg:
         with query.hints():
             return await self.connection.fetch(query.numbered(), *query.params)
 
+    async def execute(self, script: str) -> None:
+        await self.connection.execute(script)
+
+    def in_transaction(self) -> bool:
+        return self.connection.is_in_transaction()
+
     def transaction(self) -> AbstractAsyncContextManager[object]:
         return self.connection.transaction()

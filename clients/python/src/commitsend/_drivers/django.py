@@ -5,6 +5,7 @@ from contextlib import AbstractContextManager
 from django.db import NotSupportedError, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 
+from .._errors import FAKE_HINT
 from .._sql import Query, Rows
 from . import raw_autocommits
 
@@ -14,7 +15,8 @@ class Django:
         if connection.vendor not in ("postgresql", "mysql"):
             raise NotSupportedError(
                 f'database "{connection.alias}" is {connection.vendor}, and commitsend needs '
-                "PostgreSQL or MySQL. Hint: pass the alias of such a database as `using`"
+                "PostgreSQL or MySQL. Hint: pass the alias of such a database as `using`. "
+                f"{FAKE_HINT}, or set TEST_RUNNER to commitsend.django.testing.FakeOutboxRunner"
             )
         self.mysql = connection.vendor == "mysql"
         self._connection = connection
@@ -29,6 +31,13 @@ class Django:
             cursor.execute(query.percent(), list(query.params))
             rows: Rows = cursor.fetchall() if cursor.description else []
             return rows
+
+    def execute(self, script: str) -> None:
+        with self._connection.cursor() as cursor:
+            cursor.execute(script)
+
+    def in_transaction(self) -> bool:
+        return not self._connection.get_autocommit()
 
     def transaction(self) -> AbstractContextManager[object]:
         return transaction.atomic(using=self._connection.alias)

@@ -19,10 +19,13 @@ class _Base:
 
     def is_outside(self) -> bool:
         """Returns whether a statement would run outside the caller's transaction."""
-        idle = self.connection.pgconn.transaction_status == TransactionStatus.IDLE
+        idle = not self.in_transaction()
         if self._block is None:
             return bool(idle and self.connection.autocommit)
         return bool(idle or getattr(self._block, "status", "active") != "active")  # Since 3.3.
+
+    def in_transaction(self) -> bool:
+        return bool(self.connection.pgconn.transaction_status != TransactionStatus.IDLE)
 
     def statement(self, query: Query, cursor: object) -> "str | _Guarded":
         raw = isinstance(cursor, RawCursor | AsyncRawCursor)
@@ -54,6 +57,9 @@ class Psycopg(_Base):
             rows: Rows = cursor.execute(self.statement(query, cursor), query.params).fetchall()
             return rows
 
+    def execute(self, script: str) -> None:
+        self.connection.execute(script, prepare=False)
+
     def transaction(self) -> AbstractContextManager[object]:
         block: AbstractContextManager[object] = self.connection.transaction()
         return block
@@ -69,6 +75,9 @@ class AsyncPsycopg(_Base):
                 await cursor.execute(self.statement(query, cursor), query.params)
                 rows: Rows = await cursor.fetchall()
                 return rows
+
+    async def execute(self, script: str) -> None:
+        await self.connection.execute(script, prepare=False)
 
     def transaction(self) -> AbstractAsyncContextManager[object]:
         block: AbstractAsyncContextManager[object] = self.connection.transaction()

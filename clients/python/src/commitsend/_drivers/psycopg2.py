@@ -30,10 +30,16 @@ class Psycopg2:
             cursor.execute(query.percent(), tuple(query.params))
             return cursor.fetchall() if cursor.description else []
 
+    def execute(self, script: str) -> None:
+        with self.connection.cursor() as cursor:
+            cursor.execute(script)
+
+    def in_transaction(self) -> bool:
+        return not (self.autocommits() if self.connection.autocommit else self._is_idle())
+
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        is_new = self.autocommits() if self.connection.autocommit else self._is_idle()
-        with self.new_transaction() if is_new else self._savepoint():
+        with self._savepoint() if self.in_transaction() else self.new_transaction():
             yield
 
     @contextmanager

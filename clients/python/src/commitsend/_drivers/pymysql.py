@@ -19,16 +19,20 @@ class PyMySQL:
     mysql = True
 
     def autocommits(self) -> bool:
-        return self.connection.get_autocommit() and not self._in_transaction()
+        return self.connection.get_autocommit() and not self.in_transaction()
 
     def fetch(self, query: Query) -> Rows:
         with query.hints(), self.connection.cursor(Cursor) as cursor:
             cursor.execute(query.percent(), tuple(query.params))
             return cursor.fetchall()
 
+    def execute(self, script: str) -> None:
+        with self.connection.cursor(Cursor) as cursor:
+            cursor.execute(script)
+
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        with self._savepoint() if self._in_transaction() else self.new_transaction():
+        with self._savepoint() if self.in_transaction() else self.new_transaction():
             yield
 
     @contextmanager
@@ -63,7 +67,7 @@ class PyMySQL:
             raise
         self.fetch(Query(f"release savepoint {name}"))
 
-    def _in_transaction(self) -> bool:
+    def in_transaction(self) -> bool:
         # PyMySQL updates the status only after a statement that succeeds and returns no rows.
         self.fetch(Query("do 0"))
         return bool(getattr(self.connection, "server_status", 0) & SERVER_STATUS_IN_TRANS)

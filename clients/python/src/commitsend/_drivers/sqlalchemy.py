@@ -6,10 +6,13 @@ from typing import Any
 from sqlalchemy import Connection, text
 from sqlalchemy.orm import Session, scoped_session
 
+from .._errors import FAKE_HINT
 from .._sql import Query, Rows
 from . import raw_autocommits
 
 MYSQL_DIALECTS = ("mysql", "mariadb")
+# Other names may belong to dialects that extend PostgreSQL's.
+_UNSUPPORTED_DIALECTS = ("sqlite", "mssql", "oracle")
 
 
 class SQLAlchemy:
@@ -36,9 +39,23 @@ class SQLAlchemy:
             result = self._connection().execute(text(query.named()), params)
             return result.all() if result.returns_rows else []
 
+    def execute(self, script: str) -> None:
+        # The method `execution_options` would change the caller's connection.
+        self._connection().exec_driver_sql(script, execution_options={"no_parameters": True})
+
+    def in_transaction(self) -> bool:
+        return self._target.in_transaction()
+
     def transaction(self) -> AbstractContextManager[object]:
         target = self._target
         return target.begin_nested() if target.in_transaction() else target.begin()
 
     def _connection(self) -> Connection:
-        return self._target.connection() if isinstance(self._target, Session) else self._target
+        target = self._target
+        connection = target.connection() if isinstance(target, Session) else target
+        if connection.dialect.name in _UNSUPPORTED_DIALECTS:
+            raise TypeError(
+                f"the database is {connection.dialect.name}, and commitsend needs PostgreSQL or "
+                f"MySQL. Hint: pass a session of such a database. {FAKE_HINT}"
+            )
+        return connection

@@ -1,12 +1,15 @@
 """SQLAlchemy's AsyncSession and AsyncConnection."""
 
+from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
-from typing import Any
+from typing import Any, TypeVar, cast
 
 from sqlalchemy.ext.asyncio import AsyncConnection, AsyncSession, async_scoped_session
 
 from .._sql import Query, Rows
 from .sqlalchemy import SQLAlchemy
+
+T = TypeVar("T")
 
 
 def _blocking(target: Any) -> SQLAlchemy:
@@ -30,6 +33,16 @@ class AsyncSQLAlchemy:
 
     async def fetch(self, query: Query) -> Rows:
         return await self._target.run_sync(lambda target: _blocking(target).fetch(query))
+
+    async def execute(self, script: str) -> None:
+        await self.run_sync(lambda driver: driver.execute(script))
+
+    async def run_sync(self, function: Callable[[SQLAlchemy], T]) -> T:
+        """Calls `function` with the blocking driver, which also works on MySQL."""
+        return await self._target.run_sync(lambda target: function(SQLAlchemy(cast(Any, target))))
+
+    def in_transaction(self) -> bool:
+        return self._target.in_transaction()
 
     def transaction(self) -> AbstractAsyncContextManager[object]:
         target = self._target

@@ -15,7 +15,6 @@ from django.db.transaction import get_connection
 
 from .. import _calls, _enqueue, _inbox
 from .._calls import Call, Erased, Subjects, T, TimerOptions
-from .._drivers import sync_driver
 from .._errors import NoTransactionError
 from .._message import Key, Message, MessageOptions
 
@@ -138,7 +137,7 @@ def apply_once(
 
 def _run(call: Call[T], using: str | None, schema: str, allow_autocommit: bool) -> T:
     tx = get_connection(using) if allow_autocommit else _connection(call.name, using, depth=4)
-    return call.run(sync_driver(tx), schema, allow_autocommit)
+    return call.run(tx, schema, allow_autocommit)
 
 
 def _connection(function: str, using: str | None, depth: int = 3) -> BaseDatabaseWrapper:

@@ -3,17 +3,15 @@
 Django runs a migration once, so each new schema version needs a new migration like this one.
 """
 
-from importlib.resources import files
-
 from django.db import migrations
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 
+from commitsend.django.apps import install_schema
+
 
 def install(_apps: object, editor: BaseDatabaseSchemaEditor) -> None:
-    if editor.connection.vendor == "postgresql":
-        script = files("commitsend").joinpath("schema.sql").read_text(encoding="utf-8")
-        with editor.connection.cursor() as cursor:
-            cursor.execute(script)
+    if editor.connection.vendor == "postgresql":  # On MySQL, `pre_migrate` has done it.
+        install_schema(editor.connection)
 
 
 class Migration(migrations.Migration):

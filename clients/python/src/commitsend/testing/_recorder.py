@@ -1,18 +1,10 @@
 """Shows a test what the code under test enqueued, and the timers that it set."""
 
-import json
-from collections.abc import Iterator, Mapping
-from dataclasses import dataclass
-from datetime import UTC, datetime
-from typing import Any
-from uuid import UUID
-
-from ._drivers import AsyncConnection, SyncConnection, async_driver, sync_driver
-from ._envelope import TOMBSTONE, TYPE
-from ._message import require_text
-from ._sql import Query, Rows
-
-__all__ = ["EnqueuedMessage", "capture", "pending_timer", "pending_timer_async"]
+from .._drivers import AsyncConnection, SyncConnection, async_driver, sync_driver
+from .._message import require_text
+from .._sql import Query, Rows
+from . import _memory
+from ._message import EnqueuedMessage, to_messages
 
 _ROLE = "outbox_reader"
 _MARK = "select coalesce(max(seq), 0) from {schema}.message"
@@ -37,49 +29,6 @@ from outbox_timer where name = unhex({})
 """
 
 
-@dataclass(frozen=True, kw_only=True)
-class EnqueuedMessage:
-    """A message as the outbox stores it. A binary key is in base64."""
-
-    id: UUID
-    topic: str
-    key: str | None
-    payload: bytes
-    content_type: str
-    headers: Mapping[str, str]
-    deliver_after: datetime | None
-    expires_at: datetime | None
-
-    @property
-    def type(self) -> str:
-        """The event type: the header `ce_type`, or else the topic."""
-        return self.headers.get(TYPE) or self.topic
-
-    @property
-    def tombstone(self) -> bool:
-        """Whether the message is a Kafka tombstone."""
-        return self.headers.get(TOMBSTONE) == "true"
-
-    def json(self) -> Any:
-        """Returns the payload decoded as JSON."""
-        return json.loads(self.payload)
-
-
-def _from_mysql(
-    id: bytes,
-    topic: bytes,
-    key: bytes | None,
-    payload: bytes,
-    content_type: bytes | None,
-    headers: bytes | None,
-    *times: datetime | None,
-) -> tuple[object, ...]:
-    """Converts a row of `_MYSQL_SINCE` to one of `_SINCE`."""
-    media_type = (content_type or b"application/json").decode()
-    aware = (time and time.replace(tzinfo=UTC) for time in times)
-    return id.hex(), topic.decode(), key and key.decode(), payload, media_type, headers, *aware
-
-
 class capture:  # noqa: N801 (reads like a function, as `contextlib.suppress` does)
     """Yields a list that is filled, when the block ends, with the messages enqueued in it.
 
@@ -94,23 +43,34 @@ class capture:  # noqa: N801 (reads like a function, as `contextlib.suppress` do
         self._connection = connection
         self._schema = schema
         self._mark = 0
+        self._fake: _memory.Memory | None = None
         self._messages: list[EnqueuedMessage] = []
 
     def __enter__(self) -> list[EnqueuedMessage]:
+        self._fake = _memory.active()
+        if self._fake is not None:
+            return self._start([[self._fake.last]])
         return self._start(_read(self._connection, self._query(_MARK), self._query(_MYSQL_MARK))[1])
 
     def __exit__(self, error_type: object, *_: object) -> None:
-        if error_type is None:
+        if error_type is None and self._fake is not None:
+            self._messages.extend(each.message for each in self._fake.since(self._mark))
+        elif error_type is None:
             queries = (self._query(sql, self._mark) for sql in (_SINCE, _MYSQL_SINCE))
-            self._messages.extend(_to_messages(*_read(self._connection, *queries)))
+            self._messages.extend(to_messages(*_read(self._connection, *queries)))
 
     async def __aenter__(self) -> list[EnqueuedMessage]:
+        self._fake = _memory.active()
+        if self._fake is not None:
+            return self.__enter__()
         return self._start(await _read_async(self._connection, self._query(_MARK)))
 
     async def __aexit__(self, error_type: object, *_: object) -> None:
-        if error_type is None:
+        if self._fake is not None:
+            self.__exit__(error_type)
+        elif error_type is None:
             rows = await _read_async(self._connection, self._query(_SINCE, self._mark))
-            self._messages.extend(_to_messages(False, rows))
+            self._messages.extend(to_messages(False, rows))
 
     def _query(self, sql: str, *params: object) -> Query:
         return Query(sql, params, self._schema, _ROLE)
@@ -129,16 +89,20 @@ def pending_timer(
     Its `deliver_after` is when the timer is due. The role needs the same privileges as `capture`.
     """
     postgres = Query(_TIMER, [require_text("name", name)], schema, _ROLE)
+    if (fake := _memory.active()) is not None:
+        return fake.pending_timer(name)
     mysql = Query(_MYSQL_TIMER, [name.encode().hex()], schema, _ROLE)
-    return next(_to_messages(*_read(connection, postgres, mysql)), None)
+    return next(to_messages(*_read(connection, postgres, mysql)), None)
 
 
 async def pending_timer_async(
     connection: AsyncConnection, name: str, *, schema: str = "outbox"
 ) -> EnqueuedMessage | None:
     """`pending_timer` for an asyncio connection."""
+    if (fake := _memory.active()) is not None:
+        return fake.pending_timer(require_text("name", name))
     rows = await _read_async(connection, Query(_TIMER, [require_text("name", name)], schema, _ROLE))
-    return next(_to_messages(False, rows), None)
+    return next(to_messages(False, rows), None)
 
 
 # Each read has its own transaction or savepoint. A bare statement would leave an implicit
@@ -156,19 +120,3 @@ async def _read_async(connection: object, query: Query) -> Rows:
     async with driver.transaction():
         rows = await driver.fetch(query)
     return rows
-
-
-def _to_messages(mysql: bool, rows: Rows) -> Iterator[EnqueuedMessage]:
-    if mysql:
-        rows = [_from_mysql(*row) for row in rows]
-    for id, topic, key, payload, content_type, headers, deliver_after, expires_at in rows:
-        yield EnqueuedMessage(
-            id=UUID(id),
-            topic=topic,
-            key=key,
-            payload=bytes(payload),
-            content_type=content_type,
-            headers=json.loads(headers or "{}"),
-            deliver_after=deliver_after,
-            expires_at=expires_at,
-        )

@@ -1,0 +1,162 @@
+"""Outboxes that deliver a test's messages to its handlers."""
+
+from collections.abc import Callable, Mapping
+from datetime import timedelta
+from typing import Any, Self
+
+from .. import _fake
+from .._drivers.bridge import finish
+from . import _memory
+from ._database import DatabaseStore
+from ._delivery import Delivery
+from ._message import EnqueuedMessage
+
+
+def _delivery(
+    connection: object, is_async: bool, schema: str, session_options: Mapping[str, Any] | None
+) -> Delivery:
+    options = session_options or {}
+    if (memory := _memory.active()) is not None:
+        return Delivery(_memory.MemoryStore(memory, connection, is_async, options), is_async)
+    return Delivery(DatabaseStore(connection, is_async, schema, options), is_async)
+
+
+class _Base:
+    __test__ = False  # Keeps pytest from collecting the class.
+    _delivery: Delivery
+
+    def subscribe(
+        self, handler: Callable[[Any, Any], object], *topics: str, batch: bool = False
+    ) -> None:
+        """Adds a consumer of `topics`. With `batch`, its handler receives a list of messages."""
+        self._delivery.subscribe(handler, topics, batch)
+
+
+class TestOutbox(_Base):
+    """Sees what is enqueued from now on, and delivers it when the test asks.
+
+    It never commits an open transaction. While a `FakeOutbox` is active, it reads the fake.
+
+    Args:
+        connection: A blocking connection, as for `enqueue`. Its role must own the schema.
+        schema: The outbox schema. It does not apply to MySQL.
+        session_options: With SQLAlchemy, the options of the session that a handler receives.
+    """
+
+    def __init__(
+        self,
+        connection: object,
+        *,
+        schema: str = "outbox",
+        session_options: Mapping[str, Any] | None = None,
+    ) -> None:
+        self._delivery = _delivery(connection, False, schema, session_options)
+        finish(self._delivery.start())
+
+    def enqueued(self) -> list[EnqueuedMessage]:
+        """Returns the messages so far, delivered or not."""
+        return finish(self._delivery.enqueued())
+
+    def drain(self, *, twice: bool = False) -> int:
+        """Fires due timers and delivers due messages until none is left. Returns how many.
+
+        Each handler runs in a savepoint. Its error rolls that back and is raised, and the next
+        drain tries the message again. With `twice`, each handler first runs and is rolled back, as
+        after a crash before the commit.
+        """
+        return finish(self._delivery.drain(twice))
+
+    def advance(self, duration: timedelta) -> None:
+        """Moves time forward for delays, expiry, timers and dedup windows. It delivers nothing."""
+        finish(self._delivery.advance(duration))
+
+    def fire_timer(self, name: str) -> None:
+        """Enqueues a timer's message now. Raises `LookupError` if no such timer is waiting."""
+        finish(self._delivery.fire_timer(name))
+
+    def reset(self) -> None:
+        """Empties the outbox as the function `reset` does. The subscribers stay."""
+        finish(self._delivery.reset())
+
+
+class AsyncTestOutbox(_Base):
+    """`TestOutbox` for an asyncio connection and async handlers. Create it with `start`."""
+
+    def __init__(self, _delivery: Delivery, /) -> None:
+        if not isinstance(_delivery, Delivery):
+            raise TypeError("AsyncTestOutbox has no constructor. Hint: await its method `start`")
+        self._delivery = _delivery
+
+    @classmethod
+    async def start(
+        cls,
+        connection: object,
+        *,
+        schema: str = "outbox",
+        session_options: Mapping[str, Any] | None = None,
+    ) -> Self:
+        """Returns an outbox that sees what is enqueued from now on."""
+        delivery = _delivery(connection, True, schema, session_options)
+        await delivery.start()
+        return cls(delivery)
+
+    async def enqueued(self) -> list[EnqueuedMessage]:
+        """See `TestOutbox.enqueued`."""
+        return await self._delivery.enqueued()
+
+    async def drain(self, *, twice: bool = False) -> int:
+        """See `TestOutbox.drain`."""
+        return await self._delivery.drain(twice)
+
+    async def advance(self, duration: timedelta) -> None:
+        """See `TestOutbox.advance`."""
+        await self._delivery.advance(duration)
+
+    async def fire_timer(self, name: str) -> None:
+        """See `TestOutbox.fire_timer`."""
+        await self._delivery.fire_timer(name)
+
+    async def reset(self) -> None:
+        """See `TestOutbox.reset`."""
+        await self._delivery.reset()
+
+
+class FakeOutbox(TestOutbox):
+    """A `TestOutbox` in memory. Inside its `with` block, the package's calls go to it.
+
+    That holds for every thread and connection. It does not see the application's rollbacks.
+
+    Args:
+        connection: What handlers receive as `tx`. It may be on SQLite, a mock or None.
+        session_options: With SQLAlchemy, the options of the session that a handler receives.
+    """
+
+    def __init__(
+        self, connection: object = None, *, session_options: Mapping[str, Any] | None = None
+    ) -> None:
+        self._memory = _memory.Memory()
+        store = _memory.MemoryStore(self._memory, connection, False, session_options or {})
+        self._delivery = Delivery(store, is_async=False)
+        self._outer: list[_fake.Fake | None] = []
+
+    def __enter__(self) -> Self:
+        self._outer.append(_fake.active)
+        _fake.active = self._memory
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _fake.active = self._outer.pop()
+
+
+def reset(connection: object, *, schema: str = "outbox") -> None:
+    """Deletes all messages, timers, dedup keys, inbox entries and dead letters.
+
+    Raises:
+        RuntimeError: The store has a destination, so a relay delivers from it.
+    """
+    finish(_delivery(connection, False, schema, None).reset())
+
+
+async def reset_async(connection: object, *, schema: str = "outbox") -> None:
+    """`reset` for an asyncio connection."""
+    await _delivery(connection, True, schema, None).reset()
