@@ -20,6 +20,7 @@
     <maven.compiler.release>17</maven.compiler.release>
     <maven.deploy.skip>true</maven.deploy.skip>
     <project.build.sourceEncoding>UTF-8</project.build.sourceEncoding>
+    <excludedGroups>long</excludedGroups>
     <boot.version>4.2.0</boot.version>
     <spring.version>7.1.0</spring.version>
     <flyway.version>12.11.0</flyway.version>
@@ -237,6 +238,21 @@
               <target>
                 <copy file="../schema.sql" overwrite="true"
                       tofile="${project.build.outputDirectory}/commitsend/flyway/R__commitsend_schema.sql"/>
+                <!-- Flyway's locations by vendor. The one above is the older name for PostgreSQL. -->
+                <copy file="../schema.sql" overwrite="true"
+                      tofile="${project.build.outputDirectory}/commitsend/postgresql/R__commitsend_schema.sql"/>
+                <copy file="../schema.mysql.sql" overwrite="true"
+                      tofile="${project.build.outputDirectory}/commitsend/mysql/R__commitsend_schema.sql"/>
+                <copy file="../schema.mysql.sql" overwrite="true"
+                      tofile="${project.build.outputDirectory}/commitsend/mariadb/R__commitsend_schema.sql"/>
+                <!-- Liquibase has no command `delimiter`, and takes $$ for a quote. -->
+                <copy file="../schema.mysql.sql" overwrite="true"
+                      tofile="${project.build.outputDirectory}/commitsend/liquibase/mysql.sql">
+                  <filterchain>
+                    <replaceregex pattern="^delimiter .*" replace=""/>
+                    <replaceregex pattern="[$]{2}$" replace="&#10;//"/>
+                  </filterchain>
+                </copy>
                 <copy todir="${project.build.outputDirectory}/META-INF">
                   <filelist dir="../.." files="LICENSE-APACHE,LICENSE-MIT"/>
                 </copy>

@@ -26,10 +26,6 @@ record Calls(Schema schema, Connection tx) {
 
   UUID setTimer(Timer timer, Encoded encoded) throws SQLException {
     Message message = timer.message;
-    if (Stream.of(message.deliverAfter, message.delay, message.expiresAt, message.expiresIn)
-        .anyMatch(Objects::nonNull)) {
-      throw new IllegalArgumentException("a timer's message cannot have a delay or an expiry");
-    }
     boolean mysql = MySql.is(tx);
     Object[] values = {
       timer.name,
@@ -66,6 +62,10 @@ record Calls(Schema schema, Connection tx) {
   }
 
   Erased erase(Subjects subjects, boolean dryRun) throws SQLException {
+    if (TestScope.fakeStore() != null) {
+      throw new UnsupportedOperationException(
+          "the fake outbox cannot erase. Hint: test erasure on PostgreSQL or MySQL");
+    }
     Object[] values = {subjects.toJson(), dryRun};
     return Erased.parse(
         MySql.is(tx)

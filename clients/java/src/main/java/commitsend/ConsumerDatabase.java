@@ -156,6 +156,7 @@ final class ConsumerDatabase {
 
   private static boolean isSetupError(Throwable error) {
     return error instanceof NoTransactionException
+        || Errors.causes(error).anyMatch(UnsupportedDatabaseException.class::isInstance)
         || Errors.sqlStates(error).anyMatch(Schema::isSetupError)
         || MySql.isSetupError(error);
   }

@@ -50,7 +50,13 @@ public final class Inbox {
       throws SQLException, E {
     var first = new AtomicBoolean();
     try (var guard = new Guard()) {
-      transactions.<E>run(tx -> first.set(apply(tx, messageId, guard, work)));
+      TransactionalWork<E> once = tx -> first.set(apply(tx, messageId, guard, work));
+      MemoryStore fake = TestScope.fakeStore();
+      if (fake == null) {
+        transactions.run(once);
+      } else {
+        fake.<E>atomically(() -> transactions.run(once));
+      }
     }
     return first.get();
   }
@@ -58,6 +64,13 @@ public final class Inbox {
   private <E extends Exception> boolean apply(
       Connection tx, UUID messageId, Guard guard, TransactionalWork<E> work)
       throws SQLException, E {
+    if (TestScope.fakeStore() != null) {
+      boolean first = accept(tx, messageId);
+      if (first) {
+        guard.run(tx, work);
+      }
+      return first;
+    }
     if (MySql.is(tx)) {
       boolean first = accept(tx, messageId);
       if (first) {
@@ -80,6 +93,11 @@ public final class Inbox {
    * @throws NoTransactionException if {@code tx} is in auto-commit mode
    */
   public boolean accept(Connection tx, UUID messageId) throws SQLException {
+    MemoryStore fake = TestScope.fakeStore();
+    if (fake != null) {
+      requireAcceptable(tx, messageId);
+      return fake.accept(consumer, messageId);
+    }
     if (MySql.is(tx)) {
       requireAcceptable(tx, messageId);
       return MySql.call(tx, "accept", consumer, messageId) == 1;
@@ -106,7 +124,7 @@ public final class Inbox {
 
   private static void requireAcceptable(Connection tx, UUID messageId) throws SQLException {
     Objects.requireNonNull(messageId, "messageId");
-    if (tx.getAutoCommit()) {
+    if (tx != null && tx.getAutoCommit()) {
       throw new NoTransactionException(
           "cannot accept a message outside a transaction: the connection is in auto-commit mode."
               + " Hint: call setAutoCommit(false) on it, or use Inbox.handle");

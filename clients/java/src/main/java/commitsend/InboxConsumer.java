@@ -5,6 +5,7 @@ import java.net.InetAddress;
 import java.net.UnknownHostException;
 import java.time.Duration;
 import java.util.Objects;
+import java.util.Set;
 import java.util.function.Consumer;
 
 /**
@@ -12,7 +13,7 @@ import java.util.function.Consumer;
  * letters. It keeps the JVM alive until it is closed or fails.
  */
 public final class InboxConsumer implements AutoCloseable {
-  private final Session session;
+  final Session session;
   private final Thread reader;
 
   private InboxConsumer(Settings settings, Source source) {
@@ -57,6 +58,19 @@ public final class InboxConsumer implements AutoCloseable {
     } catch (InterruptedException e) {
       Thread.currentThread().interrupt();
     }
+  }
+
+  /** In a test's scope, it subscribes to the test's outbox and connects to nothing. */
+  private void start(Source source) {
+    TestOutbox test = TestScope.current();
+    if (test == null) {
+      reader.start();
+      return;
+    }
+    var subscriber = new Subscriber(session, Set.copyOf(source.topics()));
+    subscriber.endsWithTest = false;
+    test.deliveries.subscribers.add(subscriber);
+    session.fetched = true;
   }
 
   private void read(Source source) {
@@ -278,7 +292,7 @@ public final class InboxConsumer implements AutoCloseable {
               serializer != null ? serializer : inbox.transactions.eventSerializer(),
               Meters.of(inbox.consumer, meterRegistry));
       var consumer = new InboxConsumer(settings, source);
-      consumer.reader.start();
+      consumer.start(source);
       return consumer;
     }
 

@@ -1,17 +1,24 @@
 package commitsend;
 
 import com.fasterxml.jackson.annotation.JsonInclude;
-import com.fasterxml.jackson.annotation.JsonSetter;
-import com.fasterxml.jackson.annotation.Nulls;
+import com.fasterxml.jackson.core.JsonParser;
+import com.fasterxml.jackson.core.JsonToken;
+import com.fasterxml.jackson.databind.BeanDescription;
+import com.fasterxml.jackson.databind.DeserializationConfig;
+import com.fasterxml.jackson.databind.DeserializationContext;
 import com.fasterxml.jackson.databind.DeserializationFeature;
+import com.fasterxml.jackson.databind.JsonDeserializer;
+import com.fasterxml.jackson.databind.JsonMappingException;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.cfg.CoercionAction;
 import com.fasterxml.jackson.databind.cfg.CoercionInputShape;
-import com.fasterxml.jackson.databind.introspect.Annotated;
+import com.fasterxml.jackson.databind.deser.BeanDeserializerModifier;
+import com.fasterxml.jackson.databind.deser.std.DelegatingDeserializer;
 import com.fasterxml.jackson.databind.introspect.AnnotatedMember;
-import com.fasterxml.jackson.databind.introspect.AnnotatedMethod;
 import com.fasterxml.jackson.databind.introspect.NopAnnotationIntrospector;
+import com.fasterxml.jackson.databind.module.SimpleModule;
 import com.fasterxml.jackson.databind.type.LogicalType;
+import java.io.IOException;
 
 /** Configures Jackson 2 for {@link JsonSerializer#deserializeEvent}. */
 final class Jackson2Events extends NopAnnotationIntrospector {
@@ -31,6 +38,8 @@ final class Jackson2Events extends NopAnnotationIntrospector {
       return mapper;
     }
     var fields = new Jackson2Events(copy.getSerializationConfig().getDefaultPropertyInclusion());
+    copy.registerModule(
+        new SimpleModule("commitsend.events").setDeserializerModifier(new Primitives()));
     copy.setConfig(copy.getDeserializationConfig().withInsertedAnnotationIntrospector(fields))
         .disable(DeserializationFeature.FAIL_ON_UNKNOWN_PROPERTIES)
         .disable(DeserializationFeature.ACCEPT_FLOAT_AS_INT)
@@ -50,18 +59,45 @@ final class Jackson2Events extends NopAnnotationIntrospector {
         : null;
   }
 
-  /** Rejects null for a primitive. The mapper's own feature would reject an omitted zero too. */
-  @Override
-  public JsonSetter.Value findSetterInfo(Annotated annotated) {
-    boolean rejects = false;
-    if (annotated instanceof AnnotatedMember member) {
-      Class<?> type =
-          member instanceof AnnotatedMethod setter && setter.getParameterCount() == 1
-              ? setter.getRawParameterType(0)
-              : member.getRawType();
-      rejects =
-          type.isPrimitive() && !EventFields.omitsDefaults(inclusion, member.getDeclaringClass());
+  private static final class Primitives extends BeanDeserializerModifier {
+    private static final long serialVersionUID = 1L;
+
+    @Override
+    public JsonDeserializer<?> modifyDeserializer(
+        DeserializationConfig config, BeanDescription type, JsonDeserializer<?> deserializer) {
+      return type.getBeanClass().isPrimitive() ? new NotNull(deserializer) : deserializer;
     }
-    return rejects ? JsonSetter.Value.forValueNulls(Nulls.FAIL) : JsonSetter.Value.empty();
+  }
+
+  /** Rejects null. The mapper's own feature for that would reject an omitted zero too. */
+  private static final class NotNull extends DelegatingDeserializer {
+    private static final long serialVersionUID = 1L;
+
+    NotNull(JsonDeserializer<?> primitive) {
+      super(primitive);
+    }
+
+    @Override
+    protected JsonDeserializer<?> newDelegatingInstance(JsonDeserializer<?> primitive) {
+      return new NotNull(primitive);
+    }
+
+    @Override
+    public Object deserialize(JsonParser parser, DeserializationContext context)
+        throws IOException {
+      return parser.hasToken(JsonToken.VALUE_NULL)
+          ? getNullValue(context)
+          : super.deserialize(parser, context);
+    }
+
+    @Override
+    public Object getNullValue(DeserializationContext context) throws JsonMappingException {
+      return context.reportInputMismatch(this, "null is not a valid %s", handledType());
+    }
+
+    @Override
+    public Object getAbsentValue(DeserializationContext context) throws JsonMappingException {
+      return getDelegatee().getAbsentValue(context);
+    }
   }
 }

@@ -16,21 +16,26 @@ final class JdbcTransactions implements TransactionRunner {
   @Override
   public <E extends Exception> void run(TransactionalWork<E> work) throws SQLException, E {
     try (Connection tx = dataSource.getConnection()) {
-      boolean autoCommit = tx.getAutoCommit();
-      tx.setAutoCommit(false);
-      try {
-        work.run(tx);
-        tx.commit();
-      } catch (Throwable e) {
-        try {
-          tx.rollback();
-          tx.setAutoCommit(autoCommit);
-        } catch (SQLException rollbackError) {
-          e.addSuppressed(rollbackError);
-        }
-        throw e;
-      }
-      tx.setAutoCommit(autoCommit);
+      runOn(tx, work);
     }
+  }
+
+  static <E extends Exception> void runOn(Connection tx, TransactionalWork<E> work)
+      throws SQLException, E {
+    boolean autoCommit = tx.getAutoCommit();
+    tx.setAutoCommit(false);
+    try {
+      work.run(tx);
+      tx.commit();
+    } catch (Throwable e) {
+      try {
+        tx.rollback();
+        tx.setAutoCommit(autoCommit);
+      } catch (SQLException rollbackError) {
+        e.addSuppressed(rollbackError);
+      }
+      throw e;
+    }
+    tx.setAutoCommit(autoCommit);
   }
 }

@@ -63,6 +63,11 @@ public final class KafkaSource extends Source {
     new KafkaReader(session, properties, topics).run();
   }
 
+  @Override
+  List<String> topics() {
+    return topics;
+  }
+
   private static Map<String, Object> properties(Url url) {
     url.allowOnly(OPTIONS, "remove it, and configure the client with KafkaSource.withProperty");
     if (!url.path.isEmpty()) {

@@ -22,9 +22,10 @@ final class MySql {
 
   private MySql() {}
 
-  /** Needs no round trip to the server. */
+  /** Needs no round trip to the server. Throws for a database that cannot hold the outbox. */
   static boolean is(Connection connection) throws SQLException {
     String product = connection.getMetaData().getDatabaseProductName();
+    UnsupportedDatabaseException.check(product);
     return "MySQL".equals(product) || "MariaDB".equals(product);
   }
 
@@ -72,7 +73,9 @@ final class MySql {
       }
       String hint =
           has(e, DENIED)
-              ? "grant the role DATABASE_" + role + " to this login as a default role"
+              ? role.equals(Schema.OWNER)
+                  ? "connect with a login that has all privileges on the database"
+                  : "grant the role DATABASE_" + role + " to this login as a default role"
               : "connect to the outbox's database, or run `outbox init` on it";
       throw new SQLException(
           e.getMessage() + "\nHint: " + hint, e.getSQLState(), e.getErrorCode(), e);

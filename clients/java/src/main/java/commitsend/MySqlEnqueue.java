@@ -15,8 +15,7 @@ import java.util.UUID;
 
 /** Enqueues on MySQL and MariaDB. The procedures take absolute times and return no ids. */
 final class MySqlEnqueue {
-  private static final String CLOCK =
-      "select timestampdiff(microsecond, '1970-01-01', utc_timestamp(6))";
+  static final String CLOCK = "select timestampdiff(microsecond, '1970-01-01', utc_timestamp(6))";
 
   /** A message with its serialized payload, and its headers including the trace context. */
   record Encoded(Message message, byte[] payload, Map<String, String> headers) {

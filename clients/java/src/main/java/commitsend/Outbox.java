@@ -9,6 +9,8 @@ import java.util.List;
 import java.util.Map;
 import java.util.Objects;
 import java.util.UUID;
+import java.util.stream.Stream;
+import javax.sql.DataSource;
 
 /**
  * Enqueues messages and sets timers in the caller's JDBC transaction. Immutable and thread-safe.
@@ -75,6 +77,10 @@ public final class Outbox {
    */
   public UUID enqueue(Connection tx, Message message) throws SQLException {
     requireTransaction(tx, "enqueue");
+    MemoryStore fake = TestScope.fakeStore();
+    if (fake != null) {
+      return fake.enqueue(encode(message), serializer);
+    }
     if (MySql.is(tx)) {
       return enqueueOnMySql(tx, List.of(message)).get(0);
     }
@@ -86,6 +92,11 @@ public final class Outbox {
     requireTransaction(tx, "enqueue");
     if (messages.isEmpty()) {
       return List.of();
+    }
+    MemoryStore fake = TestScope.fakeStore();
+    if (fake != null) {
+      List<Encoded> all = messages.stream().map(this::encode).toList();
+      return all.stream().map(each -> fake.enqueue(each, serializer)).toList();
     }
     if (MySql.is(tx)) {
       return enqueueOnMySql(tx, messages);
@@ -111,16 +122,29 @@ public final class Outbox {
    */
   public UUID enqueueOnce(Connection tx, Message message, String dedupKey, Duration dedupWindow)
       throws SQLException {
-    return calls(tx, "enqueue")
-        .enqueueOnce(
-            encode(message),
-            Checks.text("dedupKey", dedupKey),
-            Checks.positive("dedupWindow", dedupWindow));
+    Calls calls = calls(tx, "enqueue");
+    Encoded encoded = encode(message);
+    Checks.text("dedupKey", dedupKey);
+    Checks.positive("dedupWindow", dedupWindow);
+    MemoryStore fake = TestScope.fakeStore();
+    return fake != null
+        ? fake.enqueueOnce(encoded, dedupKey, dedupWindow, serializer)
+        : calls.enqueueOnce(encoded, dedupKey, dedupWindow);
   }
 
   /** Sets or replaces a timer, and returns its message's id. */
   public UUID setTimer(Connection tx, Timer timer) throws SQLException {
-    return calls(tx, "set a timer").setTimer(timer, encode(timer.message));
+    Calls calls = calls(tx, "set a timer");
+    Message message = timer.message;
+    Encoded encoded = encode(message);
+    if (Stream.of(message.deliverAfter, message.delay, message.expiresAt, message.expiresIn)
+        .anyMatch(Objects::nonNull)) {
+      throw new IllegalArgumentException("a timer's message cannot have a delay or an expiry");
+    }
+    MemoryStore fake = TestScope.fakeStore();
+    return fake != null
+        ? fake.setTimer(timer, encoded, serializer)
+        : calls.setTimer(timer, encoded);
   }
 
   /**
@@ -128,7 +152,10 @@ public final class Outbox {
    * that it has fired already, or that no timer has this name.
    */
   public boolean cancelTimer(Connection tx, String name) throws SQLException {
-    return calls(tx, "cancel a timer").cancelTimer(Checks.text("name", name));
+    Calls calls = calls(tx, "cancel a timer");
+    Checks.text("name", name);
+    MemoryStore fake = TestScope.fakeStore();
+    return fake != null ? fake.cancelTimer(name) : calls.cancelTimer(name);
   }
 
   /** Erases the subjects' data. The role needs {@code outbox_operator}. */
@@ -141,12 +168,37 @@ public final class Outbox {
     return calls(tx, "erase").erase(subjects, true);
   }
 
+  /**
+   * Installs or upgrades the schema, and does nothing if it is current or a fake is on. On
+   * PostgreSQL, it joins an open transaction. On MySQL, an installation or upgrade commits it.
+   */
+  public void migrate(Connection connection) throws SQLException {
+    if (TestScope.fakeStore() == null) {
+      Migration.run(connection, schema);
+    }
+  }
+
+  /** Like {@link #migrate(Connection)}, on a borrowed connection, and commits. */
+  public void migrate(DataSource dataSource) throws SQLException {
+    if (TestScope.fakeStore() == null) {
+      new JdbcTransactions(dataSource).run(tx -> Migration.run(tx, schema));
+    }
+  }
+
+  /** Returns the names of the outbox's tables on MySQL, for a migration tool to exclude. */
+  public static List<String> mySqlTables() {
+    return Migration.mySqlTables();
+  }
+
   private Calls calls(Connection tx, String action) throws SQLException {
     requireTransaction(tx, action);
     return new Calls(schema, tx);
   }
 
   private void requireTransaction(Connection tx, String action) throws SQLException {
+    if (tx == null && TestScope.fakeStore() != null) {
+      return;
+    }
     if (!autoCommitAllowed && tx.getAutoCommit()) {
       throw new NoTransactionException(
           "cannot "
@@ -160,7 +212,7 @@ public final class Outbox {
     return MySqlEnqueue.enqueue(tx, messages.stream().map(this::encode).toList());
   }
 
-  private Encoded encode(Message message) {
+  Encoded encode(Message message) {
     return new Encoded(message, payload(message), headers(message));
   }
 

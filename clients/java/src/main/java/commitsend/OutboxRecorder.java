@@ -15,38 +15,38 @@ import java.util.Optional;
  */
 public final class OutboxRecorder {
   private static final String ROLE = "outbox_reader";
-  private static final String SELECT =
+  static final String COLUMNS =
       """
-      select id, topic, key, payload, content_type, deliver_after, expires_at,
+      id, topic, key, payload, content_type, deliver_after, expires_at,
         array(select array[h.key, h.value] from jsonb_each_text(headers) h) as headers
-      from
       """;
   private static final String MESSAGES =
-      SELECT + "{schema}.message where seq > ?::bigint order by seq";
+      "select " + COLUMNS + "from {schema}.message where seq > ?::bigint order by seq";
   private static final String TIMER =
-      SELECT
-          + "(select *, fire_at as deliver_after, null::timestamptz as expires_at"
+      "select "
+          + COLUMNS
+          + "from (select *, fire_at as deliver_after, null::timestamptz as expires_at"
           + " from {schema}.timer where name = ?::text) timer";
 
-  private static final String MYSQL_SELECT =
+  static final String MYSQL_COLUMNS =
       """
-      select hex(id) as id, topic, message_key, payload, content_type, headers,
+      hex(id) as id, topic, message_key, payload, content_type, headers,
         concat(replace(deliver_after, ' ', 'T'), 'Z') as deliver_after,
         concat(replace(expires_at, ' ', 'T'), 'Z') as expires_at
-      from
       """;
   private static final String MYSQL_MESSAGES =
-      MYSQL_SELECT + "outbox_message where n > ? order by n";
+      "select " + MYSQL_COLUMNS + "from outbox_message where n > ? order by n";
   private static final String MYSQL_TIMER =
-      MYSQL_SELECT
-          + "(select t.*, fire_at as deliver_after, null as expires_at"
+      "select "
+          + MYSQL_COLUMNS
+          + "from (select t.*, fire_at as deliver_after, null as expires_at"
           + " from outbox_timer t where name = unhex(?)) timer";
 
   private final Outbox outbox;
   private final Connection connection;
-  private final long mark;
+  final long mark;
 
-  private OutboxRecorder(Outbox outbox, Connection connection, long mark) {
+  OutboxRecorder(Outbox outbox, Connection connection, long mark) {
     this.outbox = outbox;
     this.connection = connection;
     this.mark = mark;

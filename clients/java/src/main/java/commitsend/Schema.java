@@ -9,6 +9,9 @@ import java.sql.SQLException;
 final class Schema {
   static final Schema DEFAULT = new Schema("outbox");
 
+  /** In place of a role: the statement needs the schema's owner. */
+  static final String OWNER = "owner";
+
   interface Reader<T> {
     T read(ResultSet rows) throws SQLException;
   }
@@ -17,6 +20,10 @@ final class Schema {
 
   Schema(String name) {
     quoted = '"' + Checks.name("schema", name).replace("\"", "\"\"") + '"';
+  }
+
+  boolean isDefault() {
+    return quoted.equals(DEFAULT.quoted);
   }
 
   /** Calls a function that {@code outbox_writer} may execute, and reads its one row. */
@@ -45,7 +52,9 @@ final class Schema {
       }
       String hint =
           "42501".equals(e.getSQLState())
-              ? "run `grant " + role + " to ROLE` for the role of this connection"
+              ? role.equals(OWNER)
+                  ? "connect as the role that owns the schema"
+                  : "run `grant " + role + " to ROLE` for the role of this connection"
               : "run `outbox init` to install or upgrade schema " + quoted + " in this database";
       throw new SQLException(
           e.getMessage() + "\nHint: " + hint, e.getSQLState(), e.getErrorCode(), e);

@@ -1,7 +1,5 @@
 package commitsend.spring;
 
-import commitsend.Jackson2Serializer;
-import commitsend.Jackson3Serializer;
 import commitsend.JsonSerializer;
 import commitsend.Outbox;
 import commitsend.TransactionRunner;
@@ -16,7 +14,6 @@ import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Lazy;
 import org.springframework.core.env.Environment;
 import org.springframework.transaction.PlatformTransactionManager;
-import org.springframework.util.ClassUtils;
 
 /**
  * Provides the beans {@link JsonSerializer}, {@link Outbox}, {@link SpringOutbox} and {@link
@@ -32,19 +29,13 @@ public final class CommitsendAutoConfiguration {
   @Bean
   @ConditionalOnMissingBean
   JsonSerializer commitsendSerializer(BeanFactory beans) {
-    JsonSerializer serializer =
-        has("tools.jackson.databind.json.JsonMapper") ? Jackson3.find(beans) : null;
-    if (serializer == null && has("com.fasterxml.jackson.databind.ObjectMapper")) {
-      serializer = Jackson2.find(beans);
-    }
-    return serializer != null ? serializer : JsonSerializer.standard();
+    return Beans.serializer(beans);
   }
 
   @Bean
   @ConditionalOnMissingBean
   Outbox commitsendOutbox(JsonSerializer serializer, Environment environment) {
-    String schema = environment.getProperty("commitsend.schema", "outbox");
-    return new Outbox().withSchema(schema).withSerializer(serializer);
+    return Beans.outbox(serializer, environment);
   }
 
   @Bean
@@ -64,27 +55,5 @@ public final class CommitsendAutoConfiguration {
       ObjectProvider<JsonSerializer> serializer) {
     return new SpringTransactions(
         dataSource, manager, serializer.getIfUnique(JsonSerializer::standard));
-  }
-
-  private static boolean has(String className) {
-    return ClassUtils.isPresent(className, CommitsendAutoConfiguration.class.getClassLoader());
-  }
-
-  /** Loaded only if Jackson 3 is on the class path. */
-  private static final class Jackson3 {
-    static JsonSerializer find(BeanFactory beans) {
-      var mapper =
-          beans.getBeanProvider(tools.jackson.databind.json.JsonMapper.class).getIfUnique();
-      return mapper == null ? null : new Jackson3Serializer(mapper);
-    }
-  }
-
-  /** Loaded only if Jackson 2 is on the class path. */
-  private static final class Jackson2 {
-    static JsonSerializer find(BeanFactory beans) {
-      var mapper =
-          beans.getBeanProvider(com.fasterxml.jackson.databind.ObjectMapper.class).getIfUnique();
-      return mapper == null ? null : new Jackson2Serializer(mapper);
-    }
   }
 }

@@ -1,0 +1,121 @@
+package commitsend;
+
+import commitsend.TestStore.Row;
+import java.sql.SQLException;
+import java.time.Duration;
+import java.time.Instant;
+import java.util.ArrayList;
+import java.util.HashMap;
+import java.util.LinkedHashMap;
+import java.util.List;
+import java.util.Map;
+import java.util.UUID;
+import java.util.concurrent.CopyOnWriteArrayList;
+
+/** Does the work of the relay, the broker and the consumers for a {@link TestOutbox}. */
+final class Deliveries {
+  private static final int LIMIT = 10_000;
+
+  final List<Subscriber> subscribers = new CopyOnWriteArrayList<>();
+  private final TestStore store;
+  private final TestDatabase database;
+
+  /** For each seq, the value of {@link #advanced} when the message was first read. */
+  private final Map<Long, Duration> offsets = new HashMap<>();
+
+  private Duration advanced = Duration.ZERO;
+  private long mark;
+
+  Deliveries(TestStore store, TestDatabase database) {
+    this.store = store;
+    this.database = database;
+  }
+
+  /** Forgets the past, and sees what is enqueued from now on. */
+  void restart() throws SQLException {
+    mark = store.lastSeq();
+    advanced = Duration.ZERO;
+    offsets.clear();
+    for (Subscriber subscriber : subscribers) {
+      subscriber.delivered.clear();
+      subscriber.failures.clear();
+    }
+  }
+
+  /** Reads all messages again, because a transaction may have committed late or rolled back. */
+  List<Row> read() throws SQLException {
+    return readAfter(mark);
+  }
+
+  void advance(Duration duration) throws SQLException {
+    read();
+    store.age(duration);
+    advanced = advanced.plus(duration);
+  }
+
+  int drain(boolean twice) throws Exception {
+    int count = 0;
+    for (long seq = mark; ; ) {
+      for (String timer : store.dueTimers()) {
+        store.fire(timer);
+      }
+      List<Row> rows = readAfter(seq);
+      if (rows.isEmpty()) {
+        return count;
+      }
+      seq = rows.get(rows.size() - 1).seq();
+      Instant now = store.now().plus(advanced);
+      List<Row> due = rows.stream().filter(row -> isDue(row, now)).toList();
+      for (int i = 0; i < due.size(); i++) {
+        for (Subscriber subscriber : subscribers) {
+          if (subscriber.awaits(due.get(i).message())) {
+            if (count >= LIMIT) {
+              throw new IllegalStateException(
+                  "drain stopped after 10,000 deliveries, because handlers keep enqueueing. Hint:"
+                      + " find the handler that enqueues a message which reaches it again");
+            }
+            count += deliver(subscriber, due.subList(i, due.size()), twice);
+          }
+        }
+      }
+    }
+  }
+
+  private List<Row> readAfter(long seq) throws SQLException {
+    List<Row> rows = store.after(seq);
+    rows.forEach(row -> offsets.putIfAbsent(row.seq(), advanced));
+    return rows;
+  }
+
+  private boolean isDue(Row row, Instant now) {
+    Instant time = now.minus(offsets.get(row.seq()));
+    EnqueuedMessage message = row.message();
+    return (message.deliverAfter() == null || !message.deliverAfter().isAfter(time))
+        && (message.expiresAt() == null || message.expiresAt().isAfter(time));
+  }
+
+  /** Delivers the subscriber's next message or batch, and returns its size. */
+  private int deliver(Subscriber subscriber, List<Row> due, boolean twice) throws Exception {
+    var batch = new LinkedHashMap<UUID, ReceivedMessage>();
+    for (int i = 0; i < due.size() && batch.size() < subscriber.batchSize; i++) {
+      if (subscriber.awaits(due.get(i).message())) {
+        batch.putIfAbsent(due.get(i).message().id(), subscriber.receive(due.get(i)));
+      }
+    }
+    TransactionRunner own =
+        subscriber.consumer == null ? null : subscriber.consumer.settings.inbox().transactions;
+    TransactionalWork<Exception> handler =
+        tx -> subscriber.handler.handle(new ArrayList<>(batch.values()), tx);
+    try {
+      if (twice) {
+        database.handle(store, own, handler, true);
+      }
+      database.handle(store, own, handler, false);
+    } catch (Throwable e) {
+      batch.keySet().forEach(id -> subscriber.failures.merge(id, 1, Integer::sum));
+      throw e;
+    }
+    subscriber.delivered.addAll(batch.keySet());
+    return batch.size();
+  }
+}
