@@ -27,7 +27,7 @@ export interface Fake {
 export const FAKES = Symbol.for("commitsend.fakes");
 
 /** The fakes that are on. The last one receives the calls. */
-export interface Fakes {
+interface Fakes {
   [FAKES]?: { readonly store: Fake }[];
 }
 

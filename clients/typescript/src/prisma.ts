@@ -70,7 +70,7 @@ export const enqueuedSince: Api["enqueuedSince"] = api.enqueuedSince;
 /** For tests: returns the message of a waiting timer. Its `deliverAfter` is when that is due. */
 export const pendingTimer: Api["pendingTimer"] = api.pendingTimer;
 
-/** Installs or upgrades the outbox's schema. On MySQL, it only checks that the schema is current. */
+/** Installs or upgrades the outbox's schema. On MySQL, it only checks the version. */
 export async function migrate(prisma: PrismaConnection): Promise<void> {
   if (activeFake()) return;
   const run = (text: string): Promise<unknown[]> => query(prisma, plain(text));

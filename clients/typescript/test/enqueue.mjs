@@ -164,6 +164,9 @@ describe("enqueue", () => {
     const mark = await markOutbox(pool);
     await snippet(prisma, libraries.Prisma.module.enqueue);
     const [message] = await enqueuedSince(pool, mark);
-    assert.deepEqual([message.topic, message.json()], ["orders.placed", { id: 42 }]);
+    assert.deepEqual(
+      [message.topic, message.type, message.json()],
+      ["orders", "order.placed", { id: 42 }],
+    );
   });
 });

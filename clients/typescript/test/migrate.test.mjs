@@ -75,6 +75,12 @@ describe("migrate on PostgreSQL, in parallel databases", { concurrency: true }, 
       await installs(withDrizzle, db);
     }));
 
+  it("installs from several connections at once", () =>
+    inEmpty(POSTGRES, async (_, pool) => {
+      await Promise.all([1, 2, 3].map(() => withPg.migrate(pool)));
+      assert.equal(await withPg.markOutbox(pool), 0n);
+    }));
+
   it("runs with Prisma", () =>
     inEmpty(POSTGRES, async (connectionString) => {
       const prisma = new PrismaClient({ adapter: new PrismaPg({ connectionString }) });

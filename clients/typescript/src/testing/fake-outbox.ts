@@ -1,5 +1,5 @@
 import { rejectUnknown } from "../checks";
-import { type Fake, FAKES, type Fakes } from "../fake-switch";
+import { type Fake, FAKES } from "../fake-switch";
 import { type FakeOptions, MemoryStore } from "./memory-store";
 import { InProcessOutbox } from "./outbox";
 
@@ -39,5 +39,8 @@ export class FakeOutbox<Tx = unknown> extends InProcessOutbox<Tx> {
 }
 
 function started(): Started[] {
-  return ((globalThis as Fakes)[FAKES] ??= []) as Started[];
+  const scope = globalThis as Record<symbol, Started[] | undefined>;
+  const fakes = scope[FAKES] ?? [];
+  scope[FAKES] = fakes;
+  return fakes;
 }

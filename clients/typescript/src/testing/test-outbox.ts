@@ -10,7 +10,6 @@ export class TestOutbox<Tx> extends InProcessOutbox<Tx> {
   /** Sees what is committed from now on. Each handler runs in a transaction of its own. */
   static start<Tx>(database: Database<Tx>, options?: SchemaOption): Promise<TestOutbox<Tx>>;
   /** Sees what is enqueued from now on. In an open transaction, handlers run in savepoints. */
-  // eslint-disable-next-line @typescript-eslint/unified-signatures -- a union infers the wrong Tx
   static start<Tx extends object>(connection: Tx, options?: SchemaOption): Promise<TestOutbox<Tx>>;
   static async start(connection: object, options: SchemaOption = {}): Promise<TestOutbox<unknown>> {
     if (activeFake()) {

@@ -1,0 +1,91 @@
+"""The TypeScript package in an application: its test runners, SQLite, types and the example."""
+
+import json
+import re
+import shutil
+from pathlib import Path
+
+import pytest
+
+from node_project import PACKAGE, code_blocks, copy_package, install, link_packages
+from support import ROOT, run
+
+pytestmark = pytest.mark.xdist_group("typescript")
+
+REQUIRE = 'require("./scenarios.cjs")(test, require("commitsend"), require("commitsend/testing"));'
+IMPORT = """
+import {{ test }} from "{}";
+import * as core from "commitsend";
+import * as testing from "commitsend/testing";
+import scenarios from "./scenarios.cjs";
+scenarios(test, core, testing);
+"""
+FILES = {
+    "node.test.mjs": IMPORT.format("node:test"),
+    "vitest.test.mjs": IMPORT.format("vitest"),
+    "vitest.config.mjs": 'export default { test: { setupFiles: ["./setup.cjs"] } };',
+    "jest.test.js": f"jest.resetModules();\n{REQUIRE}",
+    "jest.config.js": 'module.exports = { setupFiles: ["./setup.cjs"] };',
+    "sqlite.prisma": 'generator client {\nprovider = "prisma-client-js"\noutput = "prisma"\n}\n'
+    'datasource db {\nprovider = "sqlite"\n}\n',
+}
+
+
+@pytest.fixture(scope="module")
+def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """Has the tools that only these tests need. The others are in its parent directory."""
+    top = tmp_path_factory.mktemp("application")
+    (top / "node_modules").symlink_to(PACKAGE / "node_modules")
+    project = top / "project"
+    shutil.copytree(PACKAGE / "test/runners", project)
+    own = json.loads((PACKAGE / "package.json").read_text())["devDependencies"]
+    shared = [f"{name}@{own[name]}" for name in ("knex", "drizzle-orm", "pg")]
+    # libsql has the API of better-sqlite3, and needs no compiler.
+    sqlite = [f"@prisma/adapter-libsql@{own['prisma']}", "better-sqlite3@npm:libsql@0.5"]
+    tools = ["jest@30", "vitest@3", "zod@4"]
+    install(project, "--legacy-peer-deps", *shared, *sqlite, *tools)
+    copy_package(project / "node_modules/commitsend")
+    manual = {
+        "setup.cjs": code_blocks("On SQLite or without a database")[0],
+        "manual.mts": code_blocks("Event types")[0],
+    }
+    for name, text in (FILES | manual).items():
+        (project / name).write_text(text)
+    return project
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "command",
+    [
+        "node --test --require ./setup.cjs node.test.mjs",
+        "node_modules/.bin/jest --runInBand jest.test.js",
+        "node_modules/.bin/vitest run vitest.test.mjs",
+    ],
+    ids=["node", "jest", "vitest"],
+)
+def test_helpers_work_under_each_runner(project: Path, db, command: str) -> None:
+    run(*command.split(), cwd=project, DATABASE_URL=db.url)
+    assert db.count("message") == 1
+
+
+@pytest.mark.long
+def test_fake_works_on_sqlite(project: Path) -> None:
+    # As in the package's `check`: generating a client does not use the schema engine.
+    offline = {"CHECKPOINT_DISABLE": "1", "PRISMA_SCHEMA_ENGINE_BINARY": shutil.which("false")}
+    prisma = PACKAGE / "node_modules/.bin/prisma"
+    run(prisma, "generate", "--schema", "sqlite.prisma", cwd=project, **offline)
+    assert re.search(r"\bpass 3\b", run("node", "--test", "sqlite.mjs", cwd=project))
+
+
+@pytest.mark.long
+def test_types_compile(project: Path) -> None:
+    options = ["--noEmit", "--strict", "--skipLibCheck", "--module", "node16", "--types", "node"]
+    assert run(PACKAGE / "node_modules/.bin/tsc", *options, "types.mts", cwd=project) == ""
+
+
+def test_example_passes(db, tmp_path: Path) -> None:
+    shutil.copytree(ROOT / "examples/node/shop", tmp_path, dirs_exist_ok=True)
+    link_packages(tmp_path)
+    printed = run("node", "--test", "orders.test.mjs", cwd=tmp_path, DATABASE_URL=db.url)
+    assert re.search(r"\bpass 1\b", printed)
