@@ -103,6 +103,7 @@ def django_databases(url, new_database):
         return {"ENGINE": "django.db.backends.postgresql", "NAME": name, "OPTIONS": options}
 
     settings.configure(
+        USE_TZ=True,
         INSTALLED_APPS=["commitsend.django"],
         DATABASES={
             "default": postgres(url),

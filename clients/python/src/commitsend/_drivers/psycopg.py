@@ -22,7 +22,8 @@ class _Base:
         idle = not self.in_transaction()
         if self._block is None:
             return bool(idle and self.connection.autocommit)
-        return bool(idle or getattr(self._block, "status", "active") != "active")  # Since 3.3.
+        exited = getattr(self._block, "_exited", False)  # `status` replaces it in psycopg 3.3.
+        return bool(idle or exited or getattr(self._block, "status", "active") != "active")
 
     def in_transaction(self) -> bool:
         return bool(self.connection.pgconn.transaction_status != TransactionStatus.IDLE)
