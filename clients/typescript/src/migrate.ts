@@ -1,5 +1,5 @@
 /** Installs or upgrades the schema. */
-import { mysqlErrno, SetupError } from "./errors";
+import { mysqlErrno, SetupError, sqlState } from "./errors";
 import { activeFake } from "./fake-switch";
 import { rowsOf } from "./mysql";
 import { mysqlScript, postgresScript } from "./scripts";
@@ -14,11 +14,22 @@ interface MySqlHandle {
   query(options: object, values: []): Promise<[unknown, unknown]>;
 }
 
+const ALREADY_EXISTS = ["23505", "42P06", "42P07"];
 const LOCK = "left(sha2(concat('outbox ', database()), 256), 64)";
 const LOCK_TIMEOUT_SECONDS = 300;
 
 export async function migratePostgres(run: (text: string) => PromiseLike<unknown>): Promise<void> {
-  if (!activeFake()) await run(postgresScript());
+  if (activeFake()) return;
+  const script = postgresScript();
+  try {
+    await run(script);
+  } catch (error) {
+    // The script locks a table of the schema, so two first installs race to create it.
+    if (!ALREADY_EXISTS.includes(sqlState(error) ?? "")) throw error;
+    await run(script).then(undefined, (again: unknown) => {
+      throw sqlState(again) === "25P02" ? error : again;
+    });
+  }
 }
 
 /** Runs the script on one connection, because it changes the session and restores it. */
