@@ -36,7 +36,7 @@ func begin(ctx context.Context, db *sql.DB, use store.Use) (store.Transaction, e
 	}
 	if err != nil {
 		tx.discard()
-		return store.Transaction{}, err
+		return store.Transaction{}, store.HintSQLite(err)
 	}
 	// A cancelled transaction would return its connection to the pool with autocommit off.
 	result := inner.Transaction()

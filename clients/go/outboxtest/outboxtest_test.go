@@ -1,10 +1,13 @@
 package outboxtest_test
 
 import (
+	"cmp"
 	"context"
 	"database/sql"
 	"errors"
 	"reflect"
+	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -12,6 +15,7 @@ import (
 
 	"commitsend"
 	"commitsend/consumer"
+	"commitsend/internal/compat"
 	"commitsend/outboxtest"
 	"commitsend/sqloutbox"
 )
@@ -35,6 +39,28 @@ func TestFakeAllReceivesCallsWithoutAnotherFake(t *testing.T) {
 		if got := box.Enqueued(); len(got) != 1 || got[0].Topic != topic {
 			t.Errorf("%s: got %+v", topic, got)
 		}
+	}
+}
+
+func TestRollbackKeepsTheMessagesOfParallelTests(t *testing.T) {
+	defer shared.Reset()
+	failure := errors.New("failure")
+	var tests sync.WaitGroup
+	for _, result := range slices.Repeat([]error{nil, failure}, 20) {
+		compat.Go(&tests, func() {
+			_, err := sqloutbox.Once(t.Context(), nil, "c", uuid.New(), func(ctx context.Context, tx *sql.Tx) error {
+				_, err := sqloutbox.Enqueue(ctx, tx, commitsend.Message{Topic: "t", Payload: 1})
+				shared.Advance(time.Second)
+				return cmp.Or(err, result)
+			})
+			if err != result {
+				t.Errorf("got %v, want %v", err, result)
+			}
+		})
+	}
+	tests.Wait()
+	if got := len(shared.Enqueued()); got != 20 {
+		t.Errorf("got %d messages, want 20", got)
 	}
 }
 

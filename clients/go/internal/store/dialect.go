@@ -64,7 +64,8 @@ func isSQLite(err error) bool {
 	return err != nil && strings.Contains(strings.ToLower(fmt.Sprintf("%T", err)), "sqlite")
 }
 
-func hintSQLite(err error) error {
+// HintSQLite names the fake in an error of SQLite. Other errors are unchanged.
+func HintSQLite(err error) error {
 	if isSQLite(err) {
 		return fmt.Errorf("commitsend: the database is SQLite, not PostgreSQL or MySQL: %w. %s", err, FakeHint)
 	}

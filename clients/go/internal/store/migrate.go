@@ -25,7 +25,7 @@ func Migrate(ctx context.Context, db any, run func() error) error {
 	case err == nil || faked && isSQLite(err):
 		return nil
 	case isSQLite(err):
-		return hintSQLite(err)
+		return HintSQLite(err)
 	}
 	return fmt.Errorf("commitsend: cannot migrate the outbox: %w", err)
 }

@@ -48,7 +48,7 @@ func (MySQL) hint(err error, role string) error {
 		return fmt.Errorf("commitsend: the login lacks a privilege: %w. "+
 			"Hint: grant it the role DATABASE_%s as a default role", err, role)
 	}
-	return hintSQLite(err)
+	return HintSQLite(err)
 }
 
 // call runs a procedure, and stores its result in dest if it has one.

@@ -86,7 +86,7 @@ func (s Schema) hint(err error, role string) error {
 		return fmt.Errorf("commitsend: the role lacks a privilege in schema %s: %w. "+
 			"Hint: run `grant %s to ROLE`", s, err, role)
 	}
-	return hintSQLite(err)
+	return HintSQLite(err)
 }
 
 // orNull returns SQL NULL for the zero value.
