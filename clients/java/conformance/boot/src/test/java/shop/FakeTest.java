@@ -4,6 +4,7 @@ import static org.junit.jupiter.api.Assertions.assertEquals;
 import static org.springframework.test.web.servlet.request.MockMvcRequestBuilders.post;
 
 import commitsend.TestOutbox;
+import commitsend.spring.CommitsendAutoConfiguration;
 import commitsend.spring.WithFakeOutbox;
 import java.nio.charset.StandardCharsets;
 import org.junit.jupiter.api.Nested;
@@ -12,6 +13,7 @@ import org.springframework.beans.factory.annotation.Autowired;
 import org.springframework.boot.test.autoconfigure.orm.jpa.DataJpaTest;
 import org.springframework.boot.test.autoconfigure.web.servlet.WebMvcTest;
 import org.springframework.boot.test.context.SpringBootTest;
+import org.springframework.context.ApplicationContext;
 import org.springframework.context.annotation.Import;
 import org.springframework.test.web.servlet.MockMvc;
 import org.springframework.transaction.annotation.Propagation;
@@ -35,7 +37,12 @@ class FakeTest {
   @Nested
   @DataJpaTest
   @Import(Shop.Orders.class)
-  class JpaSlice extends Billing {}
+  class JpaSlice extends Billing {
+    @Test
+    void sliceIncludesTheAutoConfiguration(@Autowired ApplicationContext context) {
+      assertEquals(1, context.getBeanNamesForType(CommitsendAutoConfiguration.class).length);
+    }
+  }
 
   @Nested
   @WebMvcTest
