@@ -14,8 +14,18 @@ begin
     then
         return;
     end if;
-    execute $outbox_step$
+    for attempt in 1..2 loop
+        begin
+            execute $outbox_step$
 {begin}$outbox_step$;
+            exit;
+        exception when unique_violation or duplicate_schema or duplicate_table then
+            -- Another session has created the schema meanwhile.
+            if attempt = 2 then
+                raise;
+            end if;
+        end;
+    end loop;
     if to_regclass('{schema_in_text}._additive_migrations') is not null then
         recorded := recorded || ' union all select version from {schema_in_text}._additive_migrations';
     end if;

@@ -61,6 +61,7 @@ fn copy_source(language: &str, directories: &Directories) -> Result<PathBuf> {
         copy_into(&root().join(licence), &directories.work)?;
     }
     copy_into(&from.join("schema.sql"), &to)?;
+    copy_into(&from.join("schema.mysql.sql"), &to)?;
     for entry in fs::read_dir(from.join(language))? {
         let path = entry?.path();
         if path.is_file() {

@@ -14,7 +14,9 @@ begin
     then
         return;
     end if;
-    execute $outbox_step$
+    for attempt in 1..2 loop
+        begin
+            execute $outbox_step$
 do $$
 begin
     perform pg_catalog.set_config('outbox.search_path', pg_catalog.current_setting('search_path'), true);
@@ -121,6 +123,14 @@ begin
 end
 $$;
 $outbox_step$;
+            exit;
+        exception when unique_violation or duplicate_schema or duplicate_table then
+            -- Another session has created the schema meanwhile.
+            if attempt = 2 then
+                raise;
+            end if;
+        end;
+    end loop;
     if to_regclass('"outbox"._additive_migrations') is not null then
         recorded := recorded || ' union all select version from "outbox"._additive_migrations';
     end if;
