@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use commitsend_lite::Handlers;
 use outbox_core::limits::NAME_BYTES_MAX;
 use outbox_core::{
     AlertSink, Inbox, InvalidPattern, Rate, Record, RetryPolicy, Source, TopicPattern,
@@ -82,7 +83,7 @@ impl<I: Inbox> Consumer<I> {
         self
     }
 
-    /// Applies records of the topics that `pattern` covers (`orders.placed`, `orders.*`) with
+    /// Applies records of the topics that `pattern` covers (`orders`, `shop.*`) with
     /// `handler`. Where several patterns cover a topic, the first one added wins.
     ///
     /// The handler writes through the [`HandlerTx`], and only through it is its effect made
@@ -95,6 +96,11 @@ impl<I: Inbox> Consumer<I> {
         let handler = transaction::each(handler);
         self.handlers.push((pattern.to_owned(), handler));
         self
+    }
+
+    /// As [`Consumer::on`], with a handler for each event type.
+    pub fn handlers(self, pattern: &str, handlers: Handlers<I::Tx>) -> Self {
+        self.on(pattern, move |record, tx| handlers.call(record, tx))
     }
 
     /// As [`Consumer::on`], with all records of a transaction at once (those not applied before,

@@ -66,6 +66,7 @@ mod worker;
 #[cfg(test)]
 mod tests;
 
+pub use commitsend_lite::Handlers;
 pub use consumer::{Consumer, DeadPolicy};
 pub use error::ConsumerError;
 pub use handler::{DeadRecord, HandlerError, HandlerTx};

@@ -217,8 +217,8 @@ impl<I: Inbox> Applier<I> {
         error: HandlerError,
         ids: &[Uuid],
     ) -> Failed {
-        let (class, text) = (error.class, error.to_string());
-        let names_inbox = self.inbox.is_outage(&*error.source);
+        let (class, text) = (error.class(), error.to_string());
+        let names_inbox = self.inbox.is_outage(error.get_ref());
         match class {
             Class::Outage if names_inbox => Failed::Outage(text),
             Class::Outage => Failed::Away(text),

@@ -1,66 +1,12 @@
 //! The ports of the consumer: where records come from, and where their effect is made once.
 
-use std::sync::Arc;
-
 use async_trait::async_trait;
-use bytes::Bytes;
 use chrono::{DateTime, Utc};
+pub use commitsend_lite::{Record, TopicPartition};
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::{ConsumerReport, Headers, InboxContract, SubscriptionTerms, TopicPattern};
-
-/// One partition of one topic.
-#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct TopicPartition {
-    /// The topic.
-    pub topic: Arc<str>,
-    /// The partition.
-    pub partition: i32,
-}
-
-/// Namespace of derived ids. It must never change: old inbox rows would no longer match.
-const NAMESPACE: Uuid = Uuid::from_u128(0x8f1f_53b4_91d3_5f7e_a1d2_6c1b_7c0e_42aa);
-
-impl TopicPartition {
-    /// The id of a record here that brings none of its own: the UUIDv5 of `topic \n partition \n offset` in a fixed
-    /// namespace.
-    pub fn record_id(&self, offset: i64) -> Uuid {
-        let place = format!("{}\n{}\n{offset}", self.topic, self.partition);
-        Uuid::new_v5(&NAMESPACE, place.as_bytes())
-    }
-}
-
-/// A record as the broker holds it.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Record {
-    /// Where it lies.
-    pub partition: TopicPartition,
-    /// At which offset.
-    pub offset: i64,
-    /// The outbox message's id; `None` for a record that did not come from an outbox.
-    pub id: Option<Uuid>,
-    /// Its key.
-    pub key: Option<Bytes>,
-    /// Its body.
-    pub payload: Bytes,
-    /// Media type, when the record says.
-    pub content_type: Option<String>,
-    /// All other headers.
-    pub headers: Headers,
-    /// When the message was enqueued, or appended.
-    pub timestamp: DateTime<Utc>,
-}
-
-impl Record {
-    /// The body as JSON.
-    ///
-    /// # Errors
-    /// What serde_json says; a handler that returns it sends the record to the dead letters.
-    pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
-        serde_json::from_slice(&self.payload)
-    }
-}
+use crate::{ConsumerReport, InboxContract, SubscriptionTerms, TopicPattern};
 
 /// What a source says of a partition, from the offset on that it was asked for.
 ///

@@ -5,15 +5,11 @@ use std::borrow::Cow;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use bytes::Bytes;
+pub use commitsend_lite::internal::decode_key;
+pub use commitsend_lite::{KEY_ENCODING_HEADER, TOMBSTONE_HEADER};
 
-use crate::{Class, Failure, Headers, Message, Pending, Record};
+use crate::{Class, Failure, Headers, Pending};
 
-/// With the value `true`, marks a message with a key and an empty payload as a tombstone. Kafka
-/// gets a record with a null value.
-pub const TOMBSTONE_HEADER: &str = "outbox-tombstone";
-/// With the value `base64`, marks the key as standard base64 of a binary key. Kafka gets the bytes.
-pub const KEY_ENCODING_HEADER: &str = "outbox-key-encoding";
 /// Kafka Connect's type of the key, for Kafka's `debezium` format: `string`, `uuid`, `int16`, `int32`
 /// or `int64`, after `optional ` for a nullable column. The default is `string`.
 pub const KEY_TYPE_HEADER: &str = "outbox-key-type";
@@ -23,20 +19,6 @@ pub const STORE_HEADER: &str = "outbox-store";
 
 const TRUE: &str = "true";
 const BASE64_NAME: &str = "base64";
-
-impl Message {
-    /// Creates a tombstone, which deletes `key` from a compacted Kafka topic.
-    pub fn tombstone(topic: impl Into<String>, key: impl ToString) -> Self {
-        let message = Self::bytes(topic, Bytes::new());
-        message.key(key).header(TOMBSTONE_HEADER, TRUE)
-    }
-
-    /// Sets a key of arbitrary bytes. It is stored as base64, which counts against the key's limit.
-    pub fn binary_key(self, key: impl AsRef<[u8]>) -> Self {
-        self.key(BASE64.encode(key))
-            .header(KEY_ENCODING_HEADER, BASE64_NAME)
-    }
-}
 
 impl Pending {
     /// Returns the key of this message's Kafka record.
@@ -92,24 +74,6 @@ impl Pending {
     }
 }
 
-impl Record {
-    /// Returns whether this record is a tombstone, as opposed to a record with an empty payload.
-    pub fn is_tombstone(&self) -> bool {
-        self.payload.is_empty() && has(&self.headers, TOMBSTONE_HEADER, TRUE)
-    }
-
-    /// For a source whose broker has null values: makes [`TOMBSTONE_HEADER`] agree with the value
-    /// that the broker returned. A null value without a key deletes nothing, and is no tombstone.
-    pub fn mark_null_value(&mut self, is_null: bool) {
-        if is_null && self.key.is_some() {
-            self.headers
-                .insert(TOMBSTONE_HEADER.to_owned(), TRUE.to_owned());
-        } else if has(&self.headers, TOMBSTONE_HEADER, TRUE) {
-            self.headers.remove(TOMBSTONE_HEADER);
-        }
-    }
-}
-
 /// Converts a record's key to a message's key. Sets [`KEY_ENCODING_HEADER`] if it is not text.
 pub fn encode_key(key: &[u8], headers: &mut Headers) -> String {
     let is_text = !has(headers, KEY_ENCODING_HEADER, BASE64_NAME);
@@ -119,16 +83,6 @@ pub fn encode_key(key: &[u8], headers: &mut Headers) -> String {
             headers.insert(KEY_ENCODING_HEADER.to_owned(), BASE64_NAME.to_owned());
             BASE64.encode(key)
         }
-    }
-}
-
-/// Converts a message's key to a record's key. A key that is not the base64 that its header claims
-/// stays as it is, so that the record can still be consumed.
-pub fn decode_key(key: String, headers: &Headers) -> Bytes {
-    let decoded = has(headers, KEY_ENCODING_HEADER, BASE64_NAME).then(|| BASE64.decode(&key));
-    match decoded {
-        Some(Ok(key)) => key.into(),
-        _ => key.into(),
     }
 }
 
@@ -144,6 +98,7 @@ fn permanent(text: String) -> Failure {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Message;
 
     #[test]
     fn any_key_survives_encoding_and_decoding() {

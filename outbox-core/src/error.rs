@@ -2,17 +2,7 @@
 
 use std::error::Error as StdError;
 
-/// What a failure means for the work at hand.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Class {
-    /// Certainly about the target: back off, use no attempt, alert once.
-    Outage,
-    /// The cause is unknown: retry with backoff. Adapters report every unknown code this way. The
-    /// relay uses an attempt only if other messages pass at the same target.
-    Transient,
-    /// Certainly about this message, which will never pass: dead letter.
-    Permanent,
-}
+pub use commitsend_lite::Class;
 
 /// Why one message was not accepted by a broker.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]

@@ -48,19 +48,16 @@ mod error;
 mod inbox_admin;
 mod inspect;
 mod ledger;
-mod message;
 mod operate;
 mod prepared;
 mod rate;
 mod report;
 mod retry;
-mod schedule;
 mod standstill;
 mod store;
 mod target;
 mod timer;
 mod topic;
-mod trace;
 mod visit;
 
 pub use admin::*;
@@ -69,6 +66,10 @@ pub use broker::{
     Answer, Batch, Broker, Capabilities, CheckError, Fence, Outcome, Position, Stopped,
 };
 pub use clock::{Clock, SystemClock};
+pub use commitsend_lite::{
+    Dedup, Headers, InvalidMessage, InvalidSchedule, Message, OCCURRENCE_HEADER, RESERVED_HEADERS,
+    Schedule, TYPE_HEADER, Timer, TraceContext, When, Zone, check_timer_name,
+};
 pub use consume::{
     DeadLetter, DeadLetterContent, DeadLetterFilter, Inbox, InboxError, Record, Source,
     SourceError, Stretch, TopicPartition,
@@ -81,7 +82,7 @@ pub use contract::{
 pub use conventions::{
     KEY_ENCODING_HEADER, KEY_TYPE_HEADER, STORE_HEADER, TOMBSTONE_HEADER, decode_key, encode_key,
 };
-pub use dedup::{Dedup, DedupAdmin, DedupHolder};
+pub use dedup::{DedupAdmin, DedupHolder};
 pub use delivery::{DeliveryState, Exception, KeyRef, Pending, Seq};
 #[allow(deprecated)]
 pub use deprecated::{FormerStatusFields, PublishError, Receipt};
@@ -93,7 +94,6 @@ pub use error::{Class, Failure, StoreError, another_log, two_logs};
 pub use inbox_admin::{InboxAdmin, InboxAdminError};
 pub use inspect::{DeliveryEvent, Inspect, Scan, Scanned, StoredMessage};
 pub use ledger::{CommitLedger, Committed, Extent, Fate, Ledger, LedgerError, Sighting};
-pub use message::{Headers, InvalidMessage, Message, RESERVED_HEADERS};
 pub use operate::{ExceptionCursor, Operate, Removal, Served};
 pub use prepared::{Preparation, Prepare, PreparedStore, PutOff, Question, Undecided, Verdict};
 pub use rate::{InvalidRate, Pacer, Rate};
@@ -102,14 +102,9 @@ pub use report::{
     Sample, consumers_of, empty_in, lead_of,
 };
 pub use retry::RetryPolicy;
-pub use schedule::{InvalidSchedule, Schedule, Zone};
 pub use standstill::{delivery_findings, relays_finding, standstill_finding};
 pub use store::*;
 pub use target::{Attempt, Response, Targets};
-pub use timer::{
-    FiredTimers, OCCURRENCE_HEADER, StoredTimer, Timer, TimerAdmin, TimerQuery, TimerSummary, When,
-    check_timer_name,
-};
+pub use timer::{FiredTimers, StoredTimer, TimerAdmin, TimerQuery, TimerSummary};
 pub use topic::{InvalidPattern, TopicPattern};
-pub use trace::TraceContext;
 pub use visit::{Visit, Visitable, Visited, Visitor, check_store_name};

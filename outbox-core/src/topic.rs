@@ -3,35 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use commitsend_lite::internal::is_topic_char;
 use serde::{Deserialize, Serialize};
 
 use crate::limits;
-use crate::message::{InvalidMessage, size};
-
-/// Checks a topic's length and characters.
-pub(crate) fn check_topic(topic: &str) -> Result<(), InvalidMessage> {
-    if topic.is_empty() {
-        return Err(InvalidMessage::Empty { field: "topic" });
-    }
-    size("topic", topic.len(), limits::TOPIC_BYTES_MAX)?;
-    if matches!(topic, "." | "..") {
-        return Err(InvalidMessage::TopicFolder {
-            topic: topic.to_owned(),
-        });
-    }
-    match topic.char_indices().find(|&(_, c)| !is_topic_char(c)) {
-        None => Ok(()),
-        Some((at, found)) => Err(InvalidMessage::TopicCharacter {
-            topic: topic.to_owned(),
-            found,
-            at,
-        }),
-    }
-}
-
-fn is_topic_char(c: char) -> bool {
-    c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-')
-}
 
 /// A topic, or a pattern with `*`, which stands for any run of characters, dots included:
 /// `orders.*` covers `orders.placed` and `orders.eu.placed`; `*` covers everything.

@@ -42,8 +42,8 @@ const NEEDS: [Need; 18] = [
     },
     Need {
         used_by: "the Diesel tests of the Rust client",
-        probe: &["pkg-config", "--exists", "libpq"],
-        packages: &["pkg-config", "libpq-dev"],
+        probe: &["pkg-config", "--exists", "libpq", "libmariadb"],
+        packages: &["pkg-config", "libpq-dev", "libmariadb-dev"],
     },
     Need {
         used_by: "the build of SQLite, of the TLS library and of the allocator",

@@ -173,7 +173,7 @@ async fn handler_failed<Tx: Send>(
     handler: HandlerFailed<Tx>,
     ticket: &InboxTicket,
 ) -> Failed {
-    let class = handler.error.class;
+    let class = handler.error.class();
     let mut failed = Failed::new(handler.error.to_string(), Some(ticket));
     failed.failure.is_permanent = class == Class::Permanent;
     failed.is_outage = class == Class::Outage;

@@ -1,10 +1,10 @@
 //! What a relay does with a recurring timer that is due, and when timers need an operator.
 
 use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
+use commitsend_lite::internal::recurring;
 use uuid::{Builder, Uuid};
 
 use super::finding;
-use crate::timer::recurring;
 use crate::{Finding, Schedule, Severity, StoredTimer, TimerSummary};
 
 /// How long a timer that cannot fire waits for the next try, which another relay may make.

@@ -8,8 +8,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use chrono::{DateTime, TimeDelta, Utc};
-use jiff::Timestamp;
 use jiff::tz::{Offset, TimeZone, TimeZoneDatabase};
+use jiff::Timestamp;
 
 /// The most that clocks skip for daylight saving time.
 const SKIP_MAX: TimeDelta = TimeDelta::hours(2);
@@ -86,12 +86,19 @@ impl fmt::Display for Zone {
 }
 
 /// Why a cron expression was refused.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("parse the schedule {text:?}: {problem}")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidSchedule {
     text: String,
     problem: String,
 }
+
+impl fmt::Display for InvalidSchedule {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "parse the schedule {:?}: {}", self.text, self.problem)
+    }
+}
+
+impl std::error::Error for InvalidSchedule {}
 
 impl InvalidSchedule {
     pub(crate) fn problem(&self) -> &str {

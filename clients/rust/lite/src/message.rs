@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chrono::{DateTime, Datelike, TimeDelta, Utc};
+use chrono::{DateTime, Datelike, Utc};
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::limits;
-use crate::topic::check_topic;
+use crate::checks::{check_headers, check_topic, size, text};
+use crate::{limits, InvalidMessage};
 
 /// Headers of a message: text names and values, unique by name, in name order.
 pub type Headers = BTreeMap<String, String>;
 
 /// Content type of a message when nothing else was said.
-const JSON: &str = "application/json";
+pub(crate) const JSON: &str = "application/json";
 
 /// Headers that the relay writes from a message's own fields, for every broker. A message may have
 /// headers with these names: they are stored, and left out of the CloudEvents formats.
@@ -33,17 +33,18 @@ pub const RESERVED_HEADERS: [&str; 5] = [
 /// written, and names the field, its size and the limit.
 ///
 /// ```
-/// use outbox_core::Message;
-/// let message = Message::json("orders.placed", &serde_json::json!({"id": 42}))?.key(42);
+/// use commitsend_lite::Message;
+/// let order = serde_json::json!({"id": 42});
+/// let message = Message::event("orders", "order.placed", &order)?.key(42);
 /// assert_eq!(message.key.as_deref(), Some("42"));
 /// message.validate()?;
-/// # Ok::<(), outbox_core::InvalidMessage>(())
+/// # Ok::<(), commitsend_lite::InvalidMessage>(())
 /// ```
 #[derive(Clone, Debug, PartialEq)]
 pub struct Message {
     /// Identity of the message at every broker and in every inbox: a UUIDv7 unless set.
     pub id: Uuid,
-    /// Where it belongs, e.g. `orders.placed`: 1 to 249 bytes of `[A-Za-z0-9._-]`.
+    /// Where it belongs, e.g. `orders`: 1 to 249 bytes of `[A-Za-z0-9._-]`.
     pub topic: String,
     /// Messages of one topic with one key keep their order. `None`: no order.
     pub key: Option<String>,
@@ -75,7 +76,7 @@ impl Message {
     }
 
     /// A message whose payload is `body` as JSON. NaN and infinity become `null`, unless `body` is
-    /// wrapped in [`Lossless`](crate::json::Lossless).
+    /// wrapped in `commitsend::portable::Lossless`.
     ///
     /// # Errors
     /// [`InvalidMessage::Json`] when `body` cannot be serialised.
@@ -169,180 +170,25 @@ impl Message {
                 return Err(InvalidMessage::TooLate { field, time });
             }
         }
-        if let (Some(after), Some(expires)) = (self.deliver_after, self.expires_at)
-            && expires <= after
-        {
-            return Err(InvalidMessage::ExpiresBeforeDelivery { after, expires });
+        match (self.deliver_after, self.expires_at) {
+            (Some(after), Some(expires)) if expires <= after => {
+                Err(InvalidMessage::ExpiresBeforeDelivery { after, expires })
+            }
+            _ => Ok(()),
         }
-        Ok(())
     }
 }
 
 /// Saturates at the latest time, which [`Message::validate`] rejects.
 fn from_now(duration: Duration) -> DateTime<Utc> {
-    let delta = TimeDelta::from_std(duration).unwrap_or(TimeDelta::MAX);
-    let time = Utc::now().checked_add_signed(delta);
+    later(Utc::now(), duration)
+}
+
+/// Adds `duration`, and saturates.
+pub(crate) fn later(time: DateTime<Utc>, duration: Duration) -> DateTime<Utc> {
+    let delta = chrono::Duration::from_std(duration).ok();
+    let time = delta.and_then(|delta| time.checked_add_signed(delta));
     time.unwrap_or(DateTime::<Utc>::MAX_UTC)
-}
-
-fn check_headers(headers: &Headers) -> Result<(), InvalidMessage> {
-    if headers.len() > limits::HEADERS_MAX {
-        return Err(InvalidMessage::TooManyHeaders {
-            count: headers.len(),
-            limit: limits::HEADERS_MAX,
-        });
-    }
-    let mut total = 0;
-    for (name, value) in headers {
-        if name.is_empty() || !name.bytes().all(|b| b.is_ascii_graphic()) {
-            return Err(InvalidMessage::HeaderName { name: name.clone() });
-        }
-        if value.contains('\0') {
-            return Err(InvalidMessage::Nul {
-                field: "header value",
-            });
-        }
-        total += name.len() + value.len();
-    }
-    size("headers", total, limits::HEADERS_BYTES_MAX)
-}
-
-/// Checks that `span` is between `least` and `days_max` days.
-pub(crate) fn check_span(
-    field: &'static str,
-    span: Duration,
-    least: Duration,
-    days_max: u64,
-) -> Result<(), InvalidMessage> {
-    if (least..=Duration::from_hours(24 * days_max)).contains(&span) {
-        return Ok(());
-    }
-    let (seconds, least) = (span.as_secs_f64(), least.as_millis());
-    let problem = format!("is {seconds} s: give {least} ms to {days_max} days");
-    Err(InvalidMessage::argument(field, problem))
-}
-
-pub(crate) fn text(field: &'static str, value: &str, limit: usize) -> Result<(), InvalidMessage> {
-    if value.is_empty() {
-        return Err(InvalidMessage::Empty { field });
-    }
-    // PostgreSQL's text cannot hold NUL, so no store accepts it.
-    if value.contains('\0') {
-        return Err(InvalidMessage::Nul { field });
-    }
-    size(field, value.len(), limit)
-}
-
-pub(crate) fn size(field: &'static str, bytes: usize, limit: usize) -> Result<(), InvalidMessage> {
-    if bytes > limit {
-        return Err(InvalidMessage::TooLong {
-            field,
-            bytes,
-            limit,
-        });
-    }
-    Ok(())
-}
-
-/// Why a message was refused. Nothing was written.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum InvalidMessage {
-    /// A field is longer than its limit.
-    #[error("{field} is {bytes} bytes long, the limit is {limit}")]
-    TooLong {
-        /// Name of the field.
-        field: &'static str,
-        /// Its size.
-        bytes: usize,
-        /// The limit.
-        limit: usize,
-    },
-    /// A field that must not be empty is.
-    #[error("{field} is empty: give at least one character, or leave it out")]
-    Empty {
-        /// Name of the field.
-        field: &'static str,
-    },
-    /// A text holds a NUL character, which PostgreSQL cannot store.
-    #[error("{field} contains a NUL character, which no store accepts")]
-    Nul {
-        /// Name of the field.
-        field: &'static str,
-    },
-    /// The topic has a character outside `[A-Za-z0-9._-]`.
-    #[error("topic {topic:?} has {found:?} at byte {at}: allowed are A-Z a-z 0-9 . _ -")]
-    TopicCharacter {
-        /// The topic.
-        topic: String,
-        /// The character.
-        found: char,
-        /// Its byte position.
-        at: usize,
-    },
-    /// The topic is one of the two names that no folder can have.
-    #[error("topic {topic:?} is the name of a folder to brokers: use another one")]
-    TopicFolder {
-        /// The topic.
-        topic: String,
-    },
-    /// No longer returned: headers in [`RESERVED_HEADERS`] are accepted.
-    #[error(
-        "header {name:?} is reserved by the outbox. Hint: set the corresponding message field, \
-         or use another name"
-    )]
-    HeaderReserved {
-        /// The name.
-        name: String,
-    },
-    /// A header's name is empty or not printable ASCII.
-    #[error("header name {name:?} must be printable ASCII without spaces, and not empty")]
-    HeaderName {
-        /// The name.
-        name: String,
-    },
-    /// More headers than allowed.
-    #[error("headers: {count} of them, the limit is {limit}")]
-    TooManyHeaders {
-        /// How many.
-        count: usize,
-        /// The limit.
-        limit: usize,
-    },
-    /// A time that texts cannot hold.
-    #[error("{field} is {time}: give a time before the year {}", limits::YEAR_END)]
-    TooLate {
-        /// Name of the field.
-        field: &'static str,
-        /// The time.
-        time: DateTime<Utc>,
-    },
-    /// The message would expire before it may be delivered.
-    #[error("expires_at {expires} is not after deliver_after {after}: it could never be delivered")]
-    ExpiresBeforeDelivery {
-        /// `deliver_after`.
-        after: DateTime<Utc>,
-        /// `expires_at`.
-        expires: DateTime<Utc>,
-    },
-    /// The body could not be serialised.
-    #[error("payload cannot be serialised as JSON: {0}")]
-    Json(String),
-    /// An argument of a timer, a dedup key or an erasure is invalid.
-    #[error("{field} {problem}")]
-    Argument {
-        /// Name of the argument.
-        field: &'static str,
-        /// What is wrong with it, as the rest of the sentence.
-        problem: String,
-    },
-}
-
-impl InvalidMessage {
-    pub(crate) fn argument(field: &'static str, problem: impl Into<String>) -> Self {
-        let problem = problem.into();
-        Self::Argument { field, problem }
-    }
 }
 
 #[cfg(test)]
@@ -415,17 +261,13 @@ mod tests {
     #[test]
     fn nul_is_refused_wherever_text_is_due() {
         assert!(Message::bytes("t", "").key("a\0b").validate().is_err());
-        assert!(
-            Message::bytes("t", "")
-                .header("h", "a\0b")
-                .validate()
-                .is_err()
-        );
-        assert!(
-            Message::bytes("t", "")
-                .header("bad name", "x")
-                .validate()
-                .is_err()
-        );
+        assert!(Message::bytes("t", "")
+            .header("h", "a\0b")
+            .validate()
+            .is_err());
+        assert!(Message::bytes("t", "")
+            .header("bad name", "x")
+            .validate()
+            .is_err());
     }
 }

@@ -1,0 +1,76 @@
+//! What the crate needs from a database driver.
+
+use std::future::Future;
+use std::pin::Pin;
+
+use crate::HandlerTx;
+
+/// The driver's own error.
+pub type DriverError = Box<dyn std::error::Error + Send + Sync>;
+
+/// What the methods of a driver return: `Box::pin(async move { … })`.
+pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<T, DriverError>> + Send + 'a>>;
+
+/// The columns of a row, or the parameters of a statement. `None` is NULL.
+pub type Row = Vec<Option<Vec<u8>>>;
+
+/// The kind of a database server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Dialect {
+    /// PostgreSQL.
+    Postgres,
+    /// MySQL or MariaDB.
+    MySql,
+    /// Any other, such as SQLite. Only a [`FakeOutbox`](crate::testing::FakeOutbox) accepts it.
+    Other,
+}
+
+/// A transaction, or a connection that is in one. Implement it on a wrapper to add a driver.
+pub trait Driver: Send {
+    /// Returns the kind of its server.
+    fn dialect(&self) -> Dialect;
+
+    /// Runs one statement and returns its rows. Every parameter is `bytea` or a blob, and so is
+    /// every column on PostgreSQL. On MySQL a column may also be text, or an integer: return its
+    /// decimal digits.
+    fn query<'a>(&'a mut self, sql: &'a str, parameters: &'a Row) -> Reply<'a, Vec<Row>>;
+
+    /// Runs one or several statements without preparing them.
+    fn execute<'a>(&'a mut self, sql: &'a str) -> Reply<'a, ()>;
+}
+
+/// A pool, from which a consumer or a test takes the transactions of its handlers.
+pub trait Database: Send + Sync + 'static {
+    /// What a handler gets. Dropping it must roll it back.
+    type Transaction: Driver + 'static;
+
+    /// Begins a transaction.
+    fn begin(&self) -> Reply<'_, Self::Transaction>;
+
+    /// Commits it.
+    fn commit(&self, tx: Self::Transaction) -> Reply<'_, ()>;
+
+    /// Rolls it back.
+    fn rollback(&self, tx: Self::Transaction) -> Reply<'_, ()>;
+}
+
+macro_rules! forward {
+    ($pointer:ty) => {
+        impl<T: Driver> Driver for $pointer {
+            fn dialect(&self) -> Dialect {
+                T::dialect(self)
+            }
+
+            fn query<'a>(&'a mut self, sql: &'a str, parameters: &'a Row) -> Reply<'a, Vec<Row>> {
+                T::query(self, sql, parameters)
+            }
+
+            fn execute<'a>(&'a mut self, sql: &'a str) -> Reply<'a, ()> {
+                T::execute(self, sql)
+            }
+        }
+    };
+}
+forward!(&mut T);
+forward!(HandlerTx<T>);

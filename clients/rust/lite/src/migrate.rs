@@ -1,0 +1,80 @@
+//! Installs or upgrades the schema. `cargo xtask schema` writes the two scripts.
+
+use crate::call::column;
+use crate::{Dialect, Driver, DriverError, OutboxError, Row};
+
+const POSTGRES: &str = include_str!("schema/postgres.sql");
+const MYSQL: &str = include_str!("schema/mysql.sql");
+
+/// The lock that `outbox migrate` takes too.
+const LOCK: &str = "left(sha2(concat('outbox ', database()), 256), 64)";
+
+/// A dump without routines has the history but no procedures.
+const INSTALLED: &str = "select max(version) from outbox_migrations where exists (
+    select 1 from information_schema.routines
+     where routine_schema = database() and routine_name = 'outbox_enqueue_bytes')";
+
+/// Installs or upgrades the schema `outbox`, and does nothing if it is current. Several processes
+/// may call it at once. It leaves the session's settings as they were.
+///
+/// `connection` is one connection or a transaction, not a pool. On MySQL, an installation or
+/// upgrade commits an open transaction, as all DDL does.
+///
+/// # Errors
+/// The database's error. The next call continues an interrupted upgrade.
+pub async fn migrate(mut connection: impl Driver) -> Result<(), OutboxError> {
+    let migrated = match connection.dialect() {
+        Dialect::Postgres => connection.execute(POSTGRES).await,
+        Dialect::MySql => on_mysql(&mut connection).await,
+        Dialect::Other => return Err(OutboxError::Unsupported),
+    };
+    migrated.map_err(OutboxError::Database)
+}
+
+async fn on_mysql(connection: &mut dyn Driver) -> Result<(), DriverError> {
+    if is_current(connection).await {
+        return Ok(());
+    }
+    let lock = format!("select get_lock({LOCK}, 300)");
+    if column::<u8>(&connection.query(&lock, &Row::new()).await?, 0)? != 1 {
+        return Err("another process has been migrating for 5 minutes".into());
+    }
+    let migrated = match is_current(connection).await {
+        true => Ok(()),
+        false => run_script(connection).await,
+    };
+    let released = connection
+        .execute(&format!("do release_lock({LOCK})"))
+        .await;
+    migrated.and(released)
+}
+
+/// If the history cannot be read, the script creates it or reports why it cannot.
+async fn is_current(connection: &mut dyn Driver) -> bool {
+    let rows = connection.query(INSTALLED, &Row::new()).await;
+    let installed = rows.and_then(|rows| column::<u32>(&rows, 0));
+    installed.is_ok_and(|installed| installed >= mysql_version())
+}
+
+/// The script's first statement saves the session's settings, and its last one restores them.
+async fn run_script(connection: &mut dyn Driver) -> Result<(), DriverError> {
+    let parts: Vec<_> = MYSQL.split("$$\n").collect();
+    let [_title, save, statements @ .., restore, _delimiter] = &parts[..] else {
+        unreachable!("the script has many statements");
+    };
+    connection.execute(save).await?;
+    let mut result = Ok(());
+    for statement in statements {
+        result = connection.execute(statement).await;
+        if result.is_err() {
+            break;
+        }
+    }
+    result.and(connection.execute(restore).await)
+}
+
+fn mysql_version() -> u32 {
+    let mut words = MYSQL.split([' ', '.']);
+    let version = words.find_map(|word| word.parse().ok());
+    version.expect("the script's first line has its version")
+}
