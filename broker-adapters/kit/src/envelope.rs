@@ -21,7 +21,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
-use outbox_core::{Headers, Pending, RESERVED_HEADERS};
+use outbox_core::{Headers, Pending, RESERVED_HEADERS, TYPE_HEADER};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use serde_json::value::RawValue;
@@ -192,6 +192,17 @@ impl Opened {
         }
         opened.leave_out_defaults();
         opened
+    }
+
+    /// For a record whose topic is the broker's, which a destination may have renamed: keeps the
+    /// default event type, which is the topic as it was enqueued.
+    #[must_use]
+    pub fn received_on(mut self, topic: &str) -> Self {
+        if let Some(enqueued) = self.topic.as_ref().filter(|enqueued| *enqueued != topic) {
+            let event_type = self.headers.entry(TYPE_HEADER.to_owned());
+            event_type.or_insert_with(|| enqueued.clone());
+        }
+        self
     }
 
     fn take(&mut self, attribute: &str, value: String) {

@@ -213,6 +213,7 @@ impl<Q: Queue> Shared<Q> {
 }
 
 fn record(topic: Arc<str>, offset: i64, message: Opened) -> Record {
+    let message = message.received_on(&topic);
     let id = message.id.filter(|id| !id.is_nil());
     Record {
         partition: TopicPartition {

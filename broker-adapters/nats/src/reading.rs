@@ -74,7 +74,7 @@ impl Reading {
             pending = info.pending;
             let (sequence, published) = (info.stream_sequence as i64, info.published);
             let headers = message.headers.as_ref();
-            let opened = opened(headers, message.payload.clone());
+            let opened = opened(headers, message.payload.clone()).received_on(&from.topic);
             let published =
                 DateTime::from_timestamp(published.unix_timestamp(), published.nanosecond());
             records.push(Record {

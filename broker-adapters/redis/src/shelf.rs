@@ -126,7 +126,7 @@ impl Look for Stream {
 impl Stream {
     /// The entry that was read last.
     fn record(&self, fields: Vec<(Vec<u8>, Vec<u8>)>) -> Record {
-        let message = opened(fields);
+        let message = opened(fields).received_on(&self.of.topic);
         Record {
             partition: self.of.clone(),
             offset: 0,

@@ -171,7 +171,8 @@ impl Format {
             headers.partition(|(name, _)| name == CONTENT_TYPE);
         let content_type = types.into_iter().next().map(|(_, value)| value);
         let payload = Bytes::copy_from_slice(message.payload().unwrap_or_default());
-        let mut opened = Opened::of(headers, content_type, payload, PREFIX);
+        let opened = Opened::of(headers, content_type, payload, PREFIX);
+        let mut opened = opened.received_on(message.topic());
         // Other producers use a header named `id` for other things, such as an entity's id.
         if matches!(self, Self::Debezium(_))
             && let Some(Ok(id)) = opened
