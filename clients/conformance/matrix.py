@@ -7,7 +7,7 @@ import pytest
 
 LANGUAGES = ["java", "typescript", "python", "go", "rust"]
 # Further runtimes of a language.
-VARIANTS = ["python-asyncio"]
+VARIANTS = ["python-asyncio", "rust-driver"]
 DATABASES = ("postgres", "pgbouncer", "mysql")
 BROKERS = ("kafka", "rabbitmq")
 

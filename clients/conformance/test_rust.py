@@ -65,7 +65,7 @@ def test_packages_contain_every_file_that_they_include(packages):
 def test_packages_need_no_crate_of_the_workspace_that_is_not_packaged(packages):
     for package in packages.values():
         manifest = (package / "Cargo.toml").read_text()
-        used = re.findall(r"^\[.*dependencies\.(outbox-[\w-]+)\]", manifest, re.M)
+        used = re.findall(r"^\[.*dependencies\.((?:outbox|commitsend)-[\w-]+)\]", manifest, re.M)
         assert set(used) <= set(packages), package.name
     assert "outbox-core" in packages and "xtask" not in packages
 
@@ -109,6 +109,7 @@ def test_code_in_the_docs_is_what_cargo_test_compiles():
     programs = [(TESTS / f"quickstart/{name}.rs").read_text() for name in ("producer", "consumer")]
     assert blocks(QUICKSTART) == programs
     compiled = (TESTS / "manual.rs").read_text()
+    compiled += (CLIENTS / "rust/drivers/sqlx07/src/driver.rs").read_text()
     assert blocks("clients/rust.md")
     for block in blocks("clients/rust.md"):
         assert " ".join(block.split()) in " ".join(compiled.split()), block
@@ -208,7 +209,7 @@ def test_quickstart_runs_from_packages(packages, shell, quickstart, tmp_path):
     service = new_service(shell, tmp_path)
     shutil.copytree(packages["outbox-cli"], service / "cli")
     with (service / "Cargo.toml").open("a") as manifest:
-        manifest.write('commitsend = { version = "1", features = ["sqlx-postgres", "kafka"] }\n')
+        manifest.write('commitsend = { version = "1", features = ["sqlx09-postgres", "kafka"] }\n')
         manifest.write('[workspace]\nmembers = ["cli"]\n[patch.crates-io]\n')
         for name, path in packages.items():
             if name != "outbox-cli":

@@ -6,7 +6,9 @@ use uuid::Uuid;
 
 use crate::recorded;
 
-pub use outbox_mysql::{ConnectionSettings, MySqlInbox, MySqlStore, Outbox, Role};
+pub use outbox_mysql::{
+    ConnectionSettings, Login, MySqlInbox, MySqlStore, Outbox, PasswordProvider, Role,
+};
 
 const LAST_ROW: &str = "select coalesce(max(n), 0) from outbox_message";
 

@@ -7,7 +7,10 @@ use uuid::Uuid;
 use crate::recorded;
 use crate::schema::Schema;
 
-pub use outbox_postgres::{Outbox, PostgresInbox, PostgresOptions, PostgresStore};
+pub use outbox_postgres::{
+    ConnectionSettings, Connector, Login, Outbox, PasswordCommand, PasswordProvider, PostgresInbox,
+    PostgresOptions, PostgresStore, Standbys,
+};
 
 /// Records `id` in the inbox and runs `handler`, in one new transaction. Returns `None` without
 /// running the handler if `consumer` has already applied this message.

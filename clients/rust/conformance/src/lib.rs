@@ -2,7 +2,6 @@
 
 use anyhow::{Context, Result};
 use commitsend::CancellationToken;
-use tokio::signal::unix::{SignalKind, signal};
 
 /// Returns a required environment variable.
 ///
@@ -19,11 +18,5 @@ pub fn variable(name: &str) -> Result<String> {
 pub fn start() -> Result<CancellationToken> {
     let log = tracing_subscriber::fmt().with_ansi(false);
     log.with_writer(std::io::stderr).init();
-    let (mut signals, shutdown) = (signal(SignalKind::terminate())?, CancellationToken::new());
-    let cancelled = shutdown.clone();
-    tokio::spawn(async move {
-        signals.recv().await;
-        cancelled.cancel();
-    });
-    Ok(shutdown)
+    Ok(commitsend::shutdown_signal()?)
 }

@@ -4,8 +4,12 @@ use commitsend::relay::Admin;
 use commitsend::sqlx_postgres::{PostgresOptions, PostgresStore};
 
 mod calls;
+mod driver_suite;
+mod drivers;
+mod fake;
 mod manual;
 mod messages;
+mod migrating;
 mod support;
 mod with_diesel;
 mod with_diesel_async;

@@ -1,20 +1,15 @@
 //! The code of `docs/clients/rust.md`. `clients/conformance/test_rust.py` compares the two.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
-use commitsend::{CancellationToken, Consumer, Message, Uuid};
+use commitsend::testing::TestOutbox;
+use commitsend::{
+    Consumer, DatabaseInbox, HandlerError, HandlerTx, Handlers, Message, Outbox, Uuid,
+};
 use diesel::Connection;
-use diesel_async::AsyncConnection;
 use sqlx::PgPool;
 
 use crate::support::{Database, Outcome};
-
-#[derive(serde::Serialize, serde::Deserialize)]
-struct Order {
-    id: i64,
-}
 
 #[derive(serde::Serialize)]
 struct Payment {
@@ -28,7 +23,11 @@ struct Payment {
 }
 
 fn paid(payment: &Payment) -> Result<Message, commitsend::InvalidMessage> {
-    Message::json("orders.paid", &commitsend::portable::Portable(payment))
+    Message::event(
+        "orders",
+        "order.paid",
+        &commitsend::portable::Portable(payment),
+    )
 }
 
 #[test]
@@ -44,110 +43,106 @@ fn marked_fields_are_portable() -> Outcome {
     Ok(())
 }
 
-async fn place_order(pool: &PgPool, order: Order) -> Outcome {
-    let message = Message::json("orders.placed", &order)?
-        .key(order.id)
-        .header("tenant", "acme")
-        .expires_in(Duration::from_secs(3600));
+#[derive(serde::Serialize, serde::Deserialize)]
+struct OrderPlaced {
+    id: i64,
+}
 
-    let outbox = commitsend::sqlx_postgres::Outbox::default();
-    let outbox = outbox.with_trace_context(commitsend::trace_context);
-    let mut tx = pool.begin().await?;
-    outbox.enqueue(&mut tx, message).await?;
-    tx.commit().await?;
+async fn place_order(tx: &mut sqlx::PgConnection, id: i64) -> sqlx::Result<()> {
+    let event = Message::event("orders", "order.placed", &OrderPlaced { id })?;
+    Outbox::default().enqueue(tx, event.key(id)).await?;
+    Ok(())
+}
+
+type Tx = sqlx::Transaction<'static, sqlx::Postgres>;
+
+async fn bill(order: OrderPlaced, mut tx: HandlerTx<Tx>) -> Result<(), HandlerError> {
+    let insert = sqlx::query("insert into invoice values ($1)").bind(order.id);
+    insert.execute(&mut **tx).await?;
+    Ok(())
+}
+
+fn handlers() -> Handlers<Tx> {
+    Handlers::new()
+        .on("order.placed", bill)
+        .ignore("order.viewed")
+}
+
+async fn open(database: &Database) -> Outcome<PgPool> {
+    let pool = PgPool::connect(&database.url).await?;
+    commitsend::migrate(pool.acquire().await?).await?;
+    let invoice = sqlx::query("create table invoice (id bigint primary key check (id = 42))");
+    invoice.execute(&pool).await?;
+    Ok(pool)
+}
+
+#[tokio::test]
+async fn test_drains_in_its_transaction() -> Outcome {
+    let database = Database::empty()?;
+    let pool = open(&database).await?;
+
+    let mut test = TestOutbox::within(pool.begin().await?).await?;
+    test.subscribe("orders", handlers());
+    place_order(test.tx(), 42).await?;
+    assert_eq!(test.enqueued().await?[0].event_type(), "order.placed");
+    assert_eq!(test.drain_twice().await?, 1);
     Ok(())
 }
 
 #[tokio::test]
-async fn every_driver_enqueues_and_accepts() -> Outcome {
+async fn inbox_check_skips_a_duplicate() -> Outcome {
+    let database = Database::empty()?;
+    let (pool, message_id) = (open(&database).await?, Uuid::now_v7());
+    for _ in 0..2 {
+        let mut tx = pool.begin().await?;
+        if Outbox::default()
+            .accept(&mut tx, "billing", message_id)
+            .await?
+        {
+            sqlx::query("insert into invoice values (42)")
+                .execute(&mut *tx)
+                .await?;
+        }
+        tx.commit().await?;
+    }
+    assert_eq!(database.count("invoice")?, 1);
+    Ok(())
+}
+
+#[test]
+fn diesel_enqueues() -> Outcome {
     let database = Database::create()?;
-    let pool = PgPool::connect(&database.url).await?;
-
-    let mut conn = pool.acquire().await?;
-    let recorder = commitsend::sqlx_postgres::Recorder::start(&mut conn).await?;
-    place_order(&pool, Order { id: 42 }).await?;
-    let messages = recorder.messages(&mut conn).await?;
-    assert_eq!(messages[0].key.as_deref(), Some("42"));
-
-    let message = crate::support::plain();
-    let mut client = crate::with_tokio_postgres::connect(&database).await?;
-    let outbox = commitsend::tokio_postgres::Outbox::default();
-    let tx = client.transaction().await?;
-    outbox.enqueue(&tx, message).await?;
-    tx.commit().await?;
-
-    let headers = [("ce_id", Uuid::now_v7().to_string())];
-    let id = commitsend::message_id(headers).ok_or("the message has no id")?;
-    let applied = outbox.once(&mut client, "billing", id, async |tx| {
-        tx.execute("insert into effect default values", &[]).await?;
-        Ok::<_, commitsend::tokio_postgres::Error>(())
-    });
-    let is_duplicate = applied.await?.is_none();
-    assert!(!is_duplicate);
-
-    let (message, mut conn) = (crate::support::plain(), database.connect()?);
-    let outbox = commitsend::diesel::Outbox::default();
-    conn.transaction(|conn| outbox.enqueue(conn, message))?;
-    assert_eq!(database.count("outbox.message")?, 3);
-
-    let message = crate::support::plain();
-    let conn = &mut diesel_async::AsyncPgConnection::establish(&database.url).await?;
-    conn.begin_test_transaction().await?;
-    let outbox = commitsend::diesel_async::Outbox::default();
-    outbox.enqueue(conn, message).await?;
+    let (event, mut conn) = (crate::support::plain(), database.connect()?);
+    let outbox = commitsend::blocking::Outbox::default();
+    conn.transaction(|conn| outbox.enqueue(conn, event))?;
+    assert_eq!(database.count("outbox.message")?, 1);
     Ok(())
 }
 
 #[tokio::test]
-async fn embedded_relay_delivers_to_a_consumer() -> Outcome {
-    let (database, directory) = (Database::create()?, tempfile::tempdir()?);
-    let pool = PgPool::connect(&database.url).await?;
-    place_order(&pool, Order { id: 42 }).await?;
-    let broker_url = format!("log:{}", directory.path().display());
-    let (url, shutdown) = (database.url.clone(), CancellationToken::new());
+async fn embedded_relay_delivers_to_a_consumer_and_rejects_a_lost_log() -> Outcome {
+    let (database, directory) = (Database::empty()?, tempfile::tempdir()?);
+    let pool = open(&database).await?;
+    let mut tx = pool.begin().await?;
+    place_order(&mut tx, 42).await?;
+    tx.commit().await?;
+    let broker_url = format!("log:{}/first", directory.path().display());
+    let database_url = database.url.clone();
 
-    use commitsend::relay::{Destination, OnDead, Relay, RelayOptions, Start, StoreOptions};
-    use commitsend::sqlx_postgres::{PostgresOptions, PostgresStore};
-
-    let options = PostgresOptions {
-        url,
-        ..PostgresOptions::default()
-    };
-    let store = PostgresStore::connect(options).await?;
-    let orders = Destination {
-        name: "orders".to_owned(),
-        patterns: vec!["orders.*".parse()?],
-        broker: broker_url.clone(),
-        order: commitsend::relay::Order::Key,
-        on_dead: OnDead::BlockKey,
-        retry: commitsend::RetryPolicy::default(),
-        start: Start::Beginning,
-        paused: false,
-    };
-    let broker = commitsend::connect(&broker_url).await?;
-    let brokers = BTreeMap::from([("orders".to_owned(), broker)]);
-    let relay = Relay::new(Arc::new(store), brokers, RelayOptions::default())
-        .with_store_options(StoreOptions::declaring([orders]));
-    let relay = tokio::spawn(relay.preflight().await?.run(shutdown.clone()));
+    let shutdown = commitsend::shutdown_signal()?;
+    let relay = commitsend::relay::Embedded::new(database_url)
+        .destination("default", &["*"], &broker_url)
+        .connect();
+    let relay = tokio::spawn(relay.await?.run(shutdown.clone()));
 
     let source = commitsend::source(&broker_url, "billing").await?;
-    let inbox = commitsend::sqlx_postgres::PostgresInbox::new(pool);
-    let consumer = Consumer::new(source, inbox).name("billing");
-    let consumer = consumer.on("orders.*", |record, mut tx| async move {
-        let order: Order = record.json()?;
-        let insert = sqlx::query("insert into invoice values ($1)").bind(order.id);
-        insert.execute(&mut **tx).await?;
-        Ok(())
-    });
-
-    let client = crate::with_tokio_postgres::connect(&database).await?;
-    let invoice = "create table invoice (id bigint check (id = 42))";
-    client.batch_execute(invoice).await?;
-
+    let consumer = Consumer::new(source, DatabaseInbox::new(pool))
+        .name("billing")
+        .handlers("orders", handlers());
     let consumer = tokio::spawn(consumer.run(shutdown.clone()));
 
     let applied = async {
-        while client.query_opt("table invoice", &[]).await?.is_none() {
+        while database.count("invoice")? == 0 {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         Outcome::Ok(())
@@ -155,5 +150,14 @@ async fn embedded_relay_delivers_to_a_consumer() -> Outcome {
     tokio::time::timeout(Duration::from_secs(120), applied).await??;
     shutdown.cancel();
     consumer.await??;
-    Ok(relay.await??)
+    relay.await??;
+
+    std::fs::remove_dir_all(directory.path().join("first"))?;
+    let relay = commitsend::relay::Embedded::new(&database.url);
+    let rejected = relay
+        .destination("default", &["*"], &broker_url)
+        .connect()
+        .await;
+    crate::support::assert_fails(rejected.map(drop), "outbox adopt");
+    Ok(())
 }

@@ -30,7 +30,8 @@ pub struct Database {
 }
 
 impl Database {
-    pub fn create() -> Outcome<Self> {
+    /// Without either.
+    pub fn empty() -> Outcome<Self> {
         let url = std::env::var("OUTBOX_TEST_POSTGRES_URL").map_err(
             |_| "OUTBOX_TEST_POSTGRES_URL is not set. Hint: run `cargo xtask test commitsend`",
         )?;
@@ -39,7 +40,11 @@ impl Database {
         server.batch_execute(&format!("create database {name} template template0"))?;
         let separator = if url.contains('?') { '&' } else { '?' };
         let url = format!("{url}{separator}dbname={name}");
-        let database = Self { url, name, server };
+        Ok(Self { url, name, server })
+    }
+
+    pub fn create() -> Outcome<Self> {
+        let database = Self::empty()?;
         crate::migrate(&database.url)?;
         let mut conn = database.connect()?;
         conn.batch_execute("create table effect (); grant insert on effect to public")?;

@@ -8,7 +8,8 @@ use anyhow::Result;
 use commitsend::sqlx_mysql::MySqlInbox;
 use commitsend::sqlx_postgres::PostgresInbox;
 use commitsend::{
-    CancellationToken, Consumer, HandlerError, HandlerTx, Health, Inbox, Record, record_id,
+    CancellationToken, Consumer, DatabaseInbox, HandlerError, HandlerTx, Health, Inbox, Record,
+    record_id,
 };
 use metrics_exporter_prometheus::PrometheusBuilder;
 use outbox_conformance::{start, variable};
@@ -72,6 +73,7 @@ effects!(
 );
 
 async fn handle(record: &Record, tx: &mut HandlerTx<impl Effects>) -> Result<(), HandlerError> {
+    println!("type {} {}", record_id(record), record.event_type());
     println!("handler {}", record_id(record));
     let attempt = i32::try_from(tx.attempt())?;
     let result = tx.apply(record, attempt).await?;
@@ -167,9 +169,15 @@ async fn print_health(health: Health) {
 async fn main() -> Result<()> {
     let (shutdown, url) = (start()?, variable("DATABASE_URL")?);
     let metrics = PrometheusBuilder::new().install_recorder()?;
-    match url.starts_with("mysql") {
-        true => consume(MySqlInbox::new(MySqlPool::connect_lazy(&url)?), shutdown).await?,
-        false => consume(PostgresInbox::new(PgPool::connect_lazy(&url)?), shutdown).await?,
+    let (mysql, postgres) = (
+        || MySqlPool::connect_lazy(&url),
+        || PgPool::connect_lazy(&url),
+    );
+    match (url.starts_with("mysql"), variable("VARIANT").is_ok()) {
+        (true, false) => consume(MySqlInbox::new(mysql()?), shutdown).await?,
+        (false, false) => consume(PostgresInbox::new(postgres()?), shutdown).await?,
+        (true, true) => consume(DatabaseInbox::new(mysql()?), shutdown).await?,
+        (false, true) => consume(DatabaseInbox::new(postgres()?), shutdown).await?,
     }
     for line in metrics.render().lines() {
         if let Some(counter) = line.strip_prefix("outbox_consumer_")

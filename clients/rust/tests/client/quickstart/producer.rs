@@ -1,10 +1,10 @@
-use commitsend::{Message, sqlx_postgres::Outbox};
+use commitsend::{Message, Outbox};
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let pool = sqlx::PgPool::connect(&std::env::var("DATABASE_URL")?).await?;
     let mut tx = pool.begin().await?; // Your own writes go into this transaction.
-    let message = Message::json("orders.placed", &serde_json::json!({"id": 42}))?;
-    Outbox::default().enqueue(&mut tx, message.key(42)).await?;
+    let event = Message::event("orders", "order.placed", &serde_json::json!({"id": 42}))?;
+    Outbox::default().enqueue(&mut tx, event.key(42)).await?;
     Ok(tx.commit().await?)
 }

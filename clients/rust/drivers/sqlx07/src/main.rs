@@ -1,0 +1,33 @@
+//! `sqlx07 URL` runs the suite in an empty database. `driver.rs` is the manual's example.
+
+mod driver;
+#[path = "../../../tests/client/driver_suite.rs"]
+mod suite;
+
+use commitsend::{Database, Reply};
+use driver::Sqlx07;
+use sqlx::{PgPool, Postgres, Transaction};
+
+struct Pool(PgPool);
+
+impl Database for Pool {
+    type Transaction = Sqlx07<Transaction<'static, Postgres>>;
+
+    fn begin(&self) -> Reply<'_, Self::Transaction> {
+        Box::pin(async move { Ok(Sqlx07(self.0.begin().await?)) })
+    }
+
+    fn commit(&self, tx: Self::Transaction) -> Reply<'_, ()> {
+        Box::pin(async move { Ok(tx.0.commit().await?) })
+    }
+
+    fn rollback(&self, tx: Self::Transaction) -> Reply<'_, ()> {
+        Box::pin(async move { Ok(tx.0.rollback().await?) })
+    }
+}
+
+#[tokio::main]
+async fn main() -> suite::Outcome {
+    let pool = PgPool::connect(&std::env::args().nth(1).ok_or("no URL")?).await?;
+    suite::run(|| Pool(pool.clone())).await
+}

@@ -1,0 +1,295 @@
+//! The calls of `docs/internals/consumers.md`, through a [`Driver`].
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use commitsend_lite::internal::{describe, setup_hint};
+use commitsend_lite::{Database, Dialect, Driver, DriverError, OutboxError, Row};
+use outbox_core::store_rules::error_text;
+use outbox_core::{
+    Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, Inbox, InboxAccess, InboxClaim,
+    InboxCommitError, InboxContract, InboxError, InboxHeartbeat, InboxTicket,
+};
+use uuid::Uuid;
+
+use super::{DatabaseInbox, in_ascii, int, is_true, value, with_record, without_nul};
+
+/// The error of a verification, on both servers.
+const ENDED: &str = "the handler ended its transaction";
+
+/// The most rows that one call of `prune_inbox` deletes.
+const PRUNE_ROWS: i64 = 10_000;
+
+/// A transaction id names the backend behind a pooler too.
+const TERMINATE: &str = "select pg_catalog.boolsend(pg_catalog.pg_terminate_backend(pid))
+     from pg_catalog.pg_stat_activity
+    where backend_xid = pg_catalog.convert_from($1::bytea, 'UTF8')::xid8::xid";
+
+impl<D: Database> DatabaseInbox<D> {
+    async fn defer_as(
+        &self,
+        deferral: Deferral<'_>,
+        storable: fn(&str) -> String,
+    ) -> Result<Vec<Row>, InboxError> {
+        let mut tx = self.begin().await?;
+        let call = self.call(&tx, "inbox_defer", deferral.consumer);
+        let call = with_record(
+            call.value("text", deferral.reference),
+            deferral.record,
+            storable,
+        )
+        .bytes(Some(deferral.envelope))
+        .value("bigint", deferral.record.timestamp.timestamp_millis())
+        .optional("integer", deferral.attempts.map(int))
+        .optional("text", deferral.error.map(error_text).map(storable))
+        .optional("bigint", deferral.retry.map(long))
+        .optional("text", deferral.ticket)
+        .value("integer", int(deferral.max_attempts))
+        .value("integer", int(deferral.max_pending))
+        .value("boolean", u8::from(deferral.block_key));
+        let rows = call
+            .table(&mut tx, &["outcome", "attempts", "error"], &[])
+            .await;
+        self.finish(tx, rows).await
+    }
+}
+
+/// Fails outside the ticket's transaction. On PostgreSQL it needs no privilege, so it works in any
+/// role that the handler has set.
+async fn verify(tx: &mut dyn Driver, ticket: &InboxTicket) -> Result<(), DriverError> {
+    let ticket: u64 = ticket.ticket.parse()?;
+    let sql = match tx.dialect() {
+        Dialect::MySql => format!("call outbox_inbox_verify('{ticket}')"),
+        _ => format!(
+            "select (case pg_catalog.pg_current_xact_id_if_assigned()::text when '{ticket}' \
+             then '1' else '{ENDED}' end)::int"
+        ),
+    };
+    tx.execute(&sql).await
+}
+
+fn ended(dialect: Dialect, error: &DriverError) -> Option<EndedTransaction> {
+    describe(&**error).contains(ENDED).then_some(match dialect {
+        Dialect::MySql => EndedTransaction::ByHandlerOrDeadlock,
+        _ => EndedTransaction::ByHandler,
+    })
+}
+
+fn long(time: Duration) -> i64 {
+    time.as_millis().try_into().unwrap_or(i64::MAX)
+}
+
+#[async_trait]
+impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
+    async fn check(&self, consumer: &str) -> Result<InboxAccess, InboxError> {
+        let mut tx = self.begin().await?;
+        if tx.dialect() == Dialect::Other {
+            return Ok(InboxAccess::Denied(OutboxError::Unsupported.to_string()));
+        }
+        let rows = self.call(&tx, "inbox_check", consumer).run(&mut tx).await;
+        if let Err(error) = &rows
+            && let Some(hint) = setup_hint(&**error)
+        {
+            let reason = format!("{}. Hint: {hint}", describe(&**error));
+            return Ok(InboxAccess::Denied(reason));
+        }
+        let warning: String = value(&self.finish(tx, rows).await?, 0)?;
+        Ok(InboxAccess::Functions(
+            Some(warning).filter(|text| !text.is_empty()),
+        ))
+    }
+
+    async fn probe(&self, consumer: &str) -> Result<(), InboxError> {
+        // The first connection may be the one that a handler has broken.
+        let access = match self.check(consumer).await {
+            Err(_) => self.check(consumer).await,
+            access => access,
+        };
+        match access? {
+            InboxAccess::Denied(reason) => Err(InboxError::Other(reason.into())),
+            _ => Ok(()),
+        }
+    }
+
+    async fn identify(
+        &self,
+        consumer: &str,
+        id: Uuid,
+        created_ms: i64,
+    ) -> Result<Uuid, InboxError> {
+        let mut tx = self.begin().await?;
+        let call = self.call(&tx, "inbox_identify", consumer).value("uuid", id);
+        let rows = call.value("bigint", created_ms.max(0)).run(&mut tx).await;
+        value(&self.finish(tx, rows).await?, 0)
+    }
+
+    async fn start(
+        &self,
+        consumer: &str,
+        references: &str,
+        run: Uuid,
+        alone: bool,
+    ) -> Result<(), InboxError> {
+        let mut tx = self.begin().await?;
+        let call = self
+            .call(&tx, "inbox_start", consumer)
+            .value("text", references);
+        let call = call.value("uuid", run).value("boolean", u8::from(alone));
+        let rows = call.run(&mut tx).await;
+        self.finish(tx, rows).await.map(drop)
+    }
+
+    async fn claim(
+        &self,
+        tx: &mut D::Transaction,
+        claim: InboxClaim<'_>,
+    ) -> Result<InboxTicket, InboxError> {
+        let mut session = None;
+        if tx.dialect() == Dialect::MySql {
+            let sql = "select cast(connection_id() as binary)";
+            let rows = tx.query(sql, &Row::new()).await;
+            session = Some(value(&rows.map_err(InboxError::Other)?, 0)?);
+        }
+        let call = self
+            .call(tx, "inbox_claim", claim.consumer)
+            .value("text", claim.references)
+            .optional("integer", claim.attempts.map(int))
+            .value("boolean", u8::from(claim.started))
+            .value("bigint", long(claim.timeout));
+        let result: String = value(&call.run(tx).await.map_err(InboxError::Other)?, 0)?;
+        let (verdicts, ticket) = result.split_once(' ').unwrap_or_default();
+        Ok(InboxTicket {
+            verdicts: verdicts.to_owned(),
+            ticket: ticket.to_owned(),
+            session,
+        })
+    }
+
+    async fn commit_claimed(
+        &self,
+        mut tx: D::Transaction,
+        ticket: Option<&InboxTicket>,
+        _chain: bool,
+    ) -> Result<Option<D::Transaction>, InboxCommitError> {
+        if let Some(ticket) = ticket
+            && let Err(error) = verify(&mut tx, ticket).await
+        {
+            return Err(match ended(tx.dialect(), &error) {
+                Some(ended) => InboxCommitError::Ended(ended),
+                None => InboxCommitError::Verify(InboxError::Other(error)),
+            });
+        }
+        self.commit(tx)
+            .await
+            .map(|()| None)
+            .map_err(InboxCommitError::Commit)
+    }
+
+    async fn roll_back(
+        &self,
+        mut tx: D::Transaction,
+        ticket: &InboxTicket,
+    ) -> Option<EndedTransaction> {
+        let (dialect, verified) = (tx.dialect(), verify(&mut tx, ticket).await);
+        // A connection that cannot roll back is closed, which does the same.
+        self.database.rollback(tx).await.ok();
+        ended(dialect, &verified.err()?)
+    }
+
+    async fn terminate(&self, ticket: &InboxTicket) -> Result<(), InboxError> {
+        let mut tx = self.begin().await?;
+        let rows = match ticket.session {
+            Some(session) => {
+                let killed = tx.execute(&format!("kill connection {session}")).await;
+                killed.map(|()| Vec::new())
+            }
+            None => {
+                let parameters = vec![Some(ticket.ticket.clone().into_bytes())];
+                tx.query(TERMINATE, &parameters).await
+            }
+        };
+        self.finish(tx, rows).await.map(drop)
+    }
+
+    async fn defer(&self, deferral: Deferral<'_>) -> Result<DeferralOutcome, InboxError> {
+        let rows = match self.defer_as(deferral, without_nul).await {
+            Err(error) if describe(&error).contains("\"UTF8\"") => {
+                self.defer_as(deferral, in_ascii).await?
+            }
+            rows => rows?,
+        };
+        DeferralOutcome::parse(
+            &value::<String>(&rows, 0)?,
+            value(&rows, 1)?,
+            value(&rows, 2)?,
+        )
+    }
+
+    async fn due(&self, consumer: &str) -> Result<Vec<DeferredMessage>, InboxError> {
+        let mut tx = self.begin().await?;
+        let texts = ["reference", "attempts", "alone", "partition", "offset"];
+        let call = self.call(&tx, "inbox_due", consumer);
+        let rows = call
+            .table(&mut tx, &texts, &["key", "payload", "envelope"])
+            .await;
+        let message = |mut row: Row| {
+            let mut last = || row.pop().flatten();
+            let (envelope, payload, key) = (last(), last(), last());
+            let rows = [row];
+            Ok(DeferredMessage {
+                reference: value(&rows, 0)?,
+                attempts: value(&rows, 1)?,
+                alone: is_true(&rows, 2)?,
+                partition: value(&rows, 3)?,
+                offset: value(&rows, 4)?,
+                key,
+                payload: payload.unwrap_or_default(),
+                envelope: envelope.unwrap_or_default(),
+            })
+        };
+        self.finish(tx, rows)
+            .await?
+            .into_iter()
+            .map(message)
+            .collect()
+    }
+
+    async fn heartbeat(&self, heartbeat: InboxHeartbeat<'_>) -> Result<bool, InboxError> {
+        let (consumer, mut tx) = (heartbeat.consumer, self.begin().await?);
+        if let Some(report) = heartbeat.report {
+            let mut call = self
+                .call(&tx, "report_consumer", consumer)
+                .time(report.waits_since)
+                .optional("bigint", report.waiting)
+                .value("text", heartbeat.instance);
+            if tx.dialect() == Dialect::MySql {
+                call = call.optional("float8", report.applied_per_second);
+                call = call.optional("float8", report.arrived_per_second);
+            }
+            call.run(&mut tx).await.map_err(InboxError::Other)?;
+        }
+        let call = self
+            .call(&tx, "inbox_heartbeat", consumer)
+            .value("text", heartbeat.instance)
+            .value("text", heartbeat.event)
+            .value("bigint", heartbeat.lost);
+        let rows = call.run(&mut tx).await;
+        is_true(&self.finish(tx, rows).await?, 0)
+    }
+
+    async fn prune_consumer(&self, consumer: &str, age: Duration) -> Result<(), InboxError> {
+        loop {
+            let mut tx = self.begin().await?;
+            if tx.dialect() == Dialect::MySql {
+                // The procedure has its own transaction.
+                tx.execute("commit").await.map_err(InboxError::Other)?;
+            }
+            let call = self.call(&tx, "prune_inbox", consumer);
+            let call = call.value("interval", age.as_secs_f64());
+            let rows = call.value("integer", PRUNE_ROWS).run(&mut tx).await;
+            if value::<i64>(&self.finish(tx, rows).await?, 0)? < PRUNE_ROWS {
+                return Ok(());
+            }
+        }
+    }
+}

@@ -1,0 +1,11 @@
+//! A relay that runs in your process.
+
+pub use outbox_core::{Admin, Broker, Destination, OnDead, Order, Start, Store, TopicPattern};
+pub use outbox_relay::{
+    AlertOptions, Backoff, CheckResult, Checks, CommandSink, Configured, Drained, HttpOptions,
+    MaintenanceOptions, Relay, RelayError, RelayOptions, StoreOptions, Watchdog, WebhookFormat,
+    WebhookSink,
+};
+
+#[cfg(feature = "brokers")]
+pub use crate::embedded::{EmbedError, Embedded};

@@ -1,0 +1,68 @@
+//! The drivers whose versions the workspace has.
+
+use commitsend::{Connections, Message, blocking};
+use diesel::Connection;
+use outbox_test_servers::mysql::{Flavor, start};
+use sqlx::{Executor, MySqlPool, PgPool};
+
+use crate::driver_suite::run;
+use crate::support::{Database, Outcome};
+
+#[tokio::test]
+async fn sqlx_on_postgres_passes_the_suite() -> Outcome {
+    let database = Database::empty()?;
+    run(|| PgPool::connect_lazy(&database.url).expect("a URL")).await
+}
+
+#[tokio::test]
+async fn sqlx_on_mariadb_passes_the_suite() -> Outcome {
+    let server = start(Flavor::MariaDb, &["--innodb-flush-method=nosync"])?;
+    let root = MySqlPool::connect(server.url()).await?;
+    root.execute("create database shop").await?;
+    let url = format!("{}/shop", server.url());
+    run(|| MySqlPool::connect_lazy(&url).expect("a URL")).await
+}
+
+#[tokio::test]
+async fn tokio_postgres_passes_the_suite() -> Outcome {
+    let database = Database::empty()?;
+    run(|| {
+        let url = database.url.clone();
+        Connections::new(move || {
+            let url = url.clone();
+            async move {
+                let (client, connection) =
+                    tokio_postgres::connect(&url, tokio_postgres::NoTls).await?;
+                tokio::spawn(connection);
+                Ok::<_, tokio_postgres::Error>(client)
+            }
+        })
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn diesel_passes_the_suite() -> Outcome {
+    let database = Database::empty()?;
+    run(|| {
+        let url = database.url.clone();
+        Connections::new(move || std::future::ready(diesel::PgConnection::establish(&url)))
+    })
+    .await
+}
+
+#[test]
+fn diesel_keeps_its_own_error_type() -> Outcome {
+    let database = Database::create()?;
+    let enqueue = |topic| -> Outcome<diesel::QueryResult<_>> {
+        Ok(database.connect()?.transaction(|conn| {
+            let message = Message::event(topic, "order.placed", &42)?;
+            Ok(blocking::Outbox::default().enqueue(conn, message)?)
+        }))
+    };
+    enqueue("orders")??;
+    let error = enqueue("a/b")?.expect_err("an invalid topic").to_string();
+    assert!(error.contains("allowed are"), "{error}");
+    assert_eq!(database.count("outbox.message")?, 1);
+    Ok(())
+}
