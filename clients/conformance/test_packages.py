@@ -65,10 +65,10 @@ def owner_url():
 
 @pytest.fixture
 def orders(tmp_path_factory):
-    """A new topic `orders.placed` and no group `billing`. The quickstarts take turns with both."""
+    """A new topic `orders` and no group `billing`. The quickstarts take turns with both."""
     with (tmp_path_factory.getbasetemp().parent / "orders.lock").open("w") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
-        with contextlib.closing(Kafka("orders.placed")) as broker:
+        with contextlib.closing(Kafka("orders")) as broker:
             broker.delete_group("billing")
             yield broker
 

@@ -7,22 +7,23 @@ import pytest
 
 from brokers import Kafka
 from support import CLIENTS, ROOT, build, run, unique, variable
+from test_packages import orders  # noqa: F401
 
 GUIDE = (ROOT / "docs/guides/saga.md").read_text()
 PYTHON = CLIENTS / "python/.venv/bin/python"
-OUTCOMES = ["orders.cancelled", "orders.confirmed", "payments.refund_requested"]
-TOPICS = ["payments.requested", "payments.completed", "orders.timed_out", *OUTCOMES]
+OUTCOMES = ["order.cancelled", "order.confirmed", "payment.refund_requested"]
+TOPICS = ["payments", "sagas"]
 PRELUDE = """
 from saga import *
 import commitsend, psycopg, uuid
 from commitsend.consumer import ReceivedMessage
 conn = psycopg.connect(os.environ["DATABASE_URL"], autocommit=True)
 """
-PAY = "enqueue(conn, 'payments.completed', {'order': 1}, key=1, allow_autocommit=True)"
+PAY = "enqueue(conn, 'payments', {'order': 1}, type='payment.completed', allow_autocommit=True)"
 # Applies the payment as the consumer would, but before the timeout that waits in the broker.
 PAY_LATE = """
-reply = ReceivedMessage(id=uuid.uuid4(), topic="payments.completed", payload=b'{"order": 3}')
-commitsend.apply_once(conn, "order-saga", reply.id, lambda tx: handle(reply, tx))
+reply = ReceivedMessage(id=uuid.uuid4(), topic="payment.completed", payload=b'{"order": 3}')
+commitsend.apply_once(conn, "order-saga", reply.id, lambda tx: handlers(reply, tx))
 """
 
 
@@ -37,6 +38,7 @@ def topics():
 
 
 @pytest.mark.xdist_group("python")
+@pytest.mark.usefixtures("orders")
 def test_order_is_confirmed_or_cancelled_and_a_late_payment_is_refunded(
     db, topics, spawn, tmp_path
 ):
@@ -55,7 +57,7 @@ def test_order_is_confirmed_or_cancelled_and_a_late_payment_is_refunded(
         return dict(db.execute("select id, state from orders").fetchall())
 
     service(f"place_order(conn, 1); {PAY}; [place_order(conn, n, timedelta(0)) for n in (2, 3)]")
-    timeouts = topics[TOPICS.index("orders.timed_out")]
+    timeouts = topics[TOPICS.index("sagas")]
     relay.until(lambda: timeouts.unacknowledged(unique("nobody")) >= 2, "both timers have fired")
     service(PAY_LATE)
     assert states() == {1: "pending", 2: "pending", 3: "pending"}
@@ -64,11 +66,12 @@ def test_order_is_confirmed_or_cancelled_and_a_late_payment_is_refunded(
     consumer.until(lambda: "pending" not in states().values(), "each order has an outcome")
     consumer.stop()
     assert states() == {1: "confirmed", 2: "cancelled", 3: "cancelled"}
-    sent = "select key, topic from outbox.message where topic = any(%s) order by key, seq"
+    sent = """select key, type from outbox.message, jsonb_extract_path_text(headers, 'ce_type') type
+               where type = any(%s) order by key, seq"""
     assert db.execute(sent, OUTCOMES).fetchall() == [
-        ("1", "orders.confirmed"),
-        ("2", "orders.cancelled"),
-        ("3", "payments.refund_requested"),
-        ("3", "orders.cancelled"),
+        ("1", "order.confirmed"),
+        ("2", "order.cancelled"),
+        ("3", "payment.refund_requested"),
+        ("3", "order.cancelled"),
     ]
     assert db.count("timer") == 0

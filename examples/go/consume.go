@@ -66,6 +66,9 @@ func handle(ctx context.Context, db *pgx.Conn, record *kgo.Record) error {
 	for _, header := range record.Headers {
 		headers[text(header.Key)] = text(string(header.Value))
 	}
+	if eventType := headers["ce_type"]; eventType != "order.placed" {
+		return giveUp(ctx, db, record, headers, 1, errors.New("no handler for event type "+eventType))
+	}
 	for attempt := 1; ; attempt++ {
 		err := applyOnce(ctx, db, headers["ce_id"], record)
 		if err == nil || db.IsClosed() {
@@ -92,7 +95,7 @@ func isPermanent(err error) bool {
 func giveUp(ctx context.Context, db *pgx.Conn, record *kgo.Record, headers map[string]string, attempts int, why error) error {
 	own := map[string]string{}
 	for name, value := range headers {
-		if !strings.HasPrefix(name, "ce_") && name != "content-type" {
+		if name == "ce_type" || !strings.HasPrefix(name, "ce_") && name != "content-type" {
 			own[name] = value
 		}
 	}
@@ -121,7 +124,7 @@ func run(ctx context.Context) error {
 	}
 	// Offsets are committed in the background, but only of records that were marked.
 	client, err := kgo.NewClient(kgo.SeedBrokers(os.Getenv("BROKER")), kgo.ConsumerGroup(name),
-		kgo.ConsumeTopics("orders.placed"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
+		kgo.ConsumeTopics("orders"), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()),
 		kgo.SessionTimeout(10*time.Second), // then others go on for one that has crashed
 		kgo.AutoCommitMarks())
 	if err != nil {

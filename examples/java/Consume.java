@@ -64,6 +64,9 @@ public final class Consume {
         h.value() == null ? "" : new String(h.value(), StandardCharsets.UTF_8).replace('\0', '\ufffd')));
     for (int attempt = 1; ; attempt++) {
       try {
+        if (!"order.placed".equals(headers.get("ce_type"))) {
+          throw new IllegalArgumentException("no handler for event type " + headers.get("ce_type"));
+        }
         applyOnce(db, headers.get("ce_id"), record.value());
         return;
       } catch (Exception error) {
@@ -91,7 +94,7 @@ public final class Consume {
   static void giveUp(Connection db, ConsumerRecord<byte[], byte[]> record, Map<String, String> headers,
       int attempts, Exception why) throws Exception {
     Map<String, String> own = new TreeMap<>(headers);
-    own.keySet().removeIf(name -> name.startsWith("ce_") || name.equals("content-type"));
+    own.keySet().removeIf(name -> name.matches("ce_(?!type$).*|content-type"));
     List<Object> values = new java.util.ArrayList<>();
     values.add(NAME);
     values.add(headers.get("ce_id"));
@@ -149,7 +152,7 @@ public final class Consume {
         } catch (InterruptedException ignored) {
         }
       }));
-      consumer.subscribe(List.of("orders.placed"));
+      consumer.subscribe(List.of("orders"));
       long pruneAt = 0;
       while (true) {
         if (System.currentTimeMillis() >= pruneAt) {

@@ -44,6 +44,9 @@ async function handle(db, { topic, partition, message, heartbeat }) {
   )
   for (let attempt = 1; ; attempt++) {
     try {
+      if (headers.ce_type !== 'order.placed') {
+        throw new SyntaxError(`no handler for event type ${headers.ce_type}`)
+      }
       return await applyOnce(db, headers.ce_id, message)
     } catch (error) {
       console.warn(`offset ${message.offset}, attempt ${attempt}: ${error}`)
@@ -68,7 +71,7 @@ async function pause(milliseconds, heartbeat) {
 /** Keeps the record for `outbox dead letters`, which can put it back. */
 async function giveUp(db, { topic, partition, message, headers, attempt, error }) {
   const why = String(error).replaceAll('\0', '') // It may cite the payload, and PostgreSQL's text holds no NUL.
-  const own = Object.entries(headers).filter(([name]) => !/^(ce_|content-type$)/.test(name))
+  const own = Object.entries(headers).filter(([name]) => !/^(ce_(?!type$)|content-type$)/.test(name))
   await db.query(
     `insert into outbox.inbox_dead (consumer, message_id, topic, partition, "offset", key, payload,
          content_type, headers, attempts, error) values ($1,
@@ -105,7 +108,7 @@ const consumer = kafka.consumer({
 })
 consumer.on('consumer.crash', ({ payload }) => end(payload.error))
 await consumer.connect()
-await consumer.subscribe({ topics: ['orders.placed'], fromBeginning: true })
+await consumer.subscribe({ topics: ['orders'], fromBeginning: true })
 // An offset is committed after its record was handled.
 await consumer.run({ eachMessage: (record) => handle(db, record) })
 const pruning = setInterval(() => forgetOldIds(db).catch(end), 3_600_000)

@@ -16,8 +16,8 @@ async function placeOrder(client, customer, amountCents) {
   )
   const order = { id: Number(inserted.rows[0].id), customer, amount_cents: amountCents }
   const enqueued = await client.query(
-    "select outbox.enqueue('orders.placed', $1, key => $2) as id",
-    [JSON.stringify(order), customer],
+    "select outbox.enqueue('orders', $1, key => $2, headers => $3) as id",
+    [JSON.stringify(order), customer, { ce_type: 'order.placed' }],
   )
   return enqueued.rows[0].id
 }

@@ -57,7 +57,8 @@ async function decide(message, order) {
 async function placeOrder({ customer, amount_cents }) {
   const id = randomUUID()
   const order = { id, customer, amount_cents }
-  await tell('', { id, topic: 'orders.placed', key: customer, payload: order })
+  const headers = { ce_type: 'order.placed' }
+  await tell('', { id, topic: 'orders', key: customer, headers, payload: order })
   const placed = await decide(id, amount_cents > 0 ? order : null)
   // If this does not get through the relay will ask.
   await tell(`/${id}/${placed ? 'commit' : 'rollback'}`).catch(() => {})

@@ -15,13 +15,13 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use outbox_broker_adapters::{connect, source};
-use outbox_consumer::Consumer;
+use outbox_consumer::{Consumer, HandlerError, HandlerTx, Handlers};
 use outbox_core::{Admin, Destination, OnDead, Order as Ordering, RetryPolicy, Source, Start};
 use outbox_examples::{log_to_stderr, or_default, required, shutdown};
 use outbox_postgres::{PostgresInbox, PostgresOptions, PostgresStore};
 use outbox_relay::{Relay, RelayOptions};
 use serde::Deserialize;
-use sqlx::postgres::PgPool;
+use sqlx::{PgPool, Postgres, Transaction};
 
 /// Adding to a total is the kind of effect that must not happen twice.
 ///
@@ -80,7 +80,7 @@ async fn store(url: String, broker: &str) -> anyhow::Result<PostgresStore> {
     store.migrate().await?;
     let orders = Destination {
         name: "orders".to_owned(),
-        patterns: vec!["orders.*".parse()?],
+        patterns: vec!["orders".parse()?],
         broker: broker.to_owned(),
         order: Ordering::Key,
         on_dead: OnDead::BlockKey,
@@ -109,17 +109,20 @@ async fn consume(
     inbox.migrate().await?;
     Consumer::new(source, inbox)
         .name("accounts")
-        .on("orders.placed", |record, mut tx| async move {
-            let order: Order = record.json()?;
-            sqlx::query(BOOK)
-                .bind(order.customer)
-                .bind(order.amount_cents)
-                .execute(&mut **tx)
-                .await?;
-            Ok(())
-        })
+        .handlers("orders", Handlers::new().on("order.placed", book))
         .run(stop)
         .await?;
+    Ok(())
+}
+
+async fn book(
+    order: Order,
+    mut tx: HandlerTx<Transaction<'static, Postgres>>,
+) -> Result<(), HandlerError> {
+    let book = sqlx::query(BOOK)
+        .bind(order.customer)
+        .bind(order.amount_cents);
+    book.execute(&mut **tx).await?;
     Ok(())
 }
 

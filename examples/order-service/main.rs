@@ -127,7 +127,7 @@ async fn place(
         amount_cents: new.amount_cents,
     };
 
-    let message = Message::json("orders.placed", &order)?.key(&order.customer);
+    let message = Message::event("orders", "order.placed", &order)?.key(&order.customer);
     shop.outbox.enqueue(&mut tx, message).await?;
     tx.commit().await?;
     Ok((StatusCode::CREATED, Json(order)))

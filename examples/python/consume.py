@@ -38,6 +38,8 @@ def handle(db, record):
                for name, value in record.headers() or []}
     for attempt in range(1, ATTEMPTS + 1):
         try:
+            if headers.get("ce_type") != "order.placed":
+                raise ValueError(f"no handler for event type {headers.get('ce_type')!r}")
             with db.transaction():
                 if db.execute("select outbox.accept(%s, %s)", (NAME, headers["ce_id"])).fetchone()[0]:
                     apply(db, json.loads(record.value()))
@@ -55,7 +57,7 @@ def handle(db, record):
 
 def give_up(db, record, headers, attempts, error):
     """Keeps the record for `outbox dead letters`, which can put it back."""
-    own = {name: value for name, value in headers.items() if not name.startswith("ce_")}
+    own = {name: value for name, value in headers.items() if name == "ce_type" or not name.startswith("ce_")}
     content_type = own.pop("content-type", None)
     db.execute(
         'insert into outbox.inbox_dead (consumer, message_id, topic, partition, "offset", key, payload,'
@@ -86,7 +88,7 @@ def main():
         # Offsets are committed in the background, but only of records that were handled.
         "enable.auto.offset.store": False,
     })
-    consumer.subscribe(["orders.placed"])
+    consumer.subscribe(["orders"])
     pruned_at = float("-inf")
     while not stopped:
         if time.monotonic() - pruned_at > 3600:

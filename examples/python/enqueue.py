@@ -22,8 +22,8 @@ def place_order(connection, customer, amount_cents):
     ).fetchone()[0]
     order = {"id": order_id, "customer": customer, "amount_cents": amount_cents}
     return connection.execute(
-        "select outbox.enqueue('orders.placed', %s, key => %s)",
-        (Jsonb(order), customer),
+        "select outbox.enqueue('orders', %s, key => %s, headers => %s)",
+        (Jsonb(order), customer, Jsonb({"ce_type": "order.placed"})),
     ).fetchone()[0]
 
 

@@ -45,7 +45,8 @@ def tell(path, body=None):
 def place_order(customer, amount_cents):
     message = str(uuid.uuid4())
     order = {"id": message, "customer": customer, "amount_cents": amount_cents}
-    tell("", {"id": message, "topic": "orders.placed", "key": customer, "payload": order})
+    event = {"topic": "orders", "key": customer, "headers": {"ce_type": "order.placed"}}
+    tell("", {"id": message, **event, "payload": order})
     try:
         with connect() as database:
             database.execute("insert into orders values (:id, :customer, :amount_cents)", order)

@@ -117,6 +117,7 @@ async fn fill(broker: &str) {
     let broker = outbox_broker_adapters::connect(broker)
         .await
         .expect("it is there");
+    let placed = || ("ce_type".to_owned(), "order.placed".to_owned());
     let order = |seq: i64, cents: i64| Pending {
         id: Uuid::from_u128(cents as u128 + 1),
         payload: format!(
@@ -125,7 +126,8 @@ async fn fill(broker: &str) {
         )
         .into(),
         content_type: "application/json".into(),
-        ..pending(seq, "orders.placed", Some("ann"))
+        headers: Some(outbox_core::Headers::from([placed()]).into()),
+        ..pending(seq, "orders", Some("ann"))
     };
     let mut messages: Vec<_> = (1..=ORDERS).map(|n| order(n, n)).collect();
     messages.extend((1..=ORDERS).map(|n| order(ORDERS + n, n)));
@@ -134,12 +136,12 @@ async fn fill(broker: &str) {
         // Errors cite it, and PostgreSQL's text holds no NUL.
         payload: "no\0order".into(),
         headers: Some(
-            [("trace".to_owned(), "t-1".to_owned())]
+            [("trace".to_owned(), "t-1".to_owned()), placed()]
                 .into_iter()
                 .collect::<outbox_core::Headers>()
                 .into(),
         ),
-        ..pending(2 * ORDERS + 1, "orders.placed", Some("ann"))
+        ..pending(2 * ORDERS + 1, "orders", Some("ann"))
     });
     let outcomes = broker.publish(&batch("orders", 1, messages)).await.outcomes;
     assert!(

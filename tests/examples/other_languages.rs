@@ -46,7 +46,7 @@ async fn enqueued_by(mut command: Command, customer: &str, cents: i64) {
     };
     assert_eq!(message.get::<Uuid, _>(0), printed.committed);
     assert_ne!(printed.committed, printed.rolled_back);
-    assert_eq!(message.get::<String, _>(1), "orders.placed");
+    assert_eq!(message.get::<String, _>(1), "orders");
     assert_eq!(message.get::<String, _>(2), customer);
     let body: serde_json::Value = message.get(3);
     assert_eq!(body["amount_cents"], cents);

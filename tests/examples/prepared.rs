@@ -119,7 +119,7 @@ async fn relay_for(db: &TestDb, listen: SocketAddr, service: SocketAddr) -> Rela
     };
     let store = Arc::new(PostgresStore::connect(options).await.expect("connected"));
     store.migrate().await.expect("migrated");
-    let topics = vec!["orders.*".parse().expect("a pattern")];
+    let topics = vec!["orders".parse().expect("a pattern")];
     let client = PreparedClient::new(
         "shop",
         TOKEN,
