@@ -28,6 +28,7 @@ nav:
   - Clients:
       - clients/README.md
       - clients/contract.md
+      - clients/testing.md
       - clients/python.md
       - clients/typescript.md
       - clients/java.md
@@ -35,6 +36,7 @@ nav:
       - clients/rust.md
       - clients/ruby-php.md
   - Guides:
+      - guides/event-types.md
       - guides/states.md
       - guides/failures.md
       - guides/comparison.md
