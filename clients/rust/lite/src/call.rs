@@ -78,6 +78,11 @@ impl Call {
         tx.query(&self.sql(), &self.parameters).await
     }
 
+    /// Runs a function that returns nothing.
+    pub async fn perform(&self, tx: &mut dyn Driver) -> Result<(), DriverError> {
+        tx.update(&self.sql(), &self.parameters).await
+    }
+
     /// Runs a function that returns rows, with these columns: some as text, and then some as bytes.
     pub async fn table(
         &self,
@@ -100,6 +105,15 @@ impl Call {
     pub(crate) async fn write(&self, tx: &mut dyn Driver) -> Result<Vec<Row>, OutboxError> {
         write(tx, &self.sql(), &self.parameters).await
     }
+
+    /// Like [`Call::write`], for an enqueue. It returns nothing on MySQL.
+    pub(crate) async fn enqueue(&self, tx: &mut dyn Driver) -> Result<(), OutboxError> {
+        if !self.is_mysql {
+            return self.write(tx).await.map(drop);
+        }
+        check_transaction(tx).await?;
+        self.perform(tx).await.map_err(OutboxError::of_driver)
+    }
 }
 
 /// Runs a statement only inside a transaction. On PostgreSQL it is a `select` that returns a row.
@@ -116,13 +130,18 @@ pub(crate) async fn write(
             return Ok(rows);
         }
     }
-    if let Err(error) = tx.execute(CHECK_TRANSACTION).await {
-        return Err(match tx.execute("select 1").await {
-            Ok(()) => OutboxError::NoTransaction,
-            Err(_) => OutboxError::Database(error),
-        });
-    }
+    check_transaction(tx).await?;
     tx.query(sql, row).await.map_err(OutboxError::of_driver)
+}
+
+async fn check_transaction(tx: &mut dyn Driver) -> Result<(), OutboxError> {
+    let Err(error) = tx.execute(CHECK_TRANSACTION).await else {
+        return Ok(());
+    };
+    Err(match tx.execute("select 1").await {
+        Ok(()) => OutboxError::NoTransaction,
+        Err(_) => OutboxError::Database(error),
+    })
 }
 
 /// Returns the name of one of the outbox's tables or functions.

@@ -38,6 +38,13 @@ pub trait Driver: Send {
 
     /// Runs one or several statements without preparing them.
     fn execute<'a>(&'a mut self, sql: &'a str) -> Reply<'a, ()>;
+
+    /// Like [`Driver::query`], for a statement whose result is not needed. Override it if `query`
+    /// fails for a statement without a result.
+    fn update<'a>(&'a mut self, sql: &'a str, parameters: &'a Row) -> Reply<'a, ()> {
+        let rows = self.query(sql, parameters);
+        Box::pin(async move { rows.await.map(drop) })
+    }
 }
 
 /// A pool, from which a consumer or a test takes the transactions of its handlers.
@@ -68,6 +75,10 @@ macro_rules! forward {
 
             fn execute<'a>(&'a mut self, sql: &'a str) -> Reply<'a, ()> {
                 T::execute(self, sql)
+            }
+
+            fn update<'a>(&'a mut self, sql: &'a str, parameters: &'a Row) -> Reply<'a, ()> {
+                T::update(self, sql, parameters)
             }
         }
     };

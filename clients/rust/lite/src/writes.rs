@@ -35,7 +35,7 @@ pub(crate) async fn enqueue(
         ([], _) => Ok(()),
         ([message], dialect) => {
             let call = with_message(Call::new(dialect, schema, "enqueue_bytes"), message);
-            call.write(tx).await.map(drop)
+            call.enqueue(tx).await
         }
         (_, Dialect::MySql) => enqueue_on_mysql(tx, messages).await,
         _ => enqueue_on_postgres(tx, schema, messages).await,
@@ -77,7 +77,7 @@ async fn enqueue_on_mysql(tx: &mut dyn Driver, messages: &[Message]) -> Result<(
         if bytes >= MYSQL_BYTES || items.len() == MYSQL_MESSAGES || at + 1 == messages.len() {
             let array = format!("[{}]", items.join(","));
             let call = Call::new(Dialect::MySql, "", "enqueue_many").value("jsonb", array);
-            call.write(tx).await?;
+            call.enqueue(tx).await?;
             (items, bytes) = (Vec::new(), 0);
         }
     }

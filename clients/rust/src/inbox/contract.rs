@@ -135,8 +135,8 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
             .call(&tx, "inbox_start", consumer)
             .value("text", references);
         let call = call.value("uuid", run).value("boolean", u8::from(alone));
-        let rows = call.run(&mut tx).await;
-        self.finish(tx, rows).await.map(drop)
+        call.perform(&mut tx).await.map_err(InboxError::Other)?;
+        self.commit(tx).await
     }
 
     async fn claim(
@@ -266,7 +266,7 @@ impl<D: Database> InboxContract<D::Transaction> for DatabaseInbox<D> {
                 call = call.optional("float8", report.applied_per_second);
                 call = call.optional("float8", report.arrived_per_second);
             }
-            call.run(&mut tx).await.map_err(InboxError::Other)?;
+            call.perform(&mut tx).await.map_err(InboxError::Other)?;
         }
         let call = self
             .call(&tx, "inbox_heartbeat", consumer)

@@ -83,7 +83,7 @@ impl<D: Database> Inbox for DatabaseInbox<D> {
         let call = with_record(call.optional("uuid", record.id), record, without_nul)
             .value("integer", int(attempts))
             .value("text", without_nul(error_text(error)));
-        call.run(tx).await.map(drop).map_err(InboxError::Other)
+        call.perform(tx).await.map_err(InboxError::Other)
     }
 
     async fn commit(&self, tx: Self::Tx) -> Result<(), InboxError> {

@@ -17,6 +17,14 @@ fn reply<'a, T: Send + 'a>(result: QueryResult<T>) -> Reply<'a, T> {
     Box::pin(ready(result.map_err(Into::into)))
 }
 
+macro_rules! statement {
+    ($backend:ty, $sql:expr, $parameters:expr) => {{
+        let query = diesel::sql_query($sql).into_boxed::<$backend>();
+        let parameters = $parameters.iter();
+        parameters.fold(query, |query, one| query.bind::<Nullable<Binary>, _>(one))
+    }};
+}
+
 macro_rules! backend {
     ($connection:ty, $backend:ty, $dialect:ident, $read:ident) => {
         impl QueryableByName<$backend> for Columns {
@@ -33,16 +41,17 @@ macro_rules! backend {
             }
 
             fn query<'a>(&'a mut self, sql: &'a str, parameters: &'a Row) -> Reply<'a, Vec<Row>> {
-                let mut query = diesel::sql_query(sql).into_boxed::<$backend>();
-                for parameter in parameters {
-                    query = query.bind::<Nullable<Binary>, _>(parameter);
-                }
-                let rows = query.load::<Columns>(self);
+                let rows = statement!($backend, sql, parameters).load::<Columns>(self);
                 reply(rows.map(|rows| rows.into_iter().map(|row| row.0).collect()))
             }
 
             fn execute<'a>(&'a mut self, sql: &'a str) -> Reply<'a, ()> {
                 reply(self.batch_execute(sql))
+            }
+
+            fn update<'a>(&'a mut self, sql: &'a str, parameters: &'a Row) -> Reply<'a, ()> {
+                let statement = statement!($backend, sql, parameters);
+                reply(RunQueryDsl::execute(statement, self).map(drop))
             }
         }
 

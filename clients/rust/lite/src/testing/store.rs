@@ -121,15 +121,16 @@ impl Store<'_> {
         let rows = self.query(&sql, name).await?;
         let count = rows.len();
         for mut row in rows {
-            let name =
-                String::from_utf8_lossy(&row.pop().flatten().unwrap_or_default()).into_owned();
+            let name = row.pop().flatten();
             let (mut message, recurs): (_, u8) = message(row)?;
             if recurs == 1 {
                 message = super::fake_state::occurrence(message);
             } else {
                 let (table, parameter) = (self.table("timer"), self.parameter());
                 let sql = format!("delete from {table} where name = {parameter}");
-                self.query(&sql, Some(&name)).await?;
+                let name = vec![name];
+                let deleted = self.tx.update(&sql, &name).await;
+                deleted.map_err(OutboxError::of_driver)?;
             }
             writes::enqueue(self.tx, self.schema, &[message]).await?;
         }
