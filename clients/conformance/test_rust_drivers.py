@@ -11,6 +11,7 @@ import pytest
 
 from database import Database, MySql
 from support import CLIENTS, DOWNLOADS, ROOT, run
+from test_packages import repository  # noqa: F401
 
 pytestmark = pytest.mark.xdist_group("rust")
 
@@ -40,7 +41,7 @@ SERVICES = [
     ("tokio-postgres", 'tokio-postgres = "0.7"'),
 ]
 # These may gain features, such as uuid's `v7`. No driver or TLS library may.
-SHARED = {"chrono", "getrandom", "libc", "serde", "serde_core", "serde_json", "uuid"}
+SHARED = {"base64", "chrono", "getrandom", "libc", "serde", "serde_core", "serde_json", "uuid"}
 
 
 def cargo(*arguments, cwd, **variables):
@@ -130,22 +131,17 @@ def test_own_driver_for_sqlx_07_passes_the_suite(empty):
 
 
 @pytest.mark.long
-def test_lite_runs_with_its_oldest_rust_and_dependencies(tmp_path):
-    rust, crate = f"rust={MANIFEST['package']['rust-version']}", DRIVERS / "oldest"
-    run(
-        "micromamba",
-        "create",
-        "-y",
-        "-p",
-        tmp_path / "rust",
-        "-c",
-        "conda-forge",
-        rust,
-        **DOWNLOADS,
-    )
-    (crate / "Cargo.lock").unlink(missing_ok=True)
+def test_lite_runs_with_its_oldest_rust_and_dependencies(repository, tmp_path):  # noqa: F811
+    rust, crate = f"rust={MANIFEST['package']['rust-version']}", tmp_path / "oldest"
+    create = ["micromamba", "create", "-y", "-p", tmp_path / "rust", "-c", "conda-forge", rust]
+    run(*create, **DOWNLOADS)
+    shutil.copytree(DRIVERS / "oldest/src", crate / "src")
+    # With a path into the clone, an old Cargo would have to read the workspace's manifest.
+    manifest = (DRIVERS / "oldest/Cargo.toml").read_text()
+    source = f"git = {json.dumps(repository)}"
+    (crate / "Cargo.toml").write_text(manifest.replace('path = "../../lite"', source))
     cargo("generate-lockfile", "-Zminimal-versions", cwd=crate, RUSTC_BOOTSTRAP="1")
-    old = {"PATH": f"{tmp_path}/rust/bin:{os.environ['PATH']}", "CARGO_TARGET_DIR": str(tmp_path)}
+    old = {"PATH": f"{tmp_path}/rust/bin:{os.environ['PATH']}", "CARGO_TARGET_DIR": "target"}
     assert MANIFEST["package"]["rust-version"] in cargo("--version", cwd=crate, **old)
     assert cargo("run", "--locked", cwd=crate, **old) == "order 42\n"
 

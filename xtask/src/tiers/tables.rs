@@ -213,6 +213,6 @@ pub const NOT_QUICK: &[Tests] = &[
 /// What the quick loop builds. Without the default features of `outbox-tests`, no broker client
 /// with a C++ build is among the dependencies.
 pub const QUICK_BUILD: &str = "test --no-run --no-default-features \
-    -p outbox-core -p outbox-migrations -p outbox-postgres -p outbox-sqlite -p outbox-relay \
-    -p outbox-operations -p outbox-tests --lib --test store --test postgres --test relay \
-    --test simulation";
+    -p commitsend-lite -p outbox-core -p outbox-migrations -p outbox-postgres -p outbox-sqlite \
+    -p outbox-relay -p outbox-operations -p outbox-tests --lib --test store --test postgres \
+    --test relay --test simulation";
