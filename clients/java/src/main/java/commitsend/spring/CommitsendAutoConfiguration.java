@@ -3,12 +3,14 @@ package commitsend.spring;
 import commitsend.JsonSerializer;
 import commitsend.Outbox;
 import commitsend.TransactionRunner;
+import java.sql.SQLException;
 import javax.sql.DataSource;
 import org.springframework.beans.factory.BeanFactory;
 import org.springframework.beans.factory.ObjectProvider;
 import org.springframework.boot.autoconfigure.AutoConfiguration;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnClass;
 import org.springframework.boot.autoconfigure.condition.ConditionalOnMissingBean;
+import org.springframework.boot.autoconfigure.condition.ConditionalOnProperty;
 import org.springframework.boot.sql.init.dependency.DependsOnDatabaseInitialization;
 import org.springframework.context.annotation.Bean;
 import org.springframework.context.annotation.Lazy;
@@ -45,6 +47,14 @@ public final class CommitsendAutoConfiguration {
     return new SpringOutbox(dataSource, outbox);
   }
 
+  @Bean
+  @Lazy(false)
+  @ConditionalOnProperty(name = "commitsend.migrate", havingValue = "true")
+  @DependsOnDatabaseInitialization
+  StartupMigration commitsendMigration(Outbox outbox, DataSource dataSource) throws SQLException {
+    return new StartupMigration(outbox, dataSource);
+  }
+
   /** A consumer starts when its bean is created, so migrations must have run by then. */
   @Bean
   @ConditionalOnMissingBean
@@ -52,7 +62,9 @@ public final class CommitsendAutoConfiguration {
   TransactionRunner commitsendTransactions(
       DataSource dataSource,
       PlatformTransactionManager manager,
-      ObjectProvider<JsonSerializer> serializer) {
+      ObjectProvider<JsonSerializer> serializer,
+      ObjectProvider<StartupMigration> migration) {
+    migration.getIfAvailable();
     return new SpringTransactions(
         dataSource, manager, serializer.getIfUnique(JsonSerializer::standard));
   }
