@@ -134,7 +134,7 @@ pub(crate) async fn write(
     tx.query(sql, row).await.map_err(OutboxError::of_driver)
 }
 
-async fn check_transaction(tx: &mut dyn Driver) -> Result<(), OutboxError> {
+pub(crate) async fn check_transaction(tx: &mut dyn Driver) -> Result<(), OutboxError> {
     let Err(error) = tx.execute(CHECK_TRANSACTION).await else {
         return Ok(());
     };

@@ -63,8 +63,8 @@ pub trait Database: Send + Sync + 'static {
 }
 
 macro_rules! forward {
-    ($pointer:ty) => {
-        impl<T: Driver> Driver for $pointer {
+    ($pointer:ty $(, $bound:path)?) => {
+        impl<T: Driver $(+ $bound + 'static)?> Driver for $pointer {
             fn dialect(&self) -> Dialect {
                 T::dialect(self)
             }
@@ -85,3 +85,11 @@ macro_rules! forward {
 }
 forward!(&mut T);
 forward!(HandlerTx<T>);
+#[cfg(all(
+    feature = "diesel-r2d2",
+    any(feature = "diesel-postgres", feature = "diesel-mysql")
+))]
+forward!(
+    diesel::r2d2::PooledConnection<diesel::r2d2::ConnectionManager<T>>,
+    diesel::r2d2::R2D2Connection
+);

@@ -36,7 +36,7 @@
 //! | `sqlx08-postgres`, `sqlx08-mysql`, `sqlx09-postgres`, `sqlx09-mysql` | `&mut tx` |
 //! | `sea-orm1`, `sea-orm2` | `&txn` |
 //! | `tokio-postgres` | `&tx` |
-//! | `diesel-postgres`, `diesel-mysql` | `conn`, to a [`blocking::Outbox`] |
+//! | `diesel-postgres`, `diesel-mysql`, and with them `diesel-r2d2` | `conn`, to a [`blocking::Outbox`] |
 //! | none | your own [`Driver`] |
 //!
 //! The crate `commitsend` has the same names and features, and adds the consumer and the relay.

@@ -51,6 +51,16 @@ async fn diesel_passes_the_suite() -> Outcome {
     .await
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn diesel_with_r2d2_passes_the_suite() -> Outcome {
+    let database = Database::empty()?;
+    let manager = diesel::r2d2::ConnectionManager::<diesel::PgConnection>::new(&database.url);
+    let pool = diesel::r2d2::Pool::builder()
+        .min_idle(Some(0))
+        .build(manager)?;
+    run(|| pool.clone()).await
+}
+
 #[test]
 fn diesel_keeps_its_own_error_type() -> Outcome {
     let database = Database::create()?;

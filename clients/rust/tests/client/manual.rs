@@ -110,12 +110,30 @@ async fn inbox_check_skips_a_duplicate() -> Outcome {
 }
 
 #[test]
-fn diesel_enqueues() -> Outcome {
+fn diesel_enqueues_and_drains() -> Outcome {
+    use commitsend::blocking::{self, wait};
+    use diesel::r2d2::{ConnectionManager, Pool, PooledConnection};
+    use diesel::{PgConnection, RunQueryDsl};
+
     let database = Database::create()?;
-    let (event, mut conn) = (crate::support::plain(), database.connect()?);
-    let outbox = commitsend::blocking::Outbox::default();
-    conn.transaction(|conn| outbox.enqueue(conn, event))?;
-    assert_eq!(database.count("outbox.message")?, 1);
+    let pool = Pool::builder()
+        .max_size(2)
+        .build(ConnectionManager::new(&database.url))?;
+    let event = Message::event("orders", "order.placed", &OrderPlaced { id: 42 })?;
+
+    type Conn = PooledConnection<ConnectionManager<PgConnection>>;
+
+    async fn bill(_order: OrderPlaced, mut tx: HandlerTx<Conn>) -> Result<(), HandlerError> {
+        diesel::sql_query("insert into effect default values").execute(&mut *tx)?;
+        Ok(())
+    }
+
+    let mut test = wait(TestOutbox::start(pool.clone()))?;
+    test.subscribe("orders", Handlers::new().on("order.placed", bill));
+    let mut conn = pool.get()?;
+    conn.transaction(|conn| blocking::Outbox::default().enqueue(conn, event))?;
+    assert_eq!(wait(test.drain())?, 1);
+    assert_eq!(database.count("effect")?, 1);
     Ok(())
 }
 

@@ -103,6 +103,31 @@ fn mysql_value(value: diesel::mysql::MysqlValue<'_>) -> deserialize::Result<Vec<
     Ok(number.to_string().into_bytes())
 }
 
+/// The pool closes a connection that is dropped inside a transaction.
+#[cfg(feature = "diesel-r2d2")]
+impl<C> crate::Database for diesel::r2d2::Pool<diesel::r2d2::ConnectionManager<C>>
+where
+    C: Transactional + diesel::r2d2::R2D2Connection,
+{
+    type Transaction = diesel::r2d2::PooledConnection<diesel::r2d2::ConnectionManager<C>>;
+
+    fn begin(&self) -> Reply<'_, Self::Transaction> {
+        Box::pin(async move {
+            let mut connection = self.get()?;
+            C::begin_transaction(&mut connection).await?;
+            Ok(connection)
+        })
+    }
+
+    fn commit(&self, mut connection: Self::Transaction) -> Reply<'_, ()> {
+        Box::pin(async move { C::end_transaction(&mut connection, true).await })
+    }
+
+    fn rollback(&self, mut connection: Self::Transaction) -> Reply<'_, ()> {
+        Box::pin(async move { C::end_transaction(&mut connection, false).await })
+    }
+}
+
 convert_errors!(diesel::result::Error, |error| Self::QueryBuilderError(
     error.into()
 ));

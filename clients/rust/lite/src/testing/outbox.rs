@@ -6,6 +6,7 @@ use std::time::Duration;
 use super::queue::{Delivery, Queue};
 use super::store::Store;
 use super::{lend, no_timer};
+use crate::call::check_transaction;
 use crate::outbox::SCHEMA;
 use crate::{Database, Driver, Handlers, Message, OutboxError};
 
@@ -49,7 +50,8 @@ impl<Tx: Driver + 'static> TestOutbox<Tx> {
     }
 
     /// Like [`TestOutbox::within`], for another PostgreSQL schema than `outbox`.
-    pub async fn within_schema(tx: Tx, schema: &str) -> Result<Self, OutboxError> {
+    pub async fn within_schema(mut tx: Tx, schema: &str) -> Result<Self, OutboxError> {
+        check_transaction(&mut tx).await?;
         Self::new(Place::Within(Some(tx)), schema).await
     }
 
