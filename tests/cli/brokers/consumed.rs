@@ -43,7 +43,7 @@ fn activemq_by_its_page() {
 #[test]
 fn sqs_by_its_page() {
     let server = started(elasticmq::start());
-    let queue = "orders-placed.fifo";
+    let queue = "orders.fifo";
     let attribute = "Attribute.1.Name=FifoQueue&Attribute.1.Value=true";
     let made = get(
         &server.address(),
@@ -62,7 +62,7 @@ fn sqs_by_its_page() {
 #[test]
 fn rocketmq_by_its_page() {
     let rocketmq = rocketmq::start().unwrap_or_else(|error| panic!("{error:#}"));
-    let topic = "orders-placed";
+    let topic = "orders";
     rocketmq.create_topic(topic, "FIFO").expect("a topic");
     rocketmq.create_group("billing", true).expect("a group");
     let address = format!("rocketmq://{}", rocketmq.server.address());

@@ -23,7 +23,7 @@ use tokio::runtime::Runtime;
 
 use crate::harness::{PATIENCE, Place, wait_for};
 
-const TOPIC: &str = "orders.placed";
+const TOPIC: &str = "orders";
 const COUNT: usize = 200;
 /// Of the topic at Kafka.
 const PARTITIONS: i32 = 3;

@@ -4,7 +4,6 @@ use outbox_tests::mysql::{Flavor, TestDb};
 
 use super::shell;
 use crate::harness::{Place, Ran, wait_for};
-use crate::reconcile::ids;
 
 const PAGE: &str = include_str!("../../../docs/quickstart/mysql.md");
 
@@ -32,8 +31,11 @@ async fn quickstart_delivers_a_message() {
     run(init);
     let relay = place.start_command(step(&format!("exec {relay}")));
     run(enqueue);
-    wait_for("the message", || ids(&place).pop());
-    let shown = run(tail);
-    assert!(shown.contains("\"id\": 42"), "{shown}");
+    wait_for("the message", || {
+        // The command fails until the relay has created the topic.
+        let shown = Ran::from(step(tail).output().expect("bash runs"));
+        shown.stdout.contains("\"id\": 42").then_some(())
+    });
+    run(tail);
     relay.terminate().ended_with(0);
 }
