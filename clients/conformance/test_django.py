@@ -1,5 +1,6 @@
 """A Django project migrates and runs its tests on PostgreSQL, on MySQL, and with the fake."""
 
+import os
 import re
 from urllib.parse import urlsplit
 
@@ -14,7 +15,7 @@ from python_project import (  # noqa: F401
     oldest_python,
     python,
 )
-from support import run
+from support import run, variable
 
 pytestmark = pytest.mark.xdist_group("python")
 
@@ -144,8 +145,11 @@ def one_line(name):
 
 @pytest.fixture
 def manage(python, tmp_path):  # noqa: F811
+    # Django clones a MySQL database with mysqldump, which lies beside the client.
+    programs = os.path.dirname(variable("OUTBOX_TEST_MYSQL_CLIENT"))
+    path = f"{programs}{os.pathsep}{os.environ['PATH']}"
     return lambda *command, **more: run(
-        python, "manage.py", *command, cwd=tmp_path, **CACHED, **more
+        python, "manage.py", *command, cwd=tmp_path, PATH=path, **CACHED, **more
     )
 
 

@@ -36,6 +36,7 @@ pub fn run(built: &Built, arguments: &[&str], show: Show) -> Result<Ran> {
         .env("CARGO", program())
         .env("OUTBOX_TEST_BINARY", built.program("outbox")?)
         .env("OUTBOX_TEST_KAFKA_URL", kafka.url())
+        .env("OUTBOX_TEST_MYSQL_CLIENT", Flavor::MYSQL.client()?)
         .env("OUTBOX_TEST_MYSQL_URL", mysql.url())
         .env("OUTBOX_TEST_RABBITMQ_URL", rabbitmq.url());
     postgres.serve(&mut command);
