@@ -12,7 +12,7 @@ PREPARED = """
 [[prepared.client]]
 name = "shop"
 token = {{ env = "SHOP_TOKEN" }}
-topics = ["orders.*"]
+topics = ["orders"]
 check_url = "http://{address}/{{id}}"
 """
 
@@ -90,8 +90,8 @@ def install(db, tmp_path):
 def test_documented_release_migrates_delivers_and_is_scraped(install, db, broker):
     values = {key: documented_values()[key] for key in ["config", "serviceMonitor"]}
     release = install(values, broker.address)
-    broker.create_topic("orders.placed")
-    db.execute("select outbox.enqueue('orders.placed', '{}'::jsonb)")
+    broker.create_topic("orders")
+    db.execute("select outbox.enqueue('orders', '{}'::jsonb)")
     relay = release.container("Deployment/relay")
     relay.check_configuration()
     with relay.start() as process:
@@ -119,8 +119,8 @@ def test_documented_release_migrates_and_delivers_on_mysql(broker, tmp_path):
         release.container("Job/migrate").run()
         db.execute(f"grant {db.name}_outbox_operator to {db.name}")
         db.execute(f"set default role {db.name}_outbox_operator to {db.name}")
-        broker.create_topic("orders.placed")
-        db.execute("call outbox_enqueue('orders.placed', '{}', null)")
+        broker.create_topic("orders")
+        db.execute("call outbox_enqueue('orders', '{}', null)")
         relay = release.container("Deployment/relay")
         with relay.start() as process:
             release.pass_probes("Deployment/relay", relay, process)
@@ -147,9 +147,9 @@ def test_several_stores_migrate_and_deliver_although_one_is_broken(db, broker, t
         release = Release(tmp_path, values, {"outbox": relays, "outbox-owner": urls()})
         release.container("Job/migrate").run()
         db.execute(f"grant outbox_relay, outbox_operator to {login}")
-        broker.create_topic("orders.placed")
+        broker.create_topic("orders")
         for store in (db, tenant):
-            store.execute("select outbox.enqueue('orders.placed', '{}'::jsonb)")
+            store.execute("select outbox.enqueue('orders', '{}'::jsonb)")
         relay = release.container("Deployment/relay")
         with relay.start() as process:
             release.pass_probes("Deployment/relay", relay, process)
@@ -159,8 +159,8 @@ def test_several_stores_migrate_and_deliver_although_one_is_broken(db, broker, t
 
 def test_cron_job_delivers_and_exits(install, db, broker):
     release = install(documented_values("On a schedule"), broker.address)
-    broker.create_topic("orders.placed")
-    db.execute("select outbox.enqueue('orders.placed', '{}'::jsonb)")
+    broker.create_topic("orders")
+    db.execute("select outbox.enqueue('orders', '{}'::jsonb)")
     job = release.container("CronJob/relay")
     job.run()
     [destination] = json.loads(job.run("status", "--json"))["destinations"]
@@ -169,7 +169,7 @@ def test_cron_job_delivers_and_exits(install, db, broker):
 
 def test_probes_pass_during_a_broker_outage(install, db):
     release = install({}, free_address())
-    db.execute("select outbox.enqueue('orders.placed', '{}'::jsonb)")
+    db.execute("select outbox.enqueue('orders', '{}'::jsonb)")
     relay = release.container("Deployment/relay")
     with relay.start() as process:
         address = release.address("Deployment/relay", relay, "metrics")
