@@ -8,6 +8,7 @@ package commitsend
 
 import (
 	"errors"
+	"maps"
 	"time"
 
 	"github.com/google/uuid"
@@ -50,9 +51,16 @@ type Message struct {
 	ExpiresAt time.Time
 	// Tombstone publishes a Kafka record with a null value. It requires a Key and no Payload.
 	Tombstone bool
-	// Type is the event's type, such as "order.placed". It sets the header ce_type. Without that
-	// header, the type is the topic.
-	Type string
+}
+
+// WithType returns a copy with an event type, such as "order.placed", in its header ce_type.
+// Without a type, or with an empty one, the type is the topic.
+func (m Message) WithType(eventType string) Message {
+	headers := make(map[string]string, len(m.Headers)+1)
+	maps.Copy(headers, m.Headers)
+	headers[source.TypeHeader] = eventType
+	m.Headers = headers
+	return m
 }
 
 // Mark is a position in the outbox. Tests take one before they run the code under test.

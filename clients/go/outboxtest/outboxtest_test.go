@@ -72,9 +72,9 @@ func TestRunHandlerBuildsTheConsumersMessage(t *testing.T) {
 		return failure
 	}
 	err := outboxtest.RunHandler(t.Context(), handler, nil, commitsend.Message{
-		ID: id, Topic: "orders", Type: "order.placed", Key: 42, Payload: map[string]int{"id": 42},
+		ID: id, Topic: "orders", Key: 42, Payload: map[string]int{"id": 42},
 		Headers: map[string]string{"h": "v", "ce_id": "ignored"},
-	}, outboxtest.WithAttempt(3))
+	}.WithType("order.placed"), outboxtest.WithAttempt(3))
 	want := consumer.Message{
 		ID: id, Topic: "orders", Key: []byte("42"), Payload: []byte(`{"id":42}`), ContentType: "application/json",
 		Headers: map[string]string{"h": "v", "ce_type": "order.placed"}, Attempt: 3,

@@ -29,7 +29,7 @@ func (tx Tx) SendEvent(ctx context.Context, topic, eventType string, key, payloa
 	if eventType == "" {
 		return fmt.Errorf("%w: the type is empty. Hint: call Send", commitsend.ErrInvalidMessage)
 	}
-	message := commitsend.Message{Topic: topic, Type: eventType, Key: key, Payload: payload}
+	message := commitsend.Message{Topic: topic, Key: key, Payload: payload}.WithType(eventType)
 	_, err := Enqueue(ctx, tx, message, tx.opts...)
 	return err
 }

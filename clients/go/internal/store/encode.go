@@ -58,13 +58,6 @@ func encode(ctx context.Context, m commitsend.Message) (encoded, error) {
 
 	headers := make(map[string]string, len(m.Headers))
 	maps.Copy(headers, m.Headers)
-	if m.Type != "" {
-		if explicit, ok := headers[source.TypeHeader]; ok && explicit != m.Type {
-			return encoded{}, fmt.Errorf(
-				"the Type is %q, but the header ce_type is %q. Hint: set only Type", m.Type, explicit)
-		}
-		headers[source.TypeHeader] = m.Type
-	}
 	tracehook.Inject(ctx, headers)
 	if isBinary {
 		headers[source.KeyEncodingHeader] = "base64"

@@ -19,19 +19,17 @@ type order struct {
 }
 
 func placed(id int) commitsend.Message {
-	return commitsend.Message{Topic: "orders", Type: "order.placed", Key: id, Payload: order{id}}
+	return commitsend.Message{Topic: "orders", Key: id, Payload: order{id}}.WithType("order.placed")
 }
 
 func TestTypeSetsOnlyItsHeader(t *testing.T) {
 	undo := errors.New("roll back")
 	equal(t, pgxoutbox.Transact(ctx, admin, func(tx pgxoutbox.Tx) error {
 		mark, message := must(pgxoutbox.Mark(ctx, tx)), placed(1)
-		message.Headers = map[string]string{"ce_type": "other"}
-		_, err := pgxoutbox.Enqueue(ctx, tx, message)
-		equal(t, errors.Is(err, commitsend.ErrInvalidMessage), true)
+		equal(t, message.WithType("other").Headers, map[string]string{"ce_type": "other"})
+		equal(t, message.Headers, map[string]string{"ce_type": "order.placed"})
 		equal(t, errors.Is(tx.SendEvent(ctx, "orders", "", 1, 1), commitsend.ErrInvalidMessage), true)
 
-		message.Headers["ce_type"] = message.Type
 		must(pgxoutbox.EnqueueMany(ctx, tx, []commitsend.Message{message, placed(2)}))
 		must(pgxoutbox.EnqueueOnce(ctx, tx, placed(3), commitsend.Dedup{Key: "k", Window: time.Hour}))
 		must(0, tx.SendEvent(ctx, "orders", "order.placed", 4, order{4}))
