@@ -61,50 +61,40 @@ mod topic;
 mod visit;
 
 pub use admin::*;
-pub use alert::{Alert, AlertKind, AlertSink, AlertState, FiringAlert};
-pub use broker::{
-    Answer, Batch, Broker, Capabilities, CheckError, Fence, Outcome, Position, Stopped,
-};
+pub use alert::*;
+pub use broker::*;
 pub use clock::{Clock, SystemClock};
 pub use commitsend_lite::{
     Dedup, Headers, InvalidMessage, InvalidSchedule, Message, OCCURRENCE_HEADER, RESERVED_HEADERS,
     Schedule, TYPE_HEADER, Timer, TraceContext, When, Zone, check_timer_name,
 };
-pub use consume::{
-    DeadLetter, DeadLetterContent, DeadLetterFilter, Inbox, InboxError, Record, Source,
-    SourceError, Stretch, TopicPartition,
-};
-pub use consumer_health::{ConsumerFailures, ConsumerHealth};
+pub use consume::*;
+pub use consumer_health::*;
 pub use contract::{
     ConsumerReady, Deferral, DeferralOutcome, DeferredMessage, EndedTransaction, InboxAccess,
     InboxClaim, InboxCommitError, InboxContract, InboxHeartbeat, InboxTicket, SubscriptionTerms,
 };
-pub use conventions::{
-    KEY_ENCODING_HEADER, KEY_TYPE_HEADER, STORE_HEADER, TOMBSTONE_HEADER, decode_key, encode_key,
-};
+pub use conventions::*;
 pub use dedup::{DedupAdmin, DedupHolder};
 pub use delivery::{DeliveryState, Exception, KeyRef, Pending, Seq};
 #[allow(deprecated)]
 pub use deprecated::{FormerStatusFields, PublishError, Receipt};
 pub use destination::{Destination, DestinationName, OnDead, Order, Start};
 pub use disk::{DiskSlice, DiskUse};
-pub use edit::{Edit, Edited};
+pub use edit::*;
 pub use erase::*;
 pub use error::{Class, Failure, StoreError, another_log, two_logs};
 pub use inbox_admin::{InboxAdmin, InboxAdminError};
-pub use inspect::{DeliveryEvent, Inspect, Scan, Scanned, StoredMessage};
-pub use ledger::{CommitLedger, Committed, Extent, Fate, Ledger, LedgerError, Sighting};
-pub use operate::{ExceptionCursor, Operate, Removal, Served};
+pub use inspect::*;
+pub use ledger::*;
+pub use operate::*;
 pub use prepared::{Preparation, Prepare, PreparedStore, PutOff, Question, Undecided, Verdict};
 pub use rate::{InvalidRate, Pacer, Rate};
-pub use report::{
-    Backlog, ConsumerReport, ConsumerStatus, LeadReport, LeadState, Reconciled, RelayReport,
-    Sample, consumers_of, empty_in, lead_of,
-};
+pub use report::*;
 pub use retry::RetryPolicy;
 pub use standstill::{delivery_findings, relays_finding, standstill_finding};
 pub use store::*;
-pub use target::{Attempt, Response, Targets};
+pub use target::*;
 pub use timer::{FiredTimers, StoredTimer, TimerAdmin, TimerQuery, TimerSummary};
 pub use topic::{InvalidPattern, TopicPattern};
 pub use visit::{Visit, Visitable, Visited, Visitor, check_store_name};
