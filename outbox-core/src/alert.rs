@@ -5,7 +5,7 @@ use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
 
 /// What an alert is about.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertKind {
     /// Messages are dead: attempts exhausted, or refused for good.
@@ -60,6 +60,28 @@ pub struct Alert {
     pub at: DateTime<Utc>,
 }
 
+/// What identifies an [`Alert`] besides its kind and destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct AlertOrigin {
+    /// The store, if it is one of several.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub store: Option<String>,
+    /// A short stable word or name. Alerts with different causes fire and resolve separately.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+}
+
+impl AlertOrigin {
+    /// Returns an origin.
+    pub fn new(store: Option<&str>, cause: Option<&str>) -> Self {
+        Self {
+            store: store.map(str::to_owned),
+            cause: cause.map(str::to_owned),
+        }
+    }
+}
+
 /// An alert that has fired and is not resolved, as its relay reports it to the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -69,7 +91,10 @@ pub struct FiringAlert {
     pub kind: String,
     /// See [`Alert::destination`].
     pub subject: Option<String>,
-    /// Its text when it began.
+    /// See [`AlertOrigin::cause`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub cause: Option<String>,
+    /// Its latest text.
     pub text: String,
 }
 
@@ -80,8 +105,16 @@ impl FiringAlert {
         Self {
             kind: kind.as_str().unwrap_or_default().to_owned(),
             subject,
+            cause: None,
             text,
         }
+    }
+
+    /// Sets the cause.
+    #[must_use]
+    pub fn with_cause(mut self, cause: Option<&str>) -> Self {
+        self.cause = cause.map(str::to_owned);
+        self
     }
 }
 
@@ -106,5 +139,21 @@ pub trait AlertSink: Send + Sync {
         alert: &Alert,
     ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
         self.send(alert).await
+    }
+
+    /// Like [`AlertSink::send`], with the alert's store and cause. A relay calls only this method,
+    /// so a wrapper must forward it.
+    ///
+    /// # Errors
+    /// As [`AlertSink::send`].
+    async fn send_from(
+        &self,
+        origin: &AlertOrigin,
+        alert: &Alert,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        match &origin.store {
+            Some(store) => self.send_for_store(store, alert).await,
+            None => self.send(alert).await,
+        }
     }
 }

@@ -5,7 +5,7 @@ use std::ffi::OsStr;
 use std::process::Stdio;
 
 use async_trait::async_trait;
-use outbox_core::{Alert, AlertSink};
+use outbox_core::{Alert, AlertOrigin, AlertSink};
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
@@ -106,7 +106,7 @@ impl AlertSink for CommandSink {
 
     /// Dropping the future kills the command.
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn Error + Send + Sync>> {
-        self.run(alert, None).await
+        self.send_from(&AlertOrigin::default(), alert).await
     }
 
     async fn send_for_store(
@@ -114,17 +114,16 @@ impl AlertSink for CommandSink {
         store: &str,
         alert: &Alert,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        self.run(alert, Some(store)).await
+        let origin = AlertOrigin::new(Some(store), None);
+        self.send_from(&origin, alert).await
     }
-}
 
-impl CommandSink {
-    async fn run(
+    async fn send_from(
         &self,
+        origin: &AlertOrigin,
         alert: &Alert,
-        store: Option<&str>,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        let mut json = super::to_json(alert, store)?;
+        let mut json = super::to_json(alert, origin)?;
         json.push(b'\n');
         let program = self.program.clone();
         let child = Command::new(&self.program)

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use outbox_core::{AlertKind, AlertState};
 
-use super::RepeatableMap;
-use super::group::Event;
+use super::group::{Event, Key};
+use super::{Cause, RepeatableMap};
 
 /// Notices of one kind that are sent singly in an interval, and stores that a summary names.
 const NAMED_MAX: usize = 10;
 
-/// The notices of one kind and state in one interval.
+/// The notices of one kind, cause and state in one interval.
 #[derive(Debug)]
 struct Window {
     began: Duration,
@@ -25,9 +25,9 @@ struct Window {
 #[derive(Debug)]
 pub(super) struct Crowd {
     interval: Duration,
-    windows: RepeatableMap<(AlertKind, AlertState), Window>,
+    windows: RepeatableMap<(AlertKind, Cause, AlertState), Window>,
     /// Alerts that began with a notice of their own. Each ends with one too.
-    named: HashSet<(AlertKind, Option<String>, Arc<str>)>,
+    named: HashSet<Key>,
 }
 
 impl Crowd {
@@ -52,11 +52,11 @@ impl Crowd {
         let Some(store) = event.store.clone() else {
             return Some(event);
         };
-        let key = (event.kind, event.destination.clone(), store.clone());
+        let key = event.key();
         if self.named.remove(&key) && event.state == AlertState::Resolved {
             return Some(event);
         }
-        let window = self.windows.entry((event.kind, event.state));
+        let window = (self.windows).entry((event.kind, event.cause.clone(), event.state));
         let window = window.or_insert(Window {
             began: now,
             passed: 0,

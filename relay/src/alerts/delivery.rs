@@ -4,7 +4,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outbox_core::{Alert, AlertSink};
+use outbox_core::{Alert, AlertOrigin, AlertSink};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -28,13 +28,12 @@ enum Retry {
     Unknown,
 }
 
-/// An alert, and its store if that is one of many.
-pub(super) type Notice = (Alert, Option<Arc<str>>);
+pub(super) type Notice = (Alert, AlertOrigin);
 
 /// Runs until the queue is closed and empty.
 pub(super) async fn deliver(sink: Arc<dyn AlertSink>, mut alerts: mpsc::Receiver<Notice>) {
-    while let Some((alert, store)) = alerts.recv().await {
-        if let Err(error) = send(&*sink, &alert, store.as_deref()).await {
+    while let Some((alert, origin)) = alerts.recv().await {
+        if let Err(error) = send(&*sink, &alert, &origin).await {
             metrics::counter!(telemetry::ALERT_FAILURES).increment(1);
             tracing::warn!(
                 sink = sink.name(),
@@ -46,13 +45,10 @@ pub(super) async fn deliver(sink: Arc<dyn AlertSink>, mut alerts: mpsc::Receiver
     }
 }
 
-async fn send(sink: &dyn AlertSink, alert: &Alert, store: Option<&str>) -> Result<(), String> {
+async fn send(sink: &dyn AlertSink, alert: &Alert, origin: &AlertOrigin) -> Result<(), String> {
     let (began, mut tries) = (Instant::now(), 0);
     loop {
-        let sent = match store {
-            Some(store) => sink.send_for_store(store, alert),
-            None => sink.send(alert),
-        };
+        let sent = sink.send_from(origin, alert);
         let (retry, error) = match timeout(limits::SINK_TIMEOUT, sent).await {
             Ok(Ok(())) => return Ok(()),
             Ok(Err(error)) => (classify(&*error), error.to_string()),

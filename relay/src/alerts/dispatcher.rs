@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use outbox_core::{AlertKind, AlertSink, Clock, Store};
+use outbox_core::{AlertKind, AlertOrigin, AlertSink, Clock, Store};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -57,6 +57,7 @@ impl Dispatcher {
             counts: Arc::default(),
             firing: Arc::default(),
             outages: Arc::default(),
+            cause: None,
             store: None,
         };
         let dispatcher = Self {
@@ -128,14 +129,15 @@ impl Dispatcher {
         notices
     }
 
-    fn hand_out(&self, notices: Vec<Event>) {
+    fn hand_out(&self, mut notices: Vec<Event>) {
+        notices.extend(self.groups.still_firing(&notices));
         for event in notices {
-            let store = event.store.clone();
+            let origin = AlertOrigin::new(event.store.as_deref(), event.cause.as_deref());
             let alert = event.into_alert(self.clock.now());
             let (kind, state) = (word(alert.kind), word(alert.state));
             metrics::counter!(telemetry::ALERTS, "kind" => kind, "state" => state).increment(1);
             for sink in &self.sinks {
-                if sink.try_send((alert.clone(), store.clone())).is_err() {
+                if sink.try_send((alert.clone(), origin.clone())).is_err() {
                     metrics::counter!(telemetry::ALERTS_DROPPED).increment(1);
                 }
             }

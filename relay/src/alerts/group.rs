@@ -1,6 +1,6 @@
 //! Grouping and rate limit, without time or tasks of its own.
 //!
-//! For each (kind, destination): the first event is said at once; what follows within the interval
+//! For each kind, destination and cause: the first event is said at once; what follows within the interval
 //! is gathered and said at its end as one notice with the sum. A state that ends before its
 //! beginning was said is not said at all. One that lasts is said again each day: nobody reads a notice of last week.
 
@@ -10,7 +10,7 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use outbox_core::{Alert, AlertKind, AlertState};
 
-use super::RepeatableMap;
+use super::{Cause, RepeatableMap};
 use crate::limits;
 
 /// Replaces [`limits::ALERT_GROUPS_MAX`] for many stores. A forgotten alert gets no `resolved` notice.
@@ -24,6 +24,7 @@ pub(crate) struct Event {
     pub destination: Option<String>,
     /// Set for one of many stores.
     pub store: Option<Arc<str>>,
+    pub cause: Cause,
     pub count: u64,
     pub text: String,
     /// It is said some time after the last of it happened, and may be over.
@@ -33,6 +34,17 @@ pub(crate) struct Event {
 }
 
 impl Event {
+    pub(super) fn key(&self) -> Key {
+        let (destination, store) = (self.destination.clone(), self.store.clone());
+        (self.kind, destination, store, self.cause.clone())
+    }
+
+    /// Returns whether a receiver that ignores causes takes both for the same alert.
+    fn looks_like(&self, other: &Self) -> bool {
+        (self.kind, &self.destination, &self.store)
+            == (other.kind, &other.destination, &other.store)
+    }
+
     /// Returns the text that operators read.
     pub(crate) fn line(&self) -> String {
         let text = match self.count {
@@ -63,7 +75,8 @@ impl Event {
     }
 }
 
-type Key = (AlertKind, Option<String>, Option<Arc<str>>);
+/// A kind, a destination, a store and a cause.
+pub(super) type Key = (AlertKind, Option<String>, Option<Arc<str>>, Cause);
 
 /// Whether it is so until it ends; the others happen, and are counted.
 fn lasts(kind: AlertKind) -> bool {
@@ -80,7 +93,7 @@ fn lasts(kind: AlertKind) -> bool {
     }
 }
 
-/// What one (kind, destination) said last, and what it has to say next.
+/// What one alert said last, and what it has to say next.
 #[derive(Debug)]
 struct Group {
     said_at: Duration,
@@ -101,7 +114,7 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// At most one notice for each kind and destination in `interval`.
+    /// At most one notice for each alert in `interval`.
     pub(crate) fn new(interval: Duration) -> Self {
         Self {
             interval,
@@ -112,7 +125,7 @@ impl Groups {
 
     /// Takes an event in.
     pub(crate) fn add(&mut self, event: Event, now: Duration) {
-        let key = (event.kind, event.destination.clone(), event.store.clone());
+        let key = event.key();
         if event.left {
             self.groups.remove(&key);
             return;
@@ -195,6 +208,28 @@ impl Groups {
         std::mem::take(&mut self.ready)
     }
 
+    /// Returns the notices that must follow `notices`. A receiver that ignores causes would take
+    /// the end of one cause for the end of all, so the newest of the others is sent again.
+    pub(crate) fn still_firing(&self, notices: &[Event]) -> Vec<Event> {
+        let is_last = |(at, event): &(usize, &Event)| {
+            event.state == AlertState::Resolved
+                && !notices[at + 1..].iter().any(|e| e.looks_like(event))
+        };
+        let other = |(_, ended): (usize, &Event)| {
+            let said = self.groups.values();
+            let said = said.filter(|group| group.said == AlertState::Firing);
+            let lasting = said.filter_map(|group| group.lasting.as_ref());
+            let others = lasting.filter(|(event, _)| event.looks_like(ended));
+            let (event, _) = others.max_by_key(|(_, since)| *since)?;
+            Some(Event {
+                text: format!("still firing: {}", event.text),
+                ..event.clone()
+            })
+        };
+        let ended = notices.iter().enumerate().filter(is_last);
+        ended.filter_map(other).collect()
+    }
+
     /// When something will be to be said.
     pub(crate) fn next(&self) -> Option<Duration> {
         let next = |group: &Group| match (&group.waiting, &group.lasting) {
@@ -225,6 +260,7 @@ mod tests {
             state,
             destination: Some("d".to_owned()),
             store: None,
+            cause: None,
             count,
             text: format!("{count}"),
             waited: false,

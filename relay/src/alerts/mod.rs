@@ -17,12 +17,12 @@ use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use outbox_core::{Alert, AlertKind, AlertState, FiringAlert};
+use outbox_core::{Alert, AlertKind, AlertOrigin, AlertState, FiringAlert};
 use tokio::sync::{Notify, mpsc};
 
 pub use command::CommandSink;
 pub(crate) use dispatcher::Dispatcher;
-use group::Event;
+use group::{Event, Key};
 use outages::BrokerOutages;
 pub use webhook::{InvalidWebhook, WebhookFormat, WebhookSink};
 
@@ -44,17 +44,21 @@ pub(crate) struct Alerts {
     counts: Arc<Counts>,
     firing: Arc<Firing>,
     outages: Arc<BrokerOutages>,
+    cause: Cause,
     /// For one of many stores: its name, and the alerts of the process.
     store: Option<(Arc<str>, Arc<Alerts>)>,
 }
 
-/// A kind, a destination and a store.
-type CountKey = (AlertKind, String, Option<Arc<str>>);
+/// Tells apart the alerts of one kind and destination.
+type Cause = Option<Arc<str>>;
+
+/// An alert of one store: its kind, destination and cause.
+type Identity = (AlertKind, Option<String>, Cause);
 
 /// What has happened since the dispatcher looked last: one sum for each kind and destination.
 #[derive(Default)]
 struct Counts {
-    sums: Mutex<RepeatableMap<CountKey, Event>>,
+    sums: Mutex<RepeatableMap<Key, Event>>,
     added: Notify,
 }
 
@@ -70,16 +74,32 @@ impl Counts {
 struct Firing {
     count: AtomicUsize,
     /// With the text that each began with.
-    set: Mutex<RepeatableMap<(AlertKind, Option<String>), String>>,
+    set: Mutex<RepeatableMap<Identity, String>>,
 }
 
 impl Firing {
-    fn lock(&self) -> MutexGuard<'_, RepeatableMap<(AlertKind, Option<String>), String>> {
+    fn lock(&self) -> MutexGuard<'_, RepeatableMap<Identity, String>> {
         self.set.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Alerts {
+    /// Returns a handle for the alerts that have `cause`: a short stable word or name.
+    pub(crate) fn about(&self, cause: &str) -> Self {
+        self.with_cause(Some(cause.into()))
+    }
+
+    fn with_cause(&self, cause: Cause) -> Self {
+        Self {
+            cause,
+            ..self.clone()
+        }
+    }
+
+    fn identity(&self, kind: AlertKind, destination: Option<&str>) -> Identity {
+        (kind, destination.map(str::to_owned), self.cause.clone())
+    }
+
     /// Returns the alerts of one of many stores.
     pub(crate) fn for_store(&self, name: &Arc<str>) -> Self {
         Self {
@@ -92,41 +112,56 @@ impl Alerts {
     /// Fires the outage of a destination's broker. Many stores share one such alert, which ends
     /// with the outage of the last of them.
     pub(crate) fn fire_for_broker(&self, destination: &str, text: impl FnOnce() -> String) {
-        let alerts = self.store.as_ref().map_or(self, |(store, process)| {
-            self.outages.add(destination, store);
-            process
-        });
-        alerts.fire(AlertKind::Outage, Some(destination), text);
+        let Some((store, process)) = &self.store else {
+            return self.fire(AlertKind::Outage, Some(destination), text);
+        };
+        let outage = (destination.to_owned(), self.cause.clone());
+        self.outages.add(outage, store);
+        let process = process.with_cause(self.cause.clone());
+        process.fire(AlertKind::Outage, Some(destination), text);
     }
 
     /// Returns the alerts of the process, if this store was the last to wait for a broker.
-    fn ends_for_broker(&self, kind: AlertKind, destination: Option<&str>) -> Option<&Self> {
+    fn ends_for_broker(&self, kind: AlertKind, destination: Option<&str>) -> Option<Self> {
         let (store, process) = self.store.as_ref().filter(|_| kind == AlertKind::Outage)?;
-        self.outages.remove(destination?, store).then_some(process)
+        let outage = (destination?.to_owned(), self.cause.clone());
+        let was_last = self.outages.remove(&outage, store);
+        was_last.then(|| process.with_cause(outage.1))
+    }
+
+    /// Returns the outages of brokers that this store waits for, if it is one of many.
+    fn broker_outages(&self) -> Vec<Identity> {
+        let outages = (self.store.iter()).flat_map(|(store, _)| self.outages.of(store));
+        let identity = |(destination, cause)| (AlertKind::Outage, Some(destination), cause);
+        outages.map(identity).collect()
+    }
+
+    /// Returns every alert of this store that is firing, alone or for its broker.
+    fn all(&self) -> Vec<Identity> {
+        let mut all = self.broker_outages();
+        all.extend(self.firing.lock().keys().cloned());
+        all
     }
 
     /// Returns whether an alert of this store is firing, alone or for its broker.
     pub(crate) fn is_any_firing(&self) -> bool {
-        let waits = |(store, _): &(Arc<str>, _)| self.outages.contains(store);
-        self.firing.count.load(Ordering::Relaxed) > 0 || self.store.as_ref().is_some_and(waits)
+        !self.all().is_empty()
     }
 
     /// Takes this store out of the outages of brokers.
     pub(crate) fn leave_brokers(&self) {
-        for destination in self.outages.destinations() {
-            self.leave(AlertKind::Outage, Some(&destination));
+        for (kind, destination, _) in self.broker_outages() {
+            self.leave(kind, destination.as_deref());
         }
     }
 
     /// Ends every alert of this store: resolves it with `text`, or leaves it to another relay.
     pub(crate) fn end_all(&self, text: Option<&str>) {
-        let mut all: Vec<_> = self.firing.lock().keys().cloned().collect();
-        let brokers = self.outages.destinations().into_iter();
-        all.extend(brokers.map(|destination| (AlertKind::Outage, Some(destination))));
-        for (kind, subject) in all {
+        for (kind, subject, cause) in self.all() {
+            let alerts = self.with_cause(cause);
             match text {
-                Some(text) => self.resolve(kind, subject.as_deref(), || text.to_owned()),
-                None => self.leave(kind, subject.as_deref()),
+                Some(text) => alerts.resolve(kind, subject.as_deref(), || text.to_owned()),
+                None => alerts.leave_one(kind, subject.as_deref()),
             }
         }
     }
@@ -138,7 +173,7 @@ impl Alerts {
         destination: Option<&str>,
         text: impl FnOnce() -> String,
     ) {
-        let key = (kind, destination.map(str::to_owned));
+        let key = self.identity(kind, destination);
         if self.firing.lock().contains_key(&key) {
             return;
         }
@@ -154,7 +189,7 @@ impl Alerts {
 
     /// Like [`Alerts::fire`], and again whenever the text changes.
     pub(crate) fn fire_changed(&self, kind: AlertKind, destination: Option<&str>, text: String) {
-        let key = (kind, destination.map(str::to_owned));
+        let key = self.identity(kind, destination);
         self.firing
             .lock()
             .retain(|k, old| *k != key || *old == text);
@@ -180,8 +215,17 @@ impl Alerts {
         });
     }
 
-    /// Another relay goes on to tell of it, if it had begun.
+    /// Leaves an alert to another relay, if it had begun. A handle without a cause leaves all causes.
     pub(crate) fn leave(&self, kind: AlertKind, destination: Option<&str>) {
+        for (of, subject, cause) in self.all() {
+            let is_meant = self.cause.is_none() || self.cause == cause;
+            if is_meant && (of, subject.as_deref()) == (kind, destination) {
+                self.with_cause(cause).leave_one(kind, destination);
+            }
+        }
+    }
+
+    fn leave_one(&self, kind: AlertKind, destination: Option<&str>) {
         if let Some(process) = self.ends_for_broker(kind, destination) {
             process.resolve_own(kind, destination, &|| {
                 let name = destination.unwrap_or_default();
@@ -191,8 +235,7 @@ impl Alerts {
         self.end(kind, destination, || {
             let event = Event {
                 left: true,
-                store: self.store(),
-                ..event(kind, AlertState::Resolved, destination, String::new())
+                ..self.event(kind, AlertState::Resolved, destination, String::new())
             };
             self.events.try_send(event).is_ok()
         });
@@ -205,9 +248,11 @@ impl Alerts {
         let is_check = |subject: &String| subject.starts_with(SUBJECT_PREFIX);
         let own = set
             .iter()
-            .filter(|((_, subject), _)| !subject.as_ref().is_some_and(is_check));
+            .filter(|((_, subject, _), _)| !subject.as_ref().is_some_and(is_check));
         own.take(REPORTED_MAX)
-            .map(|((kind, subject), text)| FiringAlert::new(*kind, subject.clone(), text.clone()))
+            .map(|((kind, subject, cause), text)| {
+                FiringAlert::new(*kind, subject.clone(), text.clone()).with_cause(cause.as_deref())
+            })
             .collect()
     }
 
@@ -218,21 +263,26 @@ impl Alerts {
             .sums
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let sum = sums
-            .entry((kind, destination.to_owned(), self.store()))
-            .or_insert_with(|| Event {
-                count: 0,
-                store: self.store(),
-                ..event(kind, AlertState::Firing, Some(destination), String::new())
-            });
+        let event = self.event(kind, AlertState::Firing, Some(destination), String::new());
+        let sum = (sums.entry(event.key())).or_insert(Event { count: 0, ..event });
         sum.count = sum.count.saturating_add(count);
         sum.text = text;
         drop(sums);
         self.counts.added.notify_one();
     }
 
-    fn store(&self) -> Option<Arc<str>> {
-        self.store.as_ref().map(|(name, _)| name.clone())
+    fn event(
+        &self,
+        kind: AlertKind,
+        state: AlertState,
+        destination: Option<&str>,
+        text: String,
+    ) -> Event {
+        Event {
+            store: self.store.as_ref().map(|(name, _)| name.clone()),
+            cause: self.cause.clone(),
+            ..event(kind, state, destination, text)
+        }
     }
 
     /// Ends a firing alert, unless `announce` finds no room in the queue.
@@ -240,7 +290,7 @@ impl Alerts {
         if self.firing.count.load(Ordering::Relaxed) == 0 {
             return;
         }
-        let (key, mut set) = ((kind, destination.map(str::to_owned)), self.firing.lock());
+        let (key, mut set) = (self.identity(kind, destination), self.firing.lock());
         if set.contains_key(&key) && announce() {
             set.remove(&key);
             self.firing.count.store(set.len(), Ordering::Relaxed);
@@ -255,10 +305,7 @@ impl Alerts {
         destination: Option<&str>,
         text: String,
     ) -> bool {
-        let event = Event {
-            store: self.store(),
-            ..event(kind, state, destination, text)
-        };
+        let event = self.event(kind, state, destination, text);
         let taken = self.events.try_send(event).is_ok();
         if !taken {
             metrics::counter!(telemetry::ALERTS_DROPPED).increment(1);
@@ -274,6 +321,7 @@ fn event(kind: AlertKind, state: AlertState, destination: Option<&str>, text: St
         state,
         destination: destination.map(str::to_owned),
         store: None,
+        cause: None,
         count: 1,
         text,
         waited: false,
@@ -302,16 +350,16 @@ pub(crate) fn register_counters() {
     }
 }
 
-/// Returns an alert as JSON, with a field for its store if it has one.
-fn to_json(alert: &Alert, store: Option<&str>) -> serde_json::Result<Vec<u8>> {
+/// Returns an alert as JSON, with the fields of its origin.
+fn to_json(alert: &Alert, origin: &AlertOrigin) -> serde_json::Result<Vec<u8>> {
     #[derive(serde::Serialize)]
     struct Json<'a> {
         #[serde(flatten)]
         alert: &'a Alert,
-        #[serde(skip_serializing_if = "Option::is_none")]
-        store: Option<&'a str>,
+        #[serde(flatten)]
+        origin: &'a AlertOrigin,
     }
-    serde_json::to_vec(&Json { alert, store })
+    serde_json::to_vec(&Json { alert, origin })
 }
 
 /// The word serde writes for a plain enum.
@@ -335,6 +383,7 @@ mod tests {
             counts: Arc::default(),
             firing: Arc::default(),
             outages: Arc::default(),
+            cause: None,
             store: None,
         };
         (alerts, inbox)

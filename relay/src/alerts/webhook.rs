@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
-use outbox_core::{Alert, AlertSink, AlertState};
+use outbox_core::{Alert, AlertOrigin, AlertSink, AlertState};
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Client, Url};
 
@@ -116,7 +116,7 @@ impl AlertSink for WebhookSink {
     }
 
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn Error + Send + Sync>> {
-        self.post(alert, None).await
+        self.send_from(&AlertOrigin::default(), alert).await
     }
 
     async fn send_for_store(
@@ -124,18 +124,17 @@ impl AlertSink for WebhookSink {
         store: &str,
         alert: &Alert,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
-        self.post(alert, Some(store)).await
+        let origin = AlertOrigin::new(Some(store), None);
+        self.send_from(&origin, alert).await
     }
-}
 
-impl WebhookSink {
-    async fn post(
+    async fn send_from(
         &self,
+        origin: &AlertOrigin,
         alert: &Alert,
-        store: Option<&str>,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         let body = match self.format {
-            WebhookFormat::Json => super::to_json(alert, store)?,
+            WebhookFormat::Json => super::to_json(alert, origin)?,
             WebhookFormat::Slack => {
                 serde_json::to_vec(&serde_json::json!({ "text": slack_text(alert) }))?
             }

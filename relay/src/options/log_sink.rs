@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use async_trait::async_trait;
-use outbox_core::{Alert, AlertSink, AlertState};
+use outbox_core::{Alert, AlertOrigin, AlertSink, AlertState};
 
 use crate::logger;
 
@@ -18,6 +18,15 @@ impl AlertSink for LogSink {
     }
 
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.send_from(&AlertOrigin::default(), alert).await
+    }
+
+    async fn send_from(
+        &self,
+        origin: &AlertOrigin,
+        alert: &Alert,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let cause = origin.cause.as_deref();
         let destination = alert.destination.as_deref().unwrap_or_default();
         let (kind, count) = (alert.kind, alert.count);
         match alert.state {
@@ -26,6 +35,7 @@ impl AlertSink for LogSink {
                     target: logger::ALERTS_LOG,
                     ?kind,
                     destination,
+                    cause,
                     count,
                     "alert: {}", alert.text
                 );
@@ -35,6 +45,7 @@ impl AlertSink for LogSink {
                     target: logger::ALERTS_LOG,
                     ?kind,
                     destination,
+                    cause,
                     count,
                     "resolved: {}", alert.text
                 );

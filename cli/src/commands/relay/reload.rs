@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 use outbox_broker_adapters::log::folder;
-use outbox_core::{Alert, AlertSink};
+use outbox_core::{Alert, AlertOrigin, AlertSink};
 use outbox_relay::WebhookSink;
 use serde_json::json;
 use tokio::sync::watch;
@@ -59,6 +59,14 @@ impl AlertSink for Webhook {
         alert: &Alert,
     ) -> Result<(), Box<dyn Error + Send + Sync>> {
         self.current().send_for_store(store, alert).await
+    }
+
+    async fn send_from(
+        &self,
+        origin: &AlertOrigin,
+        alert: &Alert,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        self.current().send_from(origin, alert).await
     }
 }
 
