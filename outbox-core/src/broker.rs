@@ -1,11 +1,14 @@
 //! The port to a broker.
 
+mod loss;
+
 use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 
 use crate::{Attempt, Failure, Pending, Response, Seq, Targets};
+pub use loss::{HeldRecords, Loss};
 
 /// Where messages are published. One value serves one destination.
 #[async_trait]

@@ -6,7 +6,7 @@ pub use commitsend_lite::{Record, TopicPartition};
 use serde::Serialize;
 use uuid::Uuid;
 
-use crate::{ConsumerReport, InboxContract, SubscriptionTerms, TopicPattern};
+use crate::{Absence, ConsumerReport, InboxContract, Pending, SubscriptionTerms, TopicPattern};
 
 /// What a source says of a partition, from the offset on that it was asked for.
 ///
@@ -103,6 +103,18 @@ pub trait Source: Send + Sync {
     fn whole_since(&self, topic: &str) -> Option<DateTime<Utc>> {
         let _ = topic;
         None
+    }
+
+    /// Called by a reconciliation before anything else: the source may leave out the records that
+    /// were enqueued before `since`. It must then answer [`Source::whole_since`].
+    fn skip_before(&self, since: DateTime<Utc>) {
+        let _ = since;
+    }
+
+    /// Like [`crate::Ledger::explain`], after all records were read.
+    fn explain(&self, message: &Pending) -> Absence {
+        let _ = message;
+        Absence::Undecided
     }
 
     /// Called once by a consumer, before anything else. A source that keeps offsets ignores it.

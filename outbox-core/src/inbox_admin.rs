@@ -82,6 +82,22 @@ pub trait InboxAdmin: Send + Sync {
         limit: u32,
     ) -> Result<Vec<Sighting>, InboxAdminError>;
 
+    /// Returns the messages among `ids` that `consumer` has applied, in any order. The default
+    /// looks them up one by one.
+    async fn applied_among(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Sighting>, InboxAdminError> {
+        let mut found = Vec::new();
+        for &id in ids {
+            let before = Uuid::from_u128(id.as_u128().saturating_sub(1));
+            let next = self.applied(consumer, DateTime::UNIX_EPOCH, before, 1);
+            found.extend(next.await?.into_iter().filter(|next| next.id == id));
+        }
+        Ok(found)
+    }
+
     /// Returns whether the inbox still holds an id that `consumer` applied before `time`.
     async fn reaches_back(
         &self,

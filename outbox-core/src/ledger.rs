@@ -1,15 +1,17 @@
 //! What each side says it has of the messages: the ledgers that a reconciliation compares
 //! (`docs/operations/reconcile.md`).
 
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::{Seq, StoreError};
+use crate::{Pending, Reconciled, Seq, StoreError};
 
-/// The outbox as a ledger: what was committed, and what became of it. It only looks.
+/// The outbox as a ledger: what was committed, and what became of it.
 #[async_trait]
 pub trait CommitLedger: Send + Sync {
     /// The stretch of the log that holds all messages created from `since` to `until`, and others: a few before them, and
@@ -30,6 +32,37 @@ pub trait CommitLedger: Send + Sync {
         sent_by: DateTime<Utc>,
         limit: u32,
     ) -> Result<Vec<Committed>, StoreError>;
+
+    /// Like [`crate::Admin::note_reconciled`], with the undecided messages. Returns `false` if this
+    /// store cannot keep their number, and has stored nothing.
+    async fn note_run(&self, destination: &str, run: &ReconciledRun) -> Result<bool, StoreError> {
+        let _ = (destination, run);
+        Ok(false)
+    }
+}
+
+/// The totals of a reconciliation. Its JSON is also that of a [`Reconciled`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ReconciledRun {
+    /// What was found for certain.
+    #[serde(flatten)]
+    pub found: Reconciled,
+    /// Messages that no ledger misses, and that are [undecided](Absence::Undecided) in one.
+    pub undecided: u64,
+}
+
+impl ReconciledRun {
+    /// Returns the totals of a run.
+    pub fn new(found: Reconciled, undecided: u64) -> Self {
+        Self { found, undecided }
+    }
+
+    /// Returns whether nothing is missing, undecided, unexpected or dead.
+    pub fn is_well(&self) -> bool {
+        self.found.is_well() && self.undecided == 0
+    }
 }
 
 /// A stretch of the outbox' log.
@@ -122,6 +155,51 @@ pub trait Ledger: Send {
         let _ = topic;
         None
     }
+
+    /// Asked after the last page, about each absent message that is older than
+    /// [`Ledger::held_since`], newest first. `message` has no payload.
+    fn explain(&self, message: &Pending) -> Absence {
+        let _ = message;
+        Absence::Undecided
+    }
+
+    /// Returns the ranges of ids that the pages have left out, to save reading a long history.
+    /// Asked after the last page.
+    fn skipped(&self) -> Vec<RangeInclusive<Uuid>> {
+        Vec::new()
+    }
+
+    /// Returns the messages that are here among `ids`, which the pages have
+    /// [skipped](Ledger::skipped).
+    async fn find(&mut self, ids: &[Uuid]) -> Result<Vec<Sighting>, LedgerError> {
+        let _ = ids;
+        Ok(Vec::new())
+    }
+}
+
+/// Why a ledger that prunes does not have one particular message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Absence {
+    /// Pruning cannot have removed it.
+    Missing,
+    /// Pruning may have removed it, but nothing shows that.
+    Undecided,
+    /// Pruning has removed its place, provided that it was sent in time.
+    Pruned {
+        /// A message that was sent later is undecided.
+        sent_by: DateTime<Utc>,
+    },
+    /// Its partition begins after it, which the topic's retention does not explain. It counts as
+    /// pruned only if the absent messages account for exactly the removed records.
+    Trimmed {
+        /// Identifies the partition within the ledger.
+        partition: String,
+        /// How many records were removed from the partition's beginning.
+        records: u64,
+        /// A message that was sent later is undecided.
+        sent_by: DateTime<Utc>,
+    },
 }
 
 /// A message in a ledger.

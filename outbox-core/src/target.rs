@@ -4,7 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::{Answer, Seq};
+use crate::{Answer, Loss, Seq};
 
 /// Returns the target of a topic and key.
 type Naming = dyn Fn(&Arc<str>, Option<&str>) -> Arc<str> + Send + Sync;
@@ -140,6 +140,9 @@ pub struct Response {
     /// have found that a part of a target fails alone. The outcomes count for the new targets.
     /// Independent targets cannot change.
     pub targets: Option<Targets>,
+    /// The losses that this call has revealed. Each is reported once, so a wrapper that builds its
+    /// own response must carry them over.
+    pub losses: Vec<Loss>,
 }
 
 impl From<Answer> for Response {
@@ -149,6 +152,7 @@ impl From<Answer> for Response {
             retry_after: None,
             invalid: Vec::new(),
             targets: None,
+            losses: Vec::new(),
         }
     }
 }
