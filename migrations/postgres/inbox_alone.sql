@@ -30,3 +30,16 @@ select d.consumer, d.message_id,
            E'\n' || coalesce(d.headers ->> 'outbox-redelivery', '') || E'\n', 'UTF8')), 'hex'), 32)::uuid
   from {schema}.inbox_dead d where d.message_id is not null
     on conflict do nothing;
+
+-- As in schema/postgres/16_inbox_upgrade.sql.
+do $$
+begin
+    if to_regclass('{schema_in_text}.inbox_accepted_idx') is null
+       and pg_relation_size('{schema_in_text}.inbox') <= 8388608
+    then
+        create index inbox_accepted_idx on {schema}.inbox (consumer, accepted_at);
+    end if;
+exception when lock_not_available then
+    null;
+end
+$$;

@@ -80,6 +80,9 @@ begin
                                           ('route', 'route_changed'), ('request', 'audit_request'), ('request', 'audit_cancel'),
                                           ('destination', 'audit_destination'), ('keeping', 'audit_retention'),
                                           ('inbox', 'inbox_forgotten'))
+       -- Those of `outbox protect`. A WHEN clause could call any function.
+       and not (t.tgqual is null and t.tgfoid in (select p.oid from pg_proc p
+                                                   where p.pronamespace = home and p.proname = 'keep_unsent'))
      limit 1;
     if found then
         raise exception using errcode = '42501',

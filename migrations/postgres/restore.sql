@@ -3,6 +3,14 @@ insert into {schema}.turn (name) values ('maintenance'), ('declare') on conflict
 insert into {schema}.rotation default values on conflict do nothing;
 insert into {schema}.keeping default values on conflict do nothing;
 
+do $$
+begin
+    if to_regclass('{schema_in_text}.unread_partition') is not null then
+        perform {schema}.note_partitions();
+    end if;
+end
+$$;
+
 -- own_all() records this grant only when it hands the tables to outbox_owner.
 do $$
 begin

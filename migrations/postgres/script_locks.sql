@@ -22,6 +22,9 @@ begin
     elsif {from} < 23 then
         names := array['sent_late'];
     end if;
+    if {from} < 29 then
+        names := array['request', 'keeping', 'delivery', 'progress_history', 'audit'] || names;
+    end if;
     loop
         deadline := clock_timestamp() + budget;
         begin

@@ -24,7 +24,9 @@ pub use postgres::{
 pub use postgres_install::postgres_install;
 pub use postgres_restore::postgres_restore;
 pub use postgres_script::{postgres_repeatable_script, postgres_script};
-pub use sqlite::{SQLITE_INBOX, SQLITE_INBOX_LETTERS, SQLITE_VERSION, Script, sqlite};
+pub use sqlite::{
+    SQLITE_INBOX, SQLITE_INBOX_INDEX, SQLITE_INBOX_LETTERS, SQLITE_VERSION, Script, sqlite,
+};
 pub use tools::Tool;
 
 /// The inbox's tables alone, for a consumer's own database, with `{schema}` where the schema goes;

@@ -56,6 +56,11 @@ const MYSQL: &[MySqlMigration] = &[
         ),
     },
     // `cargo xtask schema` writes the rest of this list.
+    MySqlMigration { version: 5, description: "changes", additive: true, sql: concat!(
+        include_str!("../mysql/0005_alter.sql"),
+        include_str!("../mysql/0005_delivery.sql"),
+        include_str!("../mysql/0005_status.sql"),
+    ) },
 ];
 
 /// The MySQL schema version that this binary is written for.
@@ -75,6 +80,8 @@ pub const MYSQL_SETUP: [&str; 3] = [
 ) engine = InnoDB",
 ];
 
+const CREATE_VIEW: &str = "create or replace sql security invoker view ";
+
 /// Saves the settings that [`MYSQL_SETUP`] changes, because a script runs in its caller's session.
 const SAVE_SESSION: &str =
     "set @outbox_client = @@character_set_client, @outbox_results = @@character_set_results,
@@ -93,7 +100,10 @@ pub fn mysql() -> &'static [MySqlMigration] {
 /// Returns the statements that add the consumer contract to an inbox that is installed alone.
 pub fn mysql_consumers() -> Vec<String> {
     let part = MySqlMigration {
-        sql: include_str!("../mysql/0004_consumers.sql"),
+        sql: concat!(
+            include_str!("../mysql/0004_consumers.sql"),
+            include_str!("../mysql/0005_alter.sql")
+        ),
         ..MYSQL[0]
     };
     part.statements()
@@ -174,9 +184,13 @@ impl MySqlMigration {
         statements
     }
 
-    /// Returns the names of the objects of one kind that it creates: `table` or `procedure`.
+    /// Returns the names of the objects of one kind that it creates: `table`, `view` or
+    /// `procedure`.
     pub fn creates(&self, kind: &str) -> Vec<&'static str> {
-        let start = format!("create {kind} if not exists ");
+        let start = match kind {
+            "view" => CREATE_VIEW.to_owned(),
+            _ => format!("create {kind} if not exists "),
+        };
         let names = self
             .sql
             .lines()
@@ -210,6 +224,8 @@ mod tests {
             "create procedure if not exists outbox_",
             "insert ignore into outbox_",
             "drop procedure if exists outbox_reject",
+            "call outbox_add(",
+            CREATE_VIEW,
         ];
         for statement in MYSQL.iter().flat_map(MySqlMigration::statements) {
             let is_repeatable = repeatable.iter().any(|start| statement.starts_with(start));

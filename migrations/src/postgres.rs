@@ -140,6 +140,11 @@ const POSTGRES: &[(i64, &str, &str)] = &[
         ),
     ),
     // `cargo xtask schema` writes the rest of this list.
+    (29, "changes", concat!(
+        include_str!("../postgres/0029_before.sql"),
+        include_str!("../postgres/0029_functions.sql"),
+        include_str!("../postgres/0029_last.sql"),
+    )),
 ];
 
 /// Returns whether older binaries can ignore a migration (see `README.md`).

@@ -86,6 +86,11 @@ const SQLITE: &[Script] = &[
         ),
     },
     // `cargo xtask schema` writes the rest of this list.
+    Script { version: 13, description: "changes", sql: concat!(
+        include_str!("../sqlite/0013_inbox.sql"),
+        include_str!("../sqlite/0013_retention.sql"),
+        include_str!("../sqlite/0013_status.sql"),
+    ) },
 ];
 
 /// The SQLite schema version that this program is written for.
@@ -100,6 +105,9 @@ pub const SQLITE_INBOX: &str = concat!(
 /// Rebuilds the inbox's table of dead letters, so that none takes the place or the number of another one, and has the file note
 /// what is forgotten.
 pub const SQLITE_INBOX_LETTERS: &str = include_str!("../sqlite/0010_forgetting.sql");
+
+/// Indexes the inbox for pruning. Running it again does nothing.
+pub const SQLITE_INBOX_INDEX: &str = include_str!("../sqlite/0013_inbox.sql");
 
 /// The SQLite scripts, in order. Tables are called `outbox_…`, so that a service can keep its own
 /// beside them in one file.

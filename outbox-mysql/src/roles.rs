@@ -28,7 +28,7 @@ const WITH_PAYLOADS: [&str; 2] = ["outbox_inbox_dead", "outbox_inbox_deferred"];
 /// Privileges on tables, besides the reader's SELECT.
 const TABLES: &[(Role, &str, &str)] = &[
     (Writer, "insert", "inbox"),
-    (Reader, "select", "migrations"),
+    (Reader, "select", "migrations message_status"),
     (
         Reader,
         "select (id, consumer, message_id, topic, record_partition, record_offset, attempts, \
@@ -49,7 +49,7 @@ const TABLES: &[(Role, &str, &str)] = &[
     (
         Relay,
         "insert, update, delete",
-        "relay visit unrouted prepared",
+        "relay visit unrouted prepared open_alert",
     ),
     (
         Relay,
@@ -81,7 +81,7 @@ const PROCEDURES: &[(Role, &str)] = &[
         "sequence advance settle prune prune_audit prune_inbox recover note_recovery \
          decide_prepared",
     ),
-    (Reader, "procedures replication"),
+    (Reader, "procedures replication protected"),
     (Operator, "restore_rows delete_orphans"),
     (Reader, "captures"),
     (Operator, "note_repair"),

@@ -21,6 +21,7 @@ create table {schema}.audit (
     detail   text        default left(nullif(current_setting('outbox.detail', true), ''), 16384)
 );
 create index audit_transaction on {schema}.audit (begun_at, xid, id);
+create index audit_at_idx on {schema}.audit (at);
 
 -- Writes an audit row. Consecutive parts of one decision in one transaction share a row.
 create function {schema}.note_decision(action text, subject text, messages bigint) returns void

@@ -196,3 +196,10 @@ as $$
         case when new_timeline = 0 then 'the store, on a restarted or promoted server'
              else format('the store, from timeline %s to %s', old_timeline, new_timeline) end, 0)
 $$;
+
+-- The alerts that have fired and are not resolved, so that another relay can resolve them.
+-- outbox-core/src/alert.rs defines the id and the JSON.
+create table {schema}.open_alert (
+    id    bigint not null constraint open_alert_pkey primary key,
+    alert text   not null constraint open_alert_size check (octet_length(alert) <= 65535)
+);

@@ -71,6 +71,7 @@ create table {schema}.progress_history (
     look_through bigint,
     constraint progress_history_pkey primary key (destination, id)
 );
+create index progress_history_settled_idx on {schema}.progress_history (settled_at);
 
 -- Messages that were sent out of their turn: retried, parked, or asked for again.
 create table {schema}.sent_late (

@@ -22,6 +22,7 @@ create index delivery_due_idx on {schema}.delivery (destination, next_attempt, s
     where next_attempt is not null;
 create index delivery_key_idx on {schema}.delivery (destination, topic, key, seq)
     where key is not null;
+create index delivery_state_idx on {schema}.delivery (state, destination, seq);
 
 -- Failed attempts, for the timeline of a message. They outlive its delivery record, and are kept
 -- for the retention. Each resend of a dead message has a new redelivery number.
@@ -57,10 +58,13 @@ create table {schema}.request (
     applied_at  timestamptz,
     -- The limit in messages a second. NULL: no limit, and new messages go first.
     rate        integer     check (rate > 0),
+    -- The leader skips the messages that were sent or discarded meanwhile. Older relays do not.
+    unsent_only boolean     not null default false,
     constraint request_seqs_whole check (array_position(seqs, null) is null)
 );
 create index request_open_idx on {schema}.request (destination, (rate is not null), id)
     where applied_at is null;
+create index request_applied_idx on {schema}.request (applied_at) where applied_at is not null;
 
 -- What became of messages, all of it or nothing. Answers this transaction's xid, which is taken
 -- after every page that the session has read; NULL, and writes nothing, when the lease is lost or
@@ -148,7 +152,11 @@ begin
             on conflict on constraint delivery_pkey do update
                set topic = excluded.topic, key = excluded.key, state = excluded.state,
                    attempts = excluded.attempts, next_attempt = excluded.next_attempt,
-                   last_error = excluded.last_error, redelivery = excluded.redelivery,
+                   -- A message that only waits (WAITING_FOR_TARGET in outbox-core) keeps its last real error.
+                   last_error = case excluded.last_error
+                       when 'waiting for its target, which is slow or rejects other messages'
+                       then coalesce(d.last_error, excluded.last_error) else excluded.last_error end,
+                   redelivery = excluded.redelivery,
                    blocks_key = excluded.blocks_key, updated_at = clock_timestamp();
         if 0 < any (settle.attempts) then
             -- A message with unlimited retries must not fill the table.

@@ -24,6 +24,24 @@ begin
 end
 $$;
 
+-- Like a resend through leave_request, but only of those messages that are still unsent when the
+-- leader reads it. Without seqs, it ends the backoff of the destination's targets.
+create function {schema}.leave_retry(destination text, seqs bigint[], rate integer) returns void
+language plpgsql volatile security definer
+set search_path = pg_catalog, pg_temp
+set row_security = off
+as $$
+begin
+    perform from {schema}.destination d where d.name = leave_retry.destination for no key update;
+    if not found then
+        perform {schema}.refuse(format('no destination is called %s', coalesce(destination, 'null')));
+    end if;
+    insert into {schema}.request (destination, action, seqs, rate, unsent_only)
+    values (leave_retry.destination, 'resend', array(select unnest(leave_retry.seqs)), leave_retry.rate, true);
+    perform {schema}.reload_destination(leave_retry.destination);
+end
+$$;
+
 -- Takes messages out of the resends that the leader has not come to yet; answers how many they
 -- were. What is left of a request gets another id: the leader may have read it as it was, and is
 -- told so when it settles.
@@ -175,7 +193,7 @@ create table {schema}.edited (
     constraint edited_pkey primary key (destination, seq)
 );
 
--- Only what is dead can be edited: the rest is on its way, or has arrived. Answers whether it was.
+-- Edits a dead, expired or retrying message. Returns whether it was one.
 create function {schema}.edit_message(destination text, seq bigint, payload bytea, headers jsonb) returns boolean
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -189,7 +207,8 @@ begin
         perform {schema}.refuse(coalesce(problem, 'headers is null: give an object, which may be empty'));
     end if;
     perform from {schema}.delivery d
-      where d.destination = edit_message.destination and d.seq = edit_message.seq and d.state in ('dead', 'expired')
+      where d.destination = edit_message.destination and d.seq = edit_message.seq
+        and d.state in ('dead', 'expired', 'retrying')
         for no key update;
     if not found or exists (select from {schema}.request r
                               where r.destination = edit_message.destination and r.applied_at is null

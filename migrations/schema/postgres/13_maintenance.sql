@@ -21,6 +21,7 @@ end
 $$;
 
 -- Attaches one partition ahead of the sequence; answers its name, or NULL when enough are there.
+-- Each round starts with it, so it also notes and guards the partitions (12_unsent.sql).
 --
 -- ATTACH lets inserts go on; it locks only the default partition, which is empty as a rule. When
 -- rows fell into that one, because nobody attached in time, it is read as a whole for each
@@ -47,6 +48,8 @@ begin
     if not {schema}.maintain_begin() then
         return null;
     end if;
+    perform {schema}.note_partitions();
+    perform {schema}.guard_partitions();
     select s.last_value into last_seq from {schema}.message_seq s;
     select coalesce(max(p.hi), 1), count(*) filter (where p.hi <= last_seq)
       into bound, passed
@@ -65,6 +68,8 @@ begin
                    {schema_literal}, partition);
     execute format('alter table {schema_in_text}.message attach partition %I.%I for values from (%s) to (%s)',
                    {schema_literal}, partition, bound, bound + width);
+    perform {schema}.note_partitions();
+    perform {schema}.guard_partitions();
     return partition;
 end
 $$;
@@ -146,7 +151,7 @@ begin
     end if;
     for candidate in
         select p.name from {schema}.partitions() p
-         where not p.detaching and p.hi <= {schema}.retention_floor()
+         where not p.detaching and p.hi <= (select {schema}.retention_floor())
            and p.hi <= (select s.last_value from {schema}.message_seq s)
          order by p.lo
     loop
@@ -168,6 +173,7 @@ begin
         return null;
     end if;
     execute format('drop table %I.%I', {schema_literal}, shells[1]);
+    delete from {schema}.unread_partition u where u.name = shells[1] and u.missing_since is null;
     return shells[1];
 end
 $$;

@@ -195,6 +195,7 @@ declare
     seqs bigint[];
     settled bigint;
     since timestamptz;
+    guard text;
 begin
     perform {schema}.advance_ids();
     if used is null and isempty(skipped) then
@@ -229,11 +230,13 @@ begin
                              'before they can be delivered', messages_max),
             hint = 'run `outbox adopt`, which blocks writers while it moves them. No messages are lost';
     end if;
+    guard := {schema}.lift_guard();
     with moved as (delete from {schema}.message m where m.seq = any (seqs) returning m.*)
     insert into {schema}.message
         (id, topic, key, payload, content_type, headers, created_at, deliver_after, expires_at)
     select id, topic, key, payload, content_type, headers, created_at, deliver_after, expires_at
       from moved order by created_at, seq;
+    perform {schema}.restore_guard(guard);
     if since is not null then
         -- Voids what open sessions have read under the old seqs.
         update {schema}.lease set route_version = route_version + 1;

@@ -1,7 +1,8 @@
 -- What `outbox adopt` repairs after a DBA has replaced a table or deleted rows.
 
 -- Deletes the delivery records whose message is gone, because they block their keys. Restores the
--- routes of each destination's topics, and the rows that a new store starts with.
+-- routes of each destination's topics, and the rows that a new store starts with. It ends the report of
+-- missing partitions.
 create function {schema}.repair_records() returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -33,6 +34,9 @@ begin
     insert into {schema}.turn (name) values ('maintenance'), ('declare') on conflict do nothing;
     insert into {schema}.rotation default values on conflict do nothing;
     insert into {schema}.keeping default values on conflict do nothing;
+    perform {schema}.note_decision('recover', 'missing partition ' || m.name, 0) from {schema}.missing_partitions() m;
+    delete from {schema}.unread_partition;
+    perform {schema}.note_partitions();
 end
 $$;
 
@@ -122,10 +126,12 @@ begin
                             (id, topic, key, payload, content_type, headers, deliver_after, expires_at)
                         select id, topic, key, payload, content_type, headers, deliver_after, expires_at
                           from %s o
-                         where o.seq >= (select {schema_in_text}.retention_floor())
+                         where o.seq >= (select least({schema_in_text}.retention_floor(), min(k.from_seq))
+                                           from {schema_in_text}.parked_key k)
                            and not exists (select from {schema_in_text}.message m where m.id = o.id)
                          order by o.seq', former);
     end if;
+    perform {schema}.define_message_status();
     perform {schema}.give_rights();
 end
 $$;

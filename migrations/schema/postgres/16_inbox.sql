@@ -236,7 +236,7 @@ begin
      where ctid = any (array(
            select i.ctid from {schema}.inbox i
             where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
-            limit max_rows
+            order by i.accepted_at limit max_rows
               for update skip locked));
     get diagnostics deleted = row_count;
     return deleted;

@@ -1,5 +1,5 @@
 -- Upgrades an inbox that a consumer had created before the outbox was installed. On an empty database
--- this changes nothing.
+-- this only adds the index.
 
 alter table {schema}.inbox_dead
     drop constraint inbox_dead_record,
@@ -16,3 +16,17 @@ select d.consumer, d.message_id,
            E'\n' || coalesce(d.headers ->> 'outbox-redelivery', '') || E'\n', 'UTF8')), 'hex'), 32)::uuid
   from {schema}.inbox_dead d where d.message_id is not null
     on conflict do nothing;
+
+-- The index by which old ids are pruned. Consumers wait while it is built, so an inbox that is large
+-- or locked does not get it here. `outbox doctor` prints the statement that builds it concurrently.
+do $$
+begin
+    if to_regclass('{schema_in_text}.inbox_accepted_idx') is null
+       and pg_relation_size('{schema_in_text}.inbox') <= 8388608
+    then
+        create index inbox_accepted_idx on {schema}.inbox (consumer, accepted_at);
+    end if;
+exception when lock_not_available then
+    null;
+end
+$$;

@@ -202,6 +202,8 @@ begin
     -- A marker stays while it stands for a message that is not erased.
     delete from {schema}.parked_key k using unnest(markers) o
      where (k.destination, k.topic, k.key) = (o.destination, o.topic, o.key)
+       and not exists (select from {schema}.kept m
+                        where m.seq >= k.from_seq and m.topic = k.topic and m.key = k.key offset 0)
        and not exists (select from {schema}.message m
                         where m.seq >= k.from_seq and m.topic = k.topic and m.key = k.key offset 0);
     return unsent;

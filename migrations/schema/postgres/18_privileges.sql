@@ -184,6 +184,16 @@ begin
        from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay', 'outbox_writer']) r;
     perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.set_payload_limit(integer)');
     perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.erase(jsonb, boolean)');
+    perform {schema}.grant_if('outbox_operator', 'execute on function {schema_in_text}.' || f)
+       from unnest(array['leave_retry(text, bigint[], integer)', 'protect(boolean)']) f;
+    perform {schema}.grant_if(r, g)
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r, unnest(array[
+        'select on {schema_in_text}.open_alert, {schema_in_text}.unread_partition',
+        'execute on function {schema_in_text}.missing_partitions()',
+        'execute on function {schema_in_text}.unguarded_tables()']) g;
+    perform {schema}.grant_if('outbox_relay', 'insert, update, delete on {schema_in_text}.open_alert');
+    perform {schema}.grant_if(r, 'select on {schema_in_text}.message_status')
+       from unnest(array['outbox_operator', 'outbox_reader', 'outbox_relay']) r;
     perform {schema}.give_rights();
 end
 $$;

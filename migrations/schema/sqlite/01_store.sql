@@ -23,5 +23,10 @@ create table outbox_store (
     store_id         text    not null,
     file             text    not null,
     -- Up to here messages without a route were counted, whichever destination did it.
-    unrouted_through integer not null default 0
+    unrouted_through integer not null default 0,
+    -- Where retention continues (outbox-core/src/store_rules/retention.rs).
+    retention_front  integer not null default 0,
+    retention_again  integer not null default 0,
+    -- Set only within a transaction of retention, which needs no check by `outbox protect`.
+    is_pruning       integer not null default 0
 ) strict;

@@ -73,3 +73,10 @@ create table outbox_visit (
     -- Microseconds.
     valid_for  integer not null
 ) strict, without rowid;
+
+-- The alerts that have fired and are not resolved, so that another relay can resolve them.
+-- outbox-core/src/alert.rs defines the id and the JSON.
+create table outbox_open_alert (
+    id    integer not null primary key,
+    alert text    not null
+) strict;

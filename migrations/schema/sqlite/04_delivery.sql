@@ -28,6 +28,7 @@ create table outbox_sent_late (
     sent_at     integer not null,
     primary key (destination, seq)
 ) strict, without rowid;
+create index outbox_sent_late_sent_at on outbox_sent_late (sent_at);
 
 -- Delivery records. A message that is sent at its first attempt has none.
 create table outbox_delivery (
@@ -52,6 +53,7 @@ create index outbox_delivery_key on outbox_delivery (destination, topic, key, se
 create index outbox_delivery_seq on outbox_delivery (seq);
 create index outbox_delivery_state on outbox_delivery (destination, state, topic, key, blocks_key)
     where state = 'retrying' or state = 'parked' or state = 'dead';
+create index outbox_delivery_state_seq on outbox_delivery (destination, state, seq);
 
 -- A key with more followers than rows are kept for: from_seq and all later seqs of the key wait.
 create table outbox_parked_key (
@@ -71,7 +73,9 @@ create table outbox_request (
     seqs        text    not null,
     created_at  integer not null,
     -- The limit in messages a second. NULL: no limit.
-    rate        integer
+    rate        integer,
+    -- The leader skips the messages that were sent or discarded meanwhile. Older relays do not.
+    unsent_only integer not null default 0
 ) strict;
 create index outbox_request_destination on outbox_request (destination, id);
 
@@ -99,3 +103,4 @@ create table outbox_audit (
     -- The cause and the patch of a repair. operations/src/audit.rs defines the JSON.
     detail   text
 ) strict;
+create index outbox_audit_at on outbox_audit (at);

@@ -7,6 +7,7 @@ create table outbox_inbox (
     accepted_at integer not null,
     primary key (consumer, message_id)
 ) strict, without rowid;
+create index outbox_inbox_accepted on outbox_inbox (consumer, accepted_at);
 
 -- The records that a consumer could not apply.
 create table outbox_inbox_dead (

@@ -46,7 +46,10 @@ async fn migrate(db: &mut Db) -> Result<u32, StoreError> {
         true => version(db).await?,
         false => check_names_are_free(&tables).map(|()| 0)?,
     };
-    let mut needed = mysql().iter().flat_map(|m| m.creates("table"));
+    let needed = mysql()
+        .iter()
+        .map(|m| [m.creates("table"), m.creates("view")]);
+    let mut needed = needed.flatten().flatten();
     let has_tables = needed.all(|needed| tables.iter().any(|table| table == needed));
     if found < MYSQL_VERSION || !has_tables || !is_complete(db).await? {
         let mut statements = MYSQL_SETUP.map(Sql::fixed).to_vec();

@@ -43,4 +43,7 @@ select pg_describe_object('pg_trigger'::regclass, t.oid, 0), null
                                           ('route', 'route_changed'), ('request', 'audit_request'), ('request', 'audit_cancel'),
                                           ('destination', 'audit_destination'), ('keeping', 'audit_retention'),
                                           ('inbox', 'inbox_forgotten'))
+   -- Those of `outbox protect`. A WHEN clause could call any function.
+   and not (t.tgqual is null and t.tgfoid in (select p.oid from pg_proc p
+                                               where p.pronamespace = n.oid and p.proname = 'keep_unsent'))
  limit 1

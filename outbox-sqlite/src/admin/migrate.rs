@@ -24,6 +24,12 @@ pub(crate) async fn run(store: &SqliteStore) -> Result<u32, StoreError> {
     let mut tx = store.write().await?;
     create_list(&mut tx, BREAKING).await?;
     let found = version(&mut tx).await?;
+    if found == 0 {
+        // A test suite that drops every table leaves the view, and no table can be renamed then.
+        let dropped = sqlx::raw_sql("DROP VIEW IF EXISTS outbox_message_status");
+        let dropped = dropped.execute(&mut *tx).await;
+        dropped.map_err(|e| failed("migrate", e))?;
+    }
     for script in sqlite().iter().filter(|s| s.version > found) {
         apply(&mut tx, script).await?;
     }

@@ -1,4 +1,4 @@
--- The outbox schema for MySQL and MariaDB, version 4.
+-- The outbox schema for MySQL and MariaDB, version 5.
 delimiter $$
 set @outbox_client = @@character_set_client, @outbox_results = @@character_set_results,
     @outbox_collation = @@collation_connection, @outbox_mode = @@session.sql_mode$$
@@ -15,7 +15,7 @@ set session sql_mode = coalesce((
            'outbox_edited', 'outbox_attempt', 'outbox_sample', 'outbox_import',
            'outbox_audit', 'outbox_prepared', 'outbox_gap', 'outbox_capture',
            'outbox_audit_detail', 'outbox_visit', 'outbox_payload_limit', 'outbox_timer',
-           'outbox_time_zone', 'outbox_dedup')
+           'outbox_time_zone', 'outbox_dedup', 'outbox_open_alert')
     having sum(table_name = 'outbox_migrations') = 0), @@session.sql_mode)$$
 set names utf8mb4 collate utf8mb4_bin$$
 set session sql_mode = 'STRICT_ALL_TABLES,NO_ZERO_DATE,NO_ZERO_IN_DATE,NO_ENGINE_SUBSTITUTION'$$
@@ -2727,6 +2727,169 @@ begin
 end$$
 insert ignore into outbox_migrations values (4, 'consumers', true,
     'a8378364dca21052e4b643a870cad70c5cb1e2493b78c30f7874b15c4042a3fec5ee625ba9076aba21e19d2556ceba8c',
+    utc_timestamp(6))$$
+create procedure if not exists outbox_add(
+    p_table varchar(64) character set ascii, p_name varchar(64) character set ascii,
+    p_definition varchar(200) character set ascii)
+sql security invoker
+begin
+    declare callers_timeout bigint unsigned default @@session.lock_wait_timeout;
+    declare attempts int default 0;
+    declare done bool;
+    select exists (select 1 from information_schema.columns
+                    where table_schema = database() and table_name = p_table and column_name = p_name)
+        or exists (select 1 from information_schema.statistics
+                    where table_schema = database() and table_name = p_table and index_name = p_name)
+      into done;
+    while not done do
+        begin
+            -- Another session has added it.
+            declare exit handler for 1060, 1061 set done = true;
+            declare exit handler for sqlexception begin
+                get diagnostics condition 1 @outbox_add = mysql_errno;
+                set session lock_wait_timeout = callers_timeout;
+                if @outbox_add not in (1205, 1213) or attempts = 40 then
+                    resignal;
+                end if;
+                do sleep(0.5);
+            end;
+            set attempts = attempts + 1;
+            set @outbox_add = concat('alter table ', p_table, ' add ', p_definition);
+            set session lock_wait_timeout = 1;
+            prepare outbox_add from @outbox_add;
+            execute outbox_add;
+            deallocate prepare outbox_add;
+            set done = true;
+        end;
+    end while;
+    set session lock_wait_timeout = callers_timeout, @outbox_add = null;
+end$$
+call outbox_add('outbox_inbox', 'accepted', 'key accepted (consumer, accepted_at)')$$
+call outbox_add('outbox_request', 'unsent_only', 'column unsent_only bool not null default false')$$
+call outbox_add('outbox_store', 'retention_front', 'column retention_front bigint not null default 0')$$
+call outbox_add('outbox_store', 'retention_again', 'column retention_again bigint not null default 0')$$
+create table if not exists outbox_open_alert (
+    id    bigint not null primary key,
+    alert text character set utf8mb4 collate utf8mb4_bin not null
+) engine = InnoDB row_format = dynamic$$
+create procedure if not exists outbox_protected()
+begin
+    select count(*) > 0 as protected from information_schema.triggers
+     where trigger_schema = database() and event_object_schema = database()
+       and event_object_table = 'outbox_message' and trigger_name = 'outbox_keep_unsent';
+end$$
+create or replace sql security invoker view outbox_message_status as
+select convert(d.destination using utf8mb4) collate utf8mb4_bin as destination, d.seq, m.id,
+       convert(m.topic using utf8mb4) collate utf8mb4_bin as topic,
+       convert(m.message_key using utf8mb4) collate utf8mb4_bin as message_key,
+       convert(d.state using utf8mb4) collate utf8mb4_bin as status,
+       d.state in ('retrying', 'parked') or q.seq is not null
+       or (d.state = 'scheduled' and d.next_attempt <= utc_timestamp(6)) is true as waiting,
+       case when q.seq is not null and d.state in ('dead', 'expired', 'discarded')
+            then coalesce((select a.decided_at from outbox_audit a where a.action = 'resend' and a.subject = d.destination
+                      order by a.id desc limit 1), d.updated_at)
+            when d.redelivery > 0
+            then least(d.updated_at, coalesce(
+                    (select a.decided_at from outbox_audit a where a.action = 'resend' and a.subject = d.destination
+                      order by a.id desc limit 1), d.updated_at))
+            else greatest(m.created_at, coalesce(m.deliver_after, m.created_at)) end as due_at,
+       d.attempts, d.next_attempt, convert(d.last_error using utf8mb4) collate utf8mb4_bin as last_error,
+       r.seq_block
+  from outbox_delivery d
+       left join (select r.destination, q.seq from outbox_request r
+                    join outbox_request_message q on q.request = r.id
+               where r.action = 'resend' group by r.destination, q.seq) q on q.destination = d.destination and q.seq = d.seq
+       straight_join outbox_run r on r.seq_block = d.seq div 64 and d.seq between r.first_seq and r.last_seq
+       straight_join outbox_message m on m.n = r.first_n + d.seq - r.first_seq
+union all
+-- MySQL passes no condition on a column into the branches if one of them has a constant null there.
+select convert(t.name using utf8mb4) collate utf8mb4_bin, nullif(m.n, m.n), m.id,
+       convert(m.topic using utf8mb4) collate utf8mb4_bin, convert(m.message_key using utf8mb4) collate utf8mb4_bin,
+       if(m.deliver_after > utc_timestamp(6), 'scheduled', 'pending'),
+       (m.deliver_after > utc_timestamp(6)) is not true,
+       greatest(m.created_at, coalesce(m.deliver_after, m.created_at)),
+       0, if(m.deliver_after > utc_timestamp(6), m.deliver_after, null), null, nullif(m.n, m.n)
+  from outbox_head h
+       -- The lowest gap. outbox_gap explains an entry that starts with 0.
+       join outbox_message m on m.n >= coalesce(
+           nullif(json_extract(convert(h.gaps using utf8mb4), '$[0][0]') + 0, 0),
+           json_extract(convert(h.gaps using utf8mb4), '$[0][2]') + 0, h.high_n + 1)
+       cross join outbox_destination t
+ where h.one = 1
+   and (select count(*) from outbox_run r force index (first_n)
+         where r.first_n between m.n - 64 and m.n and r.last_n >= m.n) = 0
+   and exists (select 1 from outbox_route o
+                where o.destination = t.name and o.to_seq is null
+                  and m.topic like replace(replace(o.pattern, x'5f', x'5c5f'), x'2a', x'25'))
+union all
+select convert(t.name using utf8mb4) collate utf8mb4_bin, m.n - r.first_n + r.first_seq, m.id,
+       convert(m.topic using utf8mb4) collate utf8mb4_bin, convert(m.message_key using utf8mb4) collate utf8mb4_bin,
+       case when m.n - r.first_n + r.first_seq > t.cursor_seq
+            then if(m.deliver_after > utc_timestamp(6), 'scheduled', 'pending')
+            when k.from_seq is not null and m.deliver_after is null then 'parked'
+            else 'sent' end,
+       if(m.n - r.first_n + r.first_seq > t.cursor_seq, (m.deliver_after > utc_timestamp(6)) is not true,
+          k.from_seq is not null and m.deliver_after is null or q.seq is not null),
+       coalesce(if(q.seq is not null and k.from_seq is null and q.seq <= t.cursor_seq,
+                   (select a.decided_at from outbox_audit a where a.action = 'resend' and a.subject = t.name
+                      order by a.id desc limit 1), null),
+                greatest(m.created_at, coalesce(m.deliver_after, m.created_at))),
+       0, if(m.n - r.first_n + r.first_seq > t.cursor_seq and m.deliver_after > utc_timestamp(6), m.deliver_after, null),
+       null, r.seq_block
+  from (select n.name, coalesce(max(p.cursor_seq), 0) as cursor_seq,
+               least(coalesce(max(p.cursor_seq), 0) + 1, coalesce(min(k.from_seq), 9223372036854775807)) as open_from
+          from outbox_destination n left join outbox_progress p on p.destination = n.name
+               left join outbox_parked_key k on k.destination = n.name group by n.name) t
+       straight_join outbox_run r force index (primary) on r.seq_block >= t.open_from div 64
+       straight_join outbox_message m force index (primary) on m.n between r.first_n and r.last_n
+       left join outbox_parked_key k on k.destination = t.name and k.topic = m.topic
+            and k.message_key = m.message_key and k.from_seq <= m.n - r.first_n + r.first_seq
+       left join (select r.destination, q.seq from outbox_request r
+                    join outbox_request_message q on q.request = r.id
+               where r.action = 'resend' group by r.destination, q.seq) q on q.destination = t.name and q.seq = m.n - r.first_n + r.first_seq
+       left join outbox_delivery d on d.destination = t.name and d.seq = m.n - r.first_n + r.first_seq
+ where m.n - r.first_n + r.first_seq >= t.open_from and d.seq is null
+   and (select count(*) from outbox_route o
+         where o.destination = t.name and m.n - r.first_n + r.first_seq >= o.from_seq
+           and (o.to_seq is null or m.n - r.first_n + r.first_seq <= o.to_seq)
+           and m.topic like replace(replace(o.pattern, x'5f', x'5c5f'), x'2a', x'25')) > 0
+union all
+select convert(t.name using utf8mb4) collate utf8mb4_bin, q.seq, m.id,
+       convert(m.topic using utf8mb4) collate utf8mb4_bin, convert(m.message_key using utf8mb4) collate utf8mb4_bin, 'sent', true,
+       coalesce((select a.decided_at from outbox_audit a where a.action = 'resend' and a.subject = t.name
+                      order by a.id desc limit 1), m.created_at), 0, null, null, r.seq_block
+  from (select r.destination, q.seq from outbox_request r
+                    join outbox_request_message q on q.request = r.id
+               where r.action = 'resend' group by r.destination, q.seq) q
+       join (select n.name, coalesce(max(p.cursor_seq), 0) as cursor_seq,
+               least(coalesce(max(p.cursor_seq), 0) + 1, coalesce(min(k.from_seq), 9223372036854775807)) as open_from
+          from outbox_destination n left join outbox_progress p on p.destination = n.name
+               left join outbox_parked_key k on k.destination = n.name group by n.name) t on t.name = q.destination and q.seq < t.open_from
+       straight_join outbox_run r on r.seq_block = q.seq div 64 and q.seq between r.first_seq and r.last_seq
+       straight_join outbox_message m on m.n = r.first_n + q.seq - r.first_seq
+       left join outbox_delivery d on d.destination = t.name and d.seq = q.seq
+ where d.seq is null
+union all
+select convert(t.name using utf8mb4) collate utf8mb4_bin, m.n - r.first_n + r.first_seq, m.id,
+       convert(m.topic using utf8mb4) collate utf8mb4_bin, convert(m.message_key using utf8mb4) collate utf8mb4_bin, 'sent', false,
+       greatest(m.created_at, coalesce(m.deliver_after, m.created_at)), 0, null, null, r.seq_block
+  from outbox_run r force index (primary)
+       straight_join outbox_message m force index (primary) on m.n between r.first_n and r.last_n
+       straight_join (select n.name, coalesce(max(p.cursor_seq), 0) as cursor_seq,
+               least(coalesce(max(p.cursor_seq), 0) + 1, coalesce(min(k.from_seq), 9223372036854775807)) as open_from
+          from outbox_destination n left join outbox_progress p on p.destination = n.name
+               left join outbox_parked_key k on k.destination = n.name group by n.name) t on m.n - r.first_n + r.first_seq < t.open_from
+       left join (select r.destination, q.seq from outbox_request r
+                    join outbox_request_message q on q.request = r.id
+               where r.action = 'resend' group by r.destination, q.seq) q on q.destination = t.name and q.seq = m.n - r.first_n + r.first_seq
+       left join outbox_delivery d on d.destination = t.name and d.seq = m.n - r.first_n + r.first_seq
+ where d.seq is null and q.seq is null
+   and (select count(*) from outbox_route o
+         where o.destination = t.name and m.n - r.first_n + r.first_seq >= o.from_seq
+           and (o.to_seq is null or m.n - r.first_n + r.first_seq <= o.to_seq)
+           and m.topic like replace(replace(o.pattern, x'5f', x'5c5f'), x'2a', x'25')) > 0$$
+insert ignore into outbox_migrations values (5, 'changes', true,
+    '6898bcf29ced42d5431b4d96a15edfde54712b98cd8546df4fbf8954a816e744fccff5bee1a3695d7de063a852a368bd',
     utc_timestamp(6))$$
 commit$$
 set character_set_client = @outbox_client, character_set_results = @outbox_results,
