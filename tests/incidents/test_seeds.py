@@ -1,0 +1,12 @@
+from concurrent.futures import Future
+
+import pytest
+
+from plan import Plan
+
+
+def test_every_source_agrees_with_the_ledger(
+    plan: Plan, runs: dict[Plan, Future[str | None]]
+) -> None:
+    if failure := runs[plan].result():
+        pytest.fail(failure, pytrace=False)
