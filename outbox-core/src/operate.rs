@@ -6,7 +6,20 @@ use std::str::FromStr;
 use async_trait::async_trait;
 use serde::{Serialize, Serializer};
 
-use crate::{Selection, Seq, StoreError};
+use crate::{DeliveryState, ExceptionRow, Selection, Seq, StoreError};
+
+/// The error in the record of a retrying message that the target has not rejected.
+pub const WAITING_FOR_TARGET: &str =
+    "waiting for its target, which is slow or rejects other messages";
+
+impl ExceptionRow {
+    /// Returns whether the message is retrying without an error of its own: it only waits for its
+    /// turn at the target.
+    pub fn is_untried(&self) -> bool {
+        let error = self.last_error.as_deref();
+        self.state == DeliveryState::Retrying && error.is_none_or(|e| e == WAITING_FOR_TARGET)
+    }
+}
 
 /// The decisions of an operator that change more than one message. Those about a destination take effect on
 /// running relays with their next heart beat.
@@ -46,6 +59,21 @@ pub trait Operate: Send + Sync {
         selection: &Selection,
         rate: Option<u32>,
     ) -> Result<u64, StoreError>;
+
+    /// Asks the relay to try these messages now, at most `rate` a second, and to end the backoff
+    /// of their targets. Unlike a resend, it skips those that are sent or discarded before the
+    /// relay reads the request. Without `seqs`, it ends every backoff of the destination.
+    ///
+    /// The default is a plain resend, which may send a message twice.
+    async fn retry(
+        &self,
+        destination: &str,
+        seqs: &[Seq],
+        rate: Option<u32>,
+    ) -> Result<(), StoreError> {
+        let selection = Selection::Seqs(seqs.to_vec());
+        self.resend(destination, &selection, rate).await.map(drop)
+    }
 
     /// How many messages `destination` is still to be sent again: those that its relay has not come to yet.
     async fn resends(&self, destination: &str) -> Result<u64, StoreError>;

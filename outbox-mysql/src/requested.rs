@@ -12,17 +12,20 @@ use crate::sql::{Sql, sql};
 /// Returns whole requests up to the limit: oldest first, and those with a rate last.
 pub(crate) async fn requests(db: &mut Db, destination: &str) -> Result<Vec<Request>, StoreError> {
     let oldest = sql!(
-        "select id, action, messages, rate from outbox_request where destination = {destination} \
-          order by rate is not null, id limit {REQUEST_MESSAGES_MAX}",
+        "select id, action, messages, rate, unsent_only from outbox_request \
+          where destination = {destination} order by rate is not null, id limit {REQUEST_MESSAGES_MAX}",
         destination,
         REQUEST_MESSAGES_MAX
     );
     let (mut requests, mut named) = (Vec::new(), 0);
-    for (id, action, messages, rate) in db.all::<(i64, String, u32, _)>(oldest).await? {
+    let mut retries = Vec::new();
+    let oldest: Vec<(i64, String, u32, _, bool)> = db.all(oldest).await?;
+    for (id, action, messages, rate, unsent_only) in oldest {
         named += messages as usize;
         if named > REQUEST_MESSAGES_MAX && !requests.is_empty() {
             break;
         }
+        retries.extend(unsent_only.then_some(id));
         requests.push(Request {
             id,
             action: RequestAction::from_word(&action).ok_or_else(|| corrupt("request action"))?,
@@ -54,7 +57,9 @@ pub(crate) async fn requests(db: &mut Db, destination: &str) -> Result<Vec<Reque
         Ok((get::<i64>(row, 0)?, message))
     });
     for (id, message) in messages.await? {
-        if let Some(request) = requests.iter_mut().find(|request| request.id == id) {
+        if let Some(request) = requests.iter_mut().find(|request| request.id == id)
+            && (message.is_unsent() || !retries.contains(&id))
+        {
             request.messages.push(message);
         }
     }

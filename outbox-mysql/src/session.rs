@@ -331,7 +331,9 @@ impl Session for MySqlSession {
         let erased = erased_among(&mut db, &settlement.possibly_erased()).await?;
         let discarding = settlement.discarding_erased(&erased);
         let settlement = discarding.as_ref().unwrap_or(settlement);
-        if discarding.is_some() {
+        let keeping = settle::keeping_errors(&mut db, name, settlement).await?;
+        let settlement = keeping.as_ref().unwrap_or(settlement);
+        if discarding.is_some() || keeping.is_some() {
             records = settle::statements(name, settlement);
         }
         if self.held.has_markers() {

@@ -1,10 +1,46 @@
 //! The statements of a settlement, after `outbox_settle` has verified the lease.
 
+use std::collections::HashMap;
+
 use outbox_core::store_rules::{error_text, is_attempt};
-use outbox_core::{DeliveryState, Exception, Settlement};
+use outbox_core::{DeliveryState, Exception, Seq, Settlement, StoreError, WAITING_FOR_TARGET};
 
 use crate::limits::STATEMENT_ROWS;
+use crate::pool::Db;
 use crate::sql::{Sql, sql};
+
+/// Returns `settlement` with the stored errors of the messages that only wait, if there are any.
+/// They are read first, because the relay's role may replace a record but not update it.
+pub(crate) async fn keeping_errors(
+    db: &mut Db,
+    name: &str,
+    settlement: &Settlement,
+) -> Result<Option<Settlement>, StoreError> {
+    let waits = |record: &&Exception| record.last_error.as_deref() == Some(WAITING_FOR_TARGET);
+    let waiting = settlement.upsert.iter().filter(waits);
+    let waiting: Vec<Seq> = waiting.map(|record| record.seq).collect();
+    let mut errors: HashMap<Seq, String> = HashMap::new();
+    for seqs in waiting.chunks(STATEMENT_ROWS) {
+        let stored = sql!(
+            "select seq, last_error from outbox_delivery force index (primary) \
+              where destination = {name} and seq in ({seqs}) and last_error <> {WAITING_FOR_TARGET}",
+            name,
+            seqs = Sql::list(seqs),
+            WAITING_FOR_TARGET
+        );
+        errors.extend(db.all::<(Seq, String)>(stored).await?);
+    }
+    if errors.is_empty() {
+        return Ok(None);
+    }
+    let mut keeping = settlement.clone();
+    for record in &mut keeping.upsert {
+        if let Some(error) = errors.remove(&record.seq) {
+            record.last_error = Some(error);
+        }
+    }
+    Ok(Some(keeping))
+}
 
 pub(crate) fn statements(name: &str, settlement: &Settlement) -> Vec<Sql> {
     let mut all = Vec::new();

@@ -282,7 +282,10 @@ pub(crate) async fn requests(session: &mut PostgresSession) -> Result<Vec<Reques
         }
         let action = RequestAction::from_word(word)
             .ok_or_else(|| damaged(doing, format!("unknown action {word:?}")))?;
-        let messages = requested(session, &seqs).await?;
+        let mut messages = requested(session, &seqs).await?;
+        if row.get(4) {
+            messages.retain(Requested::is_unsent);
+        }
         requests.push(Request {
             id,
             action,

@@ -7,8 +7,8 @@ use crate::error::{corrupt, failed};
 use crate::limits::REQUEST_MESSAGES_MAX;
 use crate::row::{delivery_columns, exception, get, shown};
 
-const REQUESTS: &str = "SELECT id, action, seqs, json_array_length(seqs), rate FROM outbox_request \
-     WHERE destination = ? ORDER BY rate IS NOT NULL, id LIMIT ?";
+const REQUESTS: &str = "SELECT id, action, seqs, json_array_length(seqs), rate, unsent_only \
+     FROM outbox_request WHERE destination = ? ORDER BY rate IS NOT NULL, id LIMIT ?";
 
 /// The messages of a request, with their rows.
 const REQUESTED: &str = concat!(
@@ -36,7 +36,10 @@ pub(crate) async fn requests(
         }
         let word: &str = get(&row, 1)?;
         let action = RequestAction::from_word(word).ok_or_else(|| corrupt("action", word))?;
-        let messages = requested(tx, destination, get(&row, 2)?).await?;
+        let mut messages = requested(tx, destination, get(&row, 2)?).await?;
+        if get(&row, 5)? {
+            messages.retain(Requested::is_unsent);
+        }
         found.push(Request {
             id: get(&row, 0)?,
             action,

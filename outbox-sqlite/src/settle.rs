@@ -27,14 +27,18 @@ const SENT_LATE: &str = "INSERT INTO outbox_sent_late (destination, seq, sent_at
 const REMOVE: &str = "DELETE FROM outbox_delivery WHERE destination = ?1 \
      AND seq IN (SELECT value FROM json_each(?2))";
 
-/// One statement for any number of rows.
+/// One statement for any number of rows. A message that only waits keeps its last error: the text
+/// is [`outbox_core::WAITING_FOR_TARGET`].
 const UPSERT: &str = "INSERT INTO outbox_delivery (destination, seq, topic, key, state, attempts, \
      next_attempt, last_error, redelivery, blocks_key, updated_at) \
      SELECT ?1, value ->> 0, value ->> 1, value ->> 2, value ->> 3, value ->> 4, value ->> 5, \
      value ->> 6, value ->> 7, value ->> 8, value ->> 9 FROM json_each(?2) WHERE true \
      ON CONFLICT (destination, seq) DO UPDATE SET topic = excluded.topic, key = excluded.key, \
      state = excluded.state, attempts = excluded.attempts, next_attempt = excluded.next_attempt, \
-     last_error = excluded.last_error, redelivery = excluded.redelivery, \
+     last_error = CASE excluded.last_error \
+     WHEN 'waiting for its target, which is slow or rejects other messages' \
+     THEN coalesce(last_error, excluded.last_error) ELSE excluded.last_error END, \
+     redelivery = excluded.redelivery, \
      blocks_key = excluded.blocks_key, updated_at = excluded.updated_at";
 
 const ATTEMPTS: &str = "INSERT OR IGNORE INTO outbox_attempt \

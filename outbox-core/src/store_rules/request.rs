@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 
 use crate::limits::REQUEST_MESSAGES_MAX;
-use crate::{RequestAction, Seq};
+use crate::{DeliveryState, RequestAction, Requested, Seq};
 
 /// Returns the seqs that a store found for a [`Selection`](crate::Selection), sorted and without
 /// duplicates. Their number is the count that the operator sees.
@@ -47,6 +47,26 @@ impl RequestPlan {
             parts: parts.map(<[Seq]>::to_vec).collect(),
             rate: rate.map(|rate| i32::try_from(rate.max(1)).unwrap_or(i32::MAX)),
         }
+    }
+
+    /// Plans a [retry](crate::Operate::retry). Without `seqs`, that is one empty row.
+    pub fn retry(seqs: &[Seq], rate: Option<u32>, queued: &HashSet<Seq>) -> Self {
+        match seqs {
+            [] => Self {
+                parts: vec![Vec::new()],
+                rate: None,
+            },
+            _ => Self::new(RequestAction::Resend, seqs, rate, queued),
+        }
+    }
+}
+
+impl Requested {
+    /// Returns whether a [retry](crate::Operate::retry) still applies to this message. A store
+    /// leaves the others out when the leader reads the request.
+    pub fn is_unsent(&self) -> bool {
+        let record = self.exception.as_ref();
+        record.is_some_and(|record| record.state != DeliveryState::Discarded)
     }
 }
 

@@ -1,6 +1,6 @@
-//! Dead messages that an operator has edited.
+//! Messages that an operator has edited.
 
-use outbox_core::{Edit, Edited, RequestAction, Selection, Seq, StoreError};
+use outbox_core::{Edit, Edited, Seq, StoreError};
 
 use super::audit::Deciding;
 use super::{request, selection};
@@ -11,7 +11,7 @@ use crate::row::get;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 
-/// Stores the edits of messages that are dead, and requests those again. Returns how many they are.
+/// Stores the edits of messages that are dead or retrying, and requests those. Returns how many.
 pub(super) async fn edit(
     store: &MySqlStore,
     name: &str,
@@ -19,12 +19,12 @@ pub(super) async fn edit(
 ) -> Result<u64, StoreError> {
     let mut tx = Deciding::begin(store, "edit messages").await?;
     request::check_name(&mut tx, name).await?;
-    let seqs = Selection::Still(edits.iter().map(|edit| edit.seq).collect());
-    let dead = selection::select(&mut tx, name, &seqs).await?;
+    let seqs: Vec<Seq> = edits.iter().map(|edit| edit.seq).collect();
+    let editable = selection::editable(&mut tx, name, &seqs).await?;
     let mut edited = Vec::new();
     for edit in edits {
         edit.validate_within(stored_max(&mut tx, edit.payload.len()).await?)?;
-        if dead.binary_search(&edit.seq).is_err() {
+        if editable.binary_search(&edit.seq).is_err() {
             continue;
         }
         tx.run(sql!(
@@ -41,7 +41,7 @@ pub(super) async fn edit(
     }
     if !edited.is_empty() {
         tx.note("edit", name, edited.len() as u64).await?;
-        request::write(&mut tx, name, RequestAction::Resend, &edited, None).await?;
+        request::write_retry(&mut tx, name, &edited, None).await?;
     }
     tx.commit().await?;
     Ok(edited.len() as u64)

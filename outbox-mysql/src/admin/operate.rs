@@ -132,6 +132,10 @@ impl Operate for MySqlStore {
         request::leave(self, name, RequestAction::Resend, selection, rate).await
     }
 
+    async fn retry(&self, name: &str, seqs: &[Seq], rate: Option<u32>) -> Result<(), StoreError> {
+        request::retry(self, name, seqs, rate).await
+    }
+
     async fn resends(&self, name: &str) -> Result<u64, StoreError> {
         let mut db = self.db("count the resends").await?;
         request::check_name(&mut db, name).await?;

@@ -39,17 +39,13 @@ pub(super) async fn write(
     seqs: &[Seq],
     rate: Option<u32>,
 ) -> Result<(), StoreError> {
-    let mut queued = HashSet::new();
-    if action == RequestAction::Resend {
-        let resends = queued_resends(tx, name).await?.into_iter();
-        let resends = resends.filter(|(_, _, slow)| rate.is_some() || slow.is_none());
-        queued.extend(resends.map(|(_, seq, _)| seq));
-    }
+    let queued = match action {
+        RequestAction::Resend => queued(tx, name, rate).await?,
+        _ => HashSet::new(),
+    };
     let plan = RequestPlan::new(action, seqs, rate, &queued);
-    let inserts = plan
-        .parts
-        .iter()
-        .map(|part| insert(name, action, part, plan.rate));
+    let parts = plan.parts.iter();
+    let inserts = parts.map(|part| insert(name, action, part, plan.rate, false));
     tx.run_all(inserts.collect()).await?;
     notify(tx, name).await?;
     if action == RequestAction::Discard {
@@ -60,19 +56,71 @@ pub(super) async fn write(
     tx.note_any(action.as_str(), name, written as u64).await
 }
 
-fn insert(name: &str, action: RequestAction, seqs: &[Seq], rate: Option<i32>) -> Sql {
-    sql!(
-        "insert into outbox_request (destination, action, messages, rate) \
-         values ({name}, {action}, {count}, {rate}); \
-         insert into outbox_request_message (request, seq) values {rows}",
+/// Queues a [retry](outbox_core::Operate::retry).
+pub(super) async fn retry(
+    store: &MySqlStore,
+    name: &str,
+    seqs: &[Seq],
+    rate: Option<u32>,
+) -> Result<(), StoreError> {
+    let mut tx = Deciding::begin(store, "queue an operator request").await?;
+    check_name(&mut tx, name).await?;
+    write_retry(&mut tx, name, seqs, rate).await?;
+    tx.commit().await
+}
+
+pub(super) async fn write_retry(
+    tx: &mut Deciding,
+    name: &str,
+    seqs: &[Seq],
+    rate: Option<u32>,
+) -> Result<(), StoreError> {
+    let (action, queued) = (RequestAction::Resend, queued(tx, name, rate).await?);
+    let plan = RequestPlan::retry(seqs, rate, &queued);
+    if plan.parts.is_empty() {
+        return Ok(());
+    }
+    let parts = plan.parts.iter();
+    let inserts = parts.map(|part| insert(name, action, part, plan.rate, true));
+    tx.run_all(inserts.collect()).await?;
+    notify(tx, name).await?;
+    let written: usize = plan.parts.iter().map(Vec::len).sum();
+    tx.note(action.as_str(), name, written as u64).await
+}
+
+/// Returns the messages that a resend at `rate` need not name again.
+async fn queued(db: &mut Db, name: &str, rate: Option<u32>) -> Result<HashSet<Seq>, StoreError> {
+    let resends = queued_resends(db, name).await?.into_iter();
+    let resends = resends.filter(|(_, _, slow, _)| rate.is_some() || slow.is_none());
+    Ok(resends.map(|(_, seq, ..)| seq).collect())
+}
+
+fn insert(
+    name: &str,
+    action: RequestAction,
+    seqs: &[Seq],
+    rate: Option<i32>,
+    unsent_only: bool,
+) -> Sql {
+    let request = sql!(
+        "insert into outbox_request (destination, action, messages, rate, unsent_only) \
+         values ({name}, {action}, {count}, {rate}, {unsent_only})",
         name,
         action = action.as_str(),
         count = seqs.len(),
         rate,
-        rows = Sql::list(
-            seqs.iter()
-                .map(|seq| sql!("(last_insert_id(), {seq})", seq))
-        )
+        unsent_only
+    );
+    if seqs.is_empty() {
+        return request;
+    }
+    let rows = seqs
+        .iter()
+        .map(|seq| sql!("(last_insert_id(), {seq})", seq));
+    sql!(
+        "{request}; insert into outbox_request_message (request, seq) values {rows}",
+        request,
+        rows = Sql::list(rows)
     )
 }
 
@@ -85,13 +133,13 @@ pub(super) async fn notify(db: &mut Db, name: &str) -> Result<(), StoreError> {
     db.run(bump).await.map(drop)
 }
 
-/// Returns the request id, the seq and the rate of each message that is to be sent again.
+/// Returns the request id, the seq, the rate and `unsent_only` of each message that is to be sent again.
 async fn queued_resends(
     db: &mut Db,
     name: &str,
-) -> Result<Vec<(i64, Seq, Option<i32>)>, StoreError> {
+) -> Result<Vec<(i64, Seq, Option<i32>, bool)>, StoreError> {
     db.all(sql!(
-        "select o.id, q.seq, o.rate from outbox_request o \
+        "select o.id, q.seq, o.rate, o.unsent_only from outbox_request o \
                 join outbox_request_message q on q.request = o.id \
           where o.destination = {name} and o.action = 'resend'",
         name
@@ -112,12 +160,15 @@ pub(super) async fn resends(db: &mut Db, name: &str) -> Result<u64, StoreError> 
 /// id, so that the leader cannot settle the request as it was. Call [`notify`] first.
 pub(super) async fn take_back(db: &mut Db, name: &str, seqs: &[Seq]) -> Result<u64, StoreError> {
     let named: HashSet<Seq> = seqs.iter().copied().collect();
-    let mut requests: BTreeMap<(i64, Option<i32>), Vec<Seq>> = BTreeMap::new();
-    for (id, seq, rate) in queued_resends(db, name).await? {
-        requests.entry((id, rate)).or_default().push(seq);
+    let mut requests: BTreeMap<(i64, Option<i32>, bool), Vec<Seq>> = BTreeMap::new();
+    for (id, seq, rate, unsent_only) in queued_resends(db, name).await? {
+        requests
+            .entry((id, rate, unsent_only))
+            .or_default()
+            .push(seq);
     }
     let (mut statements, mut taken) = (Vec::new(), 0);
-    for ((id, rate), all) in requests {
+    for ((id, rate, unsent_only), all) in requests {
         let rest: Vec<Seq> = all
             .iter()
             .copied()
@@ -127,7 +178,8 @@ pub(super) async fn take_back(db: &mut Db, name: &str, seqs: &[Seq]) -> Result<u
             taken += all.len() - rest.len();
             statements.push(sql!("delete from outbox_request where id = {id}", id));
             statements.extend(
-                (!rest.is_empty()).then(|| insert(name, RequestAction::Resend, &rest, rate)),
+                (!rest.is_empty())
+                    .then(|| insert(name, RequestAction::Resend, &rest, rate, unsent_only)),
             );
         }
     }

@@ -83,19 +83,8 @@ fn window(
 }
 
 /// Returns the selected seqs, sorted. Erased messages are left out.
-pub(super) async fn select(
-    db: &mut Db,
-    name: &str,
-    selection: &Selection,
-) -> Result<Vec<Seq>, StoreError> {
+async fn select(db: &mut Db, name: &str, selection: &Selection) -> Result<Vec<Seq>, StoreError> {
     let covered = Routes::read(db).await?.of(name).condition(0);
-    // A discard counts from when it is requested, before the leader has applied it.
-    let not_discarded = sql!(
-        "(select count(*) from outbox_request_message q \
-                 straight_join outbox_request o on o.id = q.request \
-           where q.seq = d.seq and o.destination = {name} and o.action = 'discard') = 0",
-        name
-    );
     let queries: Vec<Sql> = match selection {
         Selection::Ids(ids) | Selection::Open(ids) => {
             let open = matches!(selection, Selection::Open(_));
@@ -120,19 +109,7 @@ pub(super) async fn select(
                 |seqs: &[Seq]| sql!("select j.seq from {messages}", messages = runs::among(seqs));
             seqs.chunks(LIST_MAX).map(query).collect()
         }
-        Selection::Still(seqs) => {
-            let query = |seqs: &[Seq]| {
-                sql!(
-                    "select d.seq from outbox_delivery d \
-                      where d.destination = {name} and d.seq in ({seqs}) \
-                        and d.state in ('dead', 'expired') and {not_discarded}",
-                    name,
-                    seqs = Sql::list(seqs),
-                    not_discarded
-                )
-            };
-            seqs.chunks(LIST_MAX).map(query).collect()
-        }
+        Selection::Still(seqs) => in_states(name, seqs, &["dead", "expired"]),
         Selection::Dead {
             since,
             until,
@@ -147,7 +124,7 @@ pub(super) async fn select(
             expired,
             since,
             until,
-            not_discarded
+            not_discarded = not_discarded(name)
         )],
         Selection::Window {
             since,
@@ -165,6 +142,44 @@ pub(super) async fn select(
             )]
         }
     };
+    run(db, queries).await
+}
+
+/// Returns those of `seqs` whose next attempt would read an edit, sorted.
+pub(super) async fn editable(
+    db: &mut Db,
+    name: &str,
+    seqs: &[Seq],
+) -> Result<Vec<Seq>, StoreError> {
+    run(db, in_states(name, seqs, &["dead", "expired", "retrying"])).await
+}
+
+/// A discard counts from when it is requested, before the leader has applied it.
+fn not_discarded(name: &str) -> Sql {
+    sql!(
+        "(select count(*) from outbox_request_message q \
+                 straight_join outbox_request o on o.id = q.request \
+           where q.seq = d.seq and o.destination = {name} and o.action = 'discard') = 0",
+        name
+    )
+}
+
+fn in_states(name: &str, seqs: &[Seq], states: &[&str]) -> Vec<Sql> {
+    let query = |seqs: &[Seq]| {
+        sql!(
+            "select d.seq from outbox_delivery d \
+              where d.destination = {name} and d.seq in ({seqs}) \
+                and d.state in ({states}) and {not_discarded}",
+            name,
+            seqs = Sql::list(seqs),
+            states = Sql::list(states),
+            not_discarded = not_discarded(name)
+        )
+    };
+    seqs.chunks(LIST_MAX).map(query).collect()
+}
+
+async fn run(db: &mut Db, queries: Vec<Sql>) -> Result<Vec<Seq>, StoreError> {
     let mut seqs = Vec::new();
     for query in queries {
         seqs.extend(db.all::<Seq>(query).await?);

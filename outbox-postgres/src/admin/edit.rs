@@ -1,17 +1,17 @@
 //! Messages that an operator has mended: what they are sent as, and that they are sent again.
 
-use outbox_core::{Edit, Edited, RequestAction, Seq, StoreError};
+use outbox_core::{Edit, Edited, Seq, StoreError};
 use sqlx::postgres::PgRow;
 use sqlx::types::Json;
 use sqlx::{PgConnection, Row};
 
 use super::Desk;
-use super::request::{known, leave};
+use super::request::{known, leave_retry};
 use crate::error::OrStoreError;
 use crate::payload_limit;
 use crate::sql::{ADMIN_EDIT, ADMIN_EDITS};
 
-/// Keeps `edits` of messages that are dead, and asks for those again, all in one transaction; answers how many.
+/// Keeps `edits` of messages that are dead or retrying, and asks for those again, all in one transaction; answers how many.
 pub(super) async fn edit(
     desk: &Desk<'_>,
     destination: &str,
@@ -32,15 +32,9 @@ pub(super) async fn edit(
             edited.push(edit.seq);
         }
     }
-    leave(
-        desk,
-        &mut tx,
-        destination,
-        RequestAction::Resend,
-        &edited,
-        None,
-    )
-    .await?;
+    if !edited.is_empty() {
+        leave_retry(desk, &mut tx, destination, &edited, None).await?;
+    }
     tx.commit().await.or_store(CONTEXT)?;
     Ok(edited.len() as u64)
 }

@@ -87,6 +87,16 @@ impl Operate for PostgresStore {
         asked.takes(OPERATOR, self.pool())
     }
 
+    async fn retry(
+        &self,
+        destination: &str,
+        seqs: &[Seq],
+        rate: Option<u32>,
+    ) -> Result<(), StoreError> {
+        let asked = request::retry(&self.desk(), destination, seqs, rate).await;
+        asked.takes(OPERATOR, self.pool())
+    }
+
     async fn resends(&self, destination: &str) -> Result<u64, StoreError> {
         let desk = self.desk();
         let mut tx = desk.begin().await?;

@@ -12,8 +12,8 @@ use crate::erase::erased_among;
 use crate::error::OrStoreError;
 use crate::sql::{
     ADMIN_DESTINATIONS, ADMIN_REQUEST_ASKED, ADMIN_REQUEST_COVERED, ADMIN_REQUEST_DEAD,
-    ADMIN_REQUEST_IDS, ADMIN_REQUEST_INSERT, ADMIN_REQUEST_OPEN, ADMIN_REQUEST_SEQS,
-    ADMIN_REQUEST_STILL, ADMIN_REQUEST_TURN, ADMIN_REQUEST_WINDOW,
+    ADMIN_REQUEST_IDS, ADMIN_REQUEST_INSERT, ADMIN_REQUEST_OPEN, ADMIN_REQUEST_RETRY,
+    ADMIN_REQUEST_SEQS, ADMIN_REQUEST_STILL, ADMIN_REQUEST_TURN, ADMIN_REQUEST_WINDOW,
 };
 
 const CONTEXT: &str = "queue an operator request";
@@ -48,7 +48,7 @@ pub(super) async fn request(
 
 /// Leaves rows for these messages. What is to be sent again already is not asked for a second time: who is impatient, or not
 /// alone, would have it sent twice.
-pub(super) async fn leave(
+async fn leave(
     desk: &Desk<'_>,
     tx: &mut PgConnection,
     destination: &str,
@@ -72,6 +72,36 @@ pub(super) async fn leave(
             .execute(&mut *tx)
             .await
             .or_store(CONTEXT)?;
+    }
+    Ok(())
+}
+
+/// Queues a [retry](outbox_core::Operate::retry).
+pub(super) async fn retry(
+    desk: &Desk<'_>,
+    destination: &str,
+    seqs: &[Seq],
+    rate: Option<u32>,
+) -> Result<(), StoreError> {
+    let mut tx = desk.begin().await?;
+    known(desk, &mut tx, destination).await?;
+    leave_retry(desk, &mut tx, destination, seqs, rate).await?;
+    tx.commit().await.or_store(CONTEXT)
+}
+
+pub(super) async fn leave_retry(
+    desk: &Desk<'_>,
+    tx: &mut PgConnection,
+    destination: &str,
+    seqs: &[Seq],
+    rate: Option<u32>,
+) -> Result<(), StoreError> {
+    let asked = asked(desk, tx, destination, rate.is_some()).await?;
+    let plan = RequestPlan::retry(seqs, rate, &asked);
+    for part in &plan.parts {
+        let insert = desk.query(ADMIN_REQUEST_RETRY).bind(destination);
+        let insert = insert.bind(part).bind(plan.rate);
+        insert.execute(&mut *tx).await.or_store(CONTEXT)?;
     }
     Ok(())
 }

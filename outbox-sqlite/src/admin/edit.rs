@@ -1,7 +1,7 @@
 //! Messages that an operator has mended: what they are sent as, and that they are sent again.
 
 use bytes::Bytes;
-use outbox_core::{Edit, Edited, Headers, RequestAction, Seq, StoreError, Waiting};
+use outbox_core::{Edit, Edited, Headers, Seq, StoreError, Waiting};
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
@@ -13,16 +13,16 @@ use crate::store::SqliteStore;
 
 const CONTEXT: &str = "edit messages";
 
-/// Only what is dead: the rest is on its way, has arrived, or was given up.
+/// Only the states whose next attempt reads the edit.
 const EDIT: &str = "INSERT INTO outbox_edited (destination, seq, payload, headers, edited_at) \
      SELECT destination, seq, ?3, ?4, ?5 FROM outbox_delivery \
-     WHERE destination = ?1 AND seq = ?2 AND state IN ('dead', 'expired') \
+     WHERE destination = ?1 AND seq = ?2 AND state IN ('dead', 'expired', 'retrying') \
      AND seq NOT IN (SELECT e.value FROM outbox_request r, json_each(r.seqs) e \
      WHERE r.destination = ?1 AND r.action = 'discard') \
      ON CONFLICT (destination, seq) DO UPDATE SET payload = excluded.payload, \
      headers = excluded.headers, edited_at = excluded.edited_at";
 
-/// Keeps `edits` of messages that are dead, and asks for those again, all in one transaction; answers how many.
+/// Keeps `edits` of messages that are dead or retrying, and asks for those again, all in one transaction; answers how many.
 pub(crate) async fn edit(
     store: &SqliteStore,
     destination: &str,
@@ -46,7 +46,7 @@ pub(crate) async fn edit(
     let count = edited.len() as u64;
     if count > 0 {
         audit::note(&mut tx, "edit", destination, count).await?;
-        request::write(&mut tx, destination, RequestAction::Resend, &edited, None).await?;
+        request::write_retry(&mut tx, destination, &edited, None).await?;
     }
     tx.commit().await?;
     Ok(count)

@@ -4,8 +4,8 @@ use outbox_core::store_rules::{Interner, exception_limit, exception_page, messag
 use outbox_core::{
     ExceptionFilter, ExceptionPage, ExceptionRow, MessageDetail, Pending, Seq, StoreError,
 };
-use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
+use sqlx::{AssertSqlSafe, SqliteConnection};
 use uuid::Uuid;
 
 use super::edit::edits;
@@ -16,10 +16,8 @@ use crate::row::{from_micros, get, message_columns, pending, state, uuid};
 
 const EXCEPTIONS: &str = "SELECT d.destination, d.seq, m.id, d.topic, d.key, d.state, d.attempts, \
      d.next_attempt, d.last_error, d.blocks_key, m.created_at, d.updated_at \
-     FROM outbox_delivery d JOIN outbox_message m ON m.seq = d.seq \
-     WHERE (?1 IS NULL OR d.destination = ?1) AND (?2 IS NULL OR d.state = ?2) \
-     AND (d.seq > ?3 OR (d.seq = ?3 AND d.destination > ?4)) \
-     ORDER BY d.seq, d.destination LIMIT ?5";
+     FROM outbox_delivery d CROSS JOIN outbox_message m ON m.seq = d.seq \
+     WHERE d.seq >= ?3 AND (d.seq > ?3 OR d.destination > ?4)";
 
 /// There is no index by id: this reads the log once. It is an operator's question, not a service's.
 const MESSAGE: &str = concat!(
@@ -44,7 +42,14 @@ pub(crate) async fn exceptions(
         check_name(tx, wanted).await?;
     }
     let after = filter.after.as_ref();
-    let rows = sqlx::query(EXCEPTIONS)
+    // No index serves a condition that depends on whether its parameter is null.
+    let conditions = match (&filter.destination, filter.state) {
+        (Some(_), Some(_)) => "d.destination = ?1 AND d.state = ?2",
+        (Some(_), None) => "d.destination = ?1",
+        (None, _) => "(?2 IS NULL OR d.state = ?2)",
+    };
+    let sql = format!("{EXCEPTIONS} AND {conditions} ORDER BY d.seq, d.destination LIMIT ?5");
+    let rows = sqlx::query(AssertSqlSafe(sql))
         .bind(filter.destination.clone())
         .bind(filter.state.map(|s| s.as_str()))
         .bind(after.map_or(0, |after| after.seq))

@@ -138,6 +138,15 @@ impl Operate for SqliteStore {
         request::leave(self, destination, RequestAction::Resend, selection, rate).await
     }
 
+    async fn retry(
+        &self,
+        destination: &str,
+        seqs: &[Seq],
+        rate: Option<u32>,
+    ) -> Result<(), StoreError> {
+        request::retry(self, destination, seqs, rate).await
+    }
+
     async fn resends(&self, destination: &str) -> Result<u64, StoreError> {
         const RESENDS: &str = "SELECT coalesce(sum(json_array_length(seqs)), 0) FROM outbox_request \
              WHERE destination = ? AND action = 'resend'";

@@ -22,7 +22,8 @@ const DEAD: &str = "SELECT d.seq FROM outbox_delivery d JOIN outbox_message m ON
      AND d.seq NOT IN (SELECT e.value FROM outbox_request r, json_each(r.seqs) e \
      WHERE r.destination = ?1 AND r.action = 'discard') ORDER BY d.seq";
 
-const LEAVE: &str = "INSERT INTO outbox_request (destination, action, seqs, created_at, rate) VALUES (?, ?, ?, ?, ?)";
+const LEAVE: &str = "INSERT INTO outbox_request (destination, action, seqs, created_at, rate, \
+     unsent_only) VALUES (?, ?, ?, ?, ?, ?)";
 
 const BUMP: &str =
     "UPDATE outbox_destination SET control_version = control_version + 1 WHERE name = ?";
@@ -75,19 +76,7 @@ pub(crate) async fn write(
         _ => HashSet::new(),
     };
     let plan = RequestPlan::new(action, seqs, rate, &asked);
-    for part in &plan.parts {
-        let json = serde_json::to_string(part).map_err(|e| other(CONTEXT, e))?;
-        let leave = sqlx::query(LEAVE)
-            .bind(destination.to_owned())
-            .bind(action.as_str())
-            .bind(json)
-            .bind(now())
-            .bind(plan.rate);
-        leave
-            .execute(&mut *tx)
-            .await
-            .map_err(|e| failed(CONTEXT, e))?;
-    }
+    insert(tx, destination, action, &plan, false).await?;
     if action == RequestAction::Discard {
         // An earlier resend may be a slow one, and would send them after all.
         take_back(tx, destination, seqs).await?;
@@ -95,6 +84,63 @@ pub(crate) async fn write(
     let written: usize = plan.parts.iter().map(Vec::len).sum();
     if written > 0 {
         audit::note(tx, action.as_str(), destination, written as u64).await?;
+    }
+    Ok(())
+}
+
+/// Queues a [retry](outbox_core::Operate::retry).
+pub(crate) async fn retry(
+    store: &SqliteStore,
+    destination: &str,
+    seqs: &[Seq],
+    rate: Option<u32>,
+) -> Result<(), StoreError> {
+    let mut tx = audit::Deciding::begin(store).await?;
+    check_name(&mut tx, destination).await?;
+    write_retry(&mut tx, destination, seqs, rate).await?;
+    tx.commit().await
+}
+
+pub(crate) async fn write_retry(
+    tx: &mut SqliteConnection,
+    destination: &str,
+    seqs: &[Seq],
+    rate: Option<u32>,
+) -> Result<(), StoreError> {
+    let (action, asked) = (
+        RequestAction::Resend,
+        asked(tx, destination, rate.is_some()).await?,
+    );
+    let plan = RequestPlan::retry(seqs, rate, &asked);
+    if plan.parts.is_empty() {
+        return Ok(());
+    }
+    insert(tx, destination, action, &plan, true).await?;
+    let written: usize = plan.parts.iter().map(Vec::len).sum();
+    audit::note(tx, action.as_str(), destination, written as u64).await
+}
+
+/// Writes the rows of `plan`, and notifies the leader.
+async fn insert(
+    tx: &mut SqliteConnection,
+    destination: &str,
+    action: RequestAction,
+    plan: &RequestPlan,
+    unsent_only: bool,
+) -> Result<(), StoreError> {
+    for part in &plan.parts {
+        let json = serde_json::to_string(part).map_err(|e| other(CONTEXT, e))?;
+        let leave = sqlx::query(LEAVE)
+            .bind(destination.to_owned())
+            .bind(action.as_str())
+            .bind(json)
+            .bind(now())
+            .bind(plan.rate)
+            .bind(unsent_only);
+        leave
+            .execute(&mut *tx)
+            .await
+            .map_err(|e| failed(CONTEXT, e))?;
     }
     let bump = sqlx::query(BUMP).bind(destination.to_owned()).execute(tx);
     bump.await.map(drop).map_err(|e| failed(CONTEXT, e))
@@ -123,9 +169,10 @@ pub(crate) async fn take_back(
 ) -> Result<u64, StoreError> {
     const TOUCHED: &str = "SELECT r.id FROM outbox_request r WHERE r.destination = ?1 AND r.action = 'resend' \
          AND EXISTS (SELECT 1 FROM json_each(r.seqs) e WHERE e.value IN (SELECT value FROM json_each(?2)))";
-    const REST: &str = "INSERT INTO outbox_request (destination, action, seqs, created_at, rate) \
+    const REST: &str = "INSERT INTO outbox_request \
+         (destination, action, seqs, created_at, rate, unsent_only) \
          SELECT destination, action, (SELECT json_group_array(e.value) FROM json_each(r.seqs) e \
-         WHERE e.value NOT IN (SELECT value FROM json_each(?2))), created_at, rate \
+         WHERE e.value NOT IN (SELECT value FROM json_each(?2))), created_at, rate, unsent_only \
          FROM outbox_request r WHERE id = ?1 RETURNING json_array_length(seqs)";
     const GONE: &str = "DELETE FROM outbox_request WHERE id = ? RETURNING json_array_length(seqs)";
     let json = serde_json::to_string(seqs).map_err(|e| other(CONTEXT, e))?;

@@ -27,6 +27,7 @@ pub mod leasing;
 
 pub mod waiting;
 
+pub mod holding;
 pub mod parking;
 pub mod requesting;
 
@@ -190,6 +191,12 @@ macro_rules! store_conformance {
                 what_was_decided_about_meanwhile_is_not_asked_for_again,
                 decisions_are_noted_newest_first,
                 a_dead_message_is_sent_as_it_was_edited,
+            }
+            holding {
+                a_retrying_message_is_sent_once_as_it_was_edited,
+                a_retry_skips_what_was_sent_or_discarded_meanwhile,
+                a_retry_without_messages_reaches_the_leader,
+                a_message_that_only_waits_keeps_its_last_error,
             }
             operating {
                 status_tells_cursor_backlog_and_exceptions,
