@@ -13,6 +13,9 @@ use crate::Error;
 /// The most messages that one search examines. More finds older messages in one call, and loads
 /// the database for longer.
 const MESSAGES_MAX: u32 = 100_000;
+/// The same for a search by key or id that is continued. The first call stays cheap, and whoever
+/// continues wants that one message, however old.
+const CONTINUED_MAX: u32 = 10_000_000;
 /// The same for a search by payload text, which also reads the payloads.
 const TEXTS_MAX: u32 = 20_000;
 /// The same for a search by the state of a delivery record.
@@ -92,9 +95,11 @@ pub async fn search(admin: &dyn Admin, status: &Status, query: &Query) -> Result
     {
         (scan.from, scan.through) = (seq, seq);
     }
+    let is_continued = query.before.is_some() && (query.key.is_some() || query.id.is_some());
     let (budget, step_max) = match (scan.state, &scan.text) {
         (Some(_), _) => (RECORDS_MAX, 2_000),
         (_, Some(_)) => (TEXTS_MAX, 2_000),
+        _ if is_continued => (CONTINUED_MAX, 50_000),
         _ => (MESSAGES_MAX, 50_000),
     };
     let (began, mut loaded) = (Instant::now(), 0);
