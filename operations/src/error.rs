@@ -59,12 +59,12 @@ pub enum Error {
     /// An edit cannot be applied to a message.
     #[error("edit message {id}: {problem}")]
     Uneditable { id: Uuid, problem: String },
-    /// An edit selects no dead message.
-    #[error("edit messages at {destination:?}: no dead message matches")]
+    /// An edit selects no dead or retrying message.
+    #[error("edit messages at {destination:?}: no message matches")]
     NothingToEdit { destination: String },
 
-    /// A trial selects no dead message.
-    #[error("start a trial resend at {destination:?}: no dead message matches")]
+    /// A trial selects no message.
+    #[error("start a trial resend at {destination:?}: no message matches")]
     NothingToTry { destination: String },
     /// A trial cannot start while other resends are queued.
     #[error(

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    Admin, DeliveryState, ExceptionCursor, ExceptionFilter, ExceptionRow, RequestAction, Selection,
-    Seq,
+    Admin, Counting, DeliveryState, ExceptionCursor, ExceptionFilter, ExceptionRow, RequestAction,
+    Selection, Seq,
 };
 use serde::Serialize;
 
@@ -128,8 +128,8 @@ async fn has_passed(
     destination: &str,
     admin: &dyn Admin,
 ) -> Result<bool, Error> {
-    let status = admin.status().await?;
-    let served = status.destinations.iter().find(|d| d.name == destination);
+    let reading = admin.reading(Counting::Bounded).await?;
+    let served = reading.tally(destination);
     let age = served.and_then(|served| served.oldest_pending_seconds);
     let oldest = age.and_then(|age| Duration::try_from_secs_f64(age).ok());
     let oldest = oldest.map(|age| Utc::now() - age);

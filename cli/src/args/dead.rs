@@ -29,15 +29,17 @@ pub enum DeadMessages {
         /// Message ID
         id: Uuid,
     },
-    /// Group dead messages by cause, one line for each
+    /// Group dead and retrying messages by cause, one line for each
     Groups(DeadGroups),
-    /// Resend dead messages with a new set of retry attempts
+    /// Retry now: end the backoff of a destination, or of some of its retrying messages
+    Retry(DeadRetry),
+    /// Resend dead or retrying messages with a new set of retry attempts
     Resend(DeadResend),
-    /// Discard dead messages and unblock their keys
+    /// Discard dead or retrying messages and unblock their keys
     Discard(DeadSelection),
-    /// Unblock the keys of dead messages; the messages stay dead
+    /// Unblock the keys of dead or retrying messages; the messages keep their state
     Unblock(DeadSelection),
-    /// Resend dead messages with an edited payload or headers; the originals are unchanged
+    /// Resend dead or retrying messages with an edited payload or headers; the originals are unchanged
     Edit(DeadEdit),
 }
 
@@ -135,9 +137,9 @@ pub struct DeadList {
     /// Only this destination
     #[arg(long, short)]
     pub destination: Option<String>,
-    /// Only messages in this state
-    #[arg(long, value_enum, default_value_t = State::Dead)]
-    pub state: State,
+    /// Only messages in this state [default: dead, and without --json the first retrying ones]
+    #[arg(long, value_enum)]
+    pub state: Option<State>,
     /// Start after this row (SEQ/DESTINATION), as printed by the previous page
     #[arg(long, value_name = "ROW")]
     pub after: Option<ExceptionCursor>,
@@ -180,18 +182,47 @@ impl State {
     }
 }
 
+/// The states in which a message has a cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum FailedState {
+    /// Failed permanently
+    Dead,
+    /// Waiting for the next retry, which includes held messages
+    Retrying,
+}
+
 /// `outbox dead groups`
 #[derive(Debug, Args)]
 pub struct DeadGroups {
     /// Only this destination
     #[arg(long, short)]
     pub destination: Option<String>,
+    /// Only messages in this state [default: both; --json lists the retrying ones apart]
+    #[arg(long, value_enum)]
+    pub state: Option<FailedState>,
     /// Which ones
     #[command(flatten)]
     pub filter: DeadFilter,
 }
 
-/// What dead messages have in common.
+/// `outbox dead retry`
+#[derive(Debug, Args)]
+pub struct DeadRetry {
+    /// Destination name
+    #[arg(long, short)]
+    pub destination: String,
+    /// Message IDs [default: everything that waits for the destination]
+    #[arg(conflicts_with = "filter")]
+    pub ids: Vec<Uuid>,
+    /// Those that have this in common
+    #[command(flatten)]
+    pub filter: DeadFilter,
+    /// Show what would be done and change nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// What failed messages have in common.
 #[derive(Debug, Default, Args)]
 #[group(id = "filter", multiple = true)]
 pub struct DeadFilter {
@@ -207,9 +238,19 @@ pub struct DeadFilter {
     /// Only messages whose last error contains this text
     #[arg(long, value_name = "TEXT")]
     pub error: Option<String>,
-    /// Only messages that became dead in this time range, such as --failed-between 3h 2h
+    /// Only messages that last failed in this time range, such as --failed-between 3h 2h
     #[arg(long, num_args = 2, value_names = ["FROM", "TO"])]
     pub failed_between: Vec<Moment>,
+}
+
+impl DeadFilter {
+    /// Returns whether any of its flags was passed.
+    pub fn is_set(&self) -> bool {
+        let texts = [&self.group, &self.key, &self.error];
+        self.topic.is_some()
+            || !self.failed_between.is_empty()
+            || texts.iter().any(|text| text.is_some())
+    }
 }
 
 /// `outbox dead resend`
@@ -248,9 +289,15 @@ pub struct DeadEdit {
     /// $EDITOR]
     #[arg(long, value_name = "STEPS")]
     pub patch: Option<String>,
+    /// Edit one message first, and the rest only once it is delivered
+    #[arg(long, requires = "patch", conflicts_with_all = ["ids", "dry_run"])]
+    pub trial: bool,
+    /// With --trial: abort if no message is delivered for this long
+    #[arg(long, requires = "trial", value_name = "TIME", default_value = "5m")]
+    pub patience: Span,
 }
 
-/// Which dead messages.
+/// Which dead or retrying messages.
 #[derive(Debug, Args)]
 pub struct DeadSelection {
     /// Destination name
@@ -259,9 +306,15 @@ pub struct DeadSelection {
     /// Message IDs
     #[arg(required_unless_present_any = ["all", "filter"], conflicts_with_all = ["all", "filter"])]
     pub ids: Vec<Uuid>,
-    /// Every dead message of the destination
+    /// Every dead message of the destination, or every one in --state
     #[arg(long)]
     pub all: bool,
+    /// Select among the messages in this state [default: dead, or that of --group]
+    #[arg(long, value_enum, conflicts_with = "ids")]
+    pub state: Option<FailedState>,
+    /// With --state retrying: include those that only wait for their target and were not rejected
+    #[arg(long, requires = "state", conflicts_with_all = ["ids", "group"])]
+    pub untried: bool,
     /// Those that have this in common
     #[command(flatten)]
     pub filter: DeadFilter,

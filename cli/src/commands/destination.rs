@@ -1,6 +1,6 @@
 //! `outbox destination`: who serves the store's destinations, and decisions about them.
 
-use outbox_core::{Admin, Visitor};
+use outbox_core::{Admin, Counting, Visitor};
 use outbox_operations::destination::{self, Changed, Listed};
 use outbox_operations::visits;
 
@@ -55,13 +55,12 @@ async fn remove(
     output: Output,
 ) -> Result<(), Problem> {
     let plan = destination::plan_removal(admin, name).await?;
-    let removal = plan.preview().removal.clone().unwrap_or_default();
-    let lost = format!(
-        "{} pending, {} retrying, parked or scheduled, and {} dead messages",
-        thousands(removal.pending),
-        thousands(removal.waiting),
-        thousands(removal.dead)
-    );
+    let reading = admin.reading(Counting::Exact).await?;
+    let figures = reading
+        .tally(name)
+        .map(|t| [t.waiting, t.scheduled, t.dead]);
+    let [waiting, scheduled, dead] = figures.unwrap_or_default().map(thousands);
+    let lost = format!("{waiting} waiting, {scheduled} scheduled and {dead} dead messages");
     if consent.dry_run {
         return output.emit(plan.preview(), |_| {
             format!("removing {name} would discard {lost}")

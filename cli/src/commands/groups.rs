@@ -5,29 +5,42 @@ use outbox_operations::dead::{Grouped, Place};
 
 use crate::output::{table, thousands};
 
-/// A table; `act` says what can be done about a group.
-pub(super) fn human(grouped: &Grouped, act: &str) -> String {
-    if grouped.groups.is_empty() {
-        return "none".to_owned();
-    }
-    let place = match grouped.groups[0].place {
-        Place::Consumer(_) => "CONSUMER",
-        _ => "DESTINATION",
+/// One table of all these groups. `act` says what can be done about a group.
+pub(super) fn human(all: &[&Grouped], act: &str) -> String {
+    let groups: Vec<_> = all.iter().flat_map(|grouped| &grouped.groups).collect();
+    let untried = all.iter().flat_map(|grouped| &grouped.untried);
+    let untried: String = untried
+        .map(|(destination, messages)| {
+            format!(
+                "{} messages at {destination} are retrying without a cause: they wait for their \
+                 target, which has not rejected them\n",
+                thousands(*messages)
+            )
+        })
+        .collect();
+    let Some(first) = groups.first() else {
+        return match untried.is_empty() {
+            true => "none".to_owned(),
+            false => format!("{untried}Hint: `dead retry -d DESTINATION` tries them now"),
+        };
     };
-    let mut table = table([
-        "GROUP", "MESSAGES", place, "TOPIC", "FIRST", "LAST", "CAUSE", "EXAMPLE",
-    ]);
+    let place: &[_] = match first.place {
+        Place::Consumer(_) => &["CONSUMER"],
+        _ => &["DESTINATION", "STATE"],
+    };
+    let rest = ["TOPIC", "FIRST", "LAST", "CAUSE", "EXAMPLE"];
+    let mut table = table([&["GROUP", "MESSAGES"][..], place, &rest].concat());
     let time = |at: Option<DateTime<Utc>>| {
         at.map_or_else(
             || "-".to_owned(),
             |at| at.to_rfc3339_opts(SecondsFormat::Secs, true),
         )
     };
-    for group in &grouped.groups {
-        table.add_row([
-            group.group.clone(),
-            thousands(group.messages),
-            group.place.name().to_owned(),
+    for group in groups {
+        let (messages, place) = (thousands(group.messages), group.place.name().to_owned());
+        let mut cells = vec![group.group.clone(), messages, place];
+        cells.extend(group.state.map(|state| state.to_string()));
+        cells.extend([
             group.topic.clone(),
             time(group.first),
             time(group.last),
@@ -36,10 +49,11 @@ pub(super) fn human(grouped: &Grouped, act: &str) -> String {
                 .as_str()
                 .map_or_else(|| group.example["id"].to_string(), ToOwned::to_owned),
         ]);
+        table.add_row(cells);
     }
-    let others = match grouped.others {
+    let others = match all.iter().map(|grouped| grouped.others).sum() {
         0 => String::new(),
         others => format!("\n{} more with other causes\n", thousands(others)),
     };
-    format!("{table}\n{others}\n{act}\n")
+    format!("{table}\n{others}{untried}\n{act}\n")
 }

@@ -46,7 +46,7 @@ async fn list(
         let grouped = letters::groups(inbox, &filter).await?;
         let act = "Hint: republish one group with `outbox dead redrive --group GROUP --broker URL`";
         let act = &hints::usable(act, settings);
-        return output.emit(&grouped, |grouped| groups::human(grouped, act));
+        return output.emit(&grouped, |grouped| groups::human(&[grouped], act));
     }
     let listed = letters::list(inbox, &filter, args.after, args.limit as usize).await?;
     output.emit(&listed, human_list)

@@ -1,9 +1,9 @@
-//! Mends what is wrong in dead messages, and sends them again. The messages themselves stay as they are.
+//! Edits dead or retrying messages, and sends them again. The committed messages do not change.
 
 use std::str::FromStr;
 
 use outbox_core::limits::PAYLOAD_BYTES_CEILING;
-use outbox_core::{Admin, Edit, Headers, MessageDetail};
+use outbox_core::{Admin, Edit, Headers, MessageDetail, Seq};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use uuid::Uuid;
@@ -17,9 +17,11 @@ use crate::text::payload;
 use crate::{Error, OnProgress, Stage};
 
 /// Messages that are edited in one transaction …
-const BATCH_MESSAGES: usize = 200;
+const BATCH_MESSAGES: usize = 1_000;
 /// … and about so many bytes of payload.
 const BATCH_BYTES: usize = 8 * 1024 * 1024;
+/// Messages are read in parts that can have this many bytes of payload.
+pub(super) const READ_BYTES: usize = 100 << 20;
 
 /// A message as one sees and changes it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -101,11 +103,14 @@ impl Patch {
 /// A patch that applies to every selected message and has not been stored yet.
 #[derive(Debug)]
 pub struct EditPlan {
-    ids: Vec<Uuid>,
+    messages: Vec<Named>,
     patch: Patch,
     preview: EditReport,
     tally: Tally,
 }
+
+/// A message's id, and its seq if that is known.
+type Named = (Uuid, Option<Seq>);
 
 /// Returns the ids that `messages` selects at `destination`.
 pub async fn select(
@@ -132,29 +137,64 @@ pub async fn plan(
     patch: Patch,
     progress: OnProgress<'_>,
 ) -> Result<EditPlan, Error> {
-    let all = select(admin, destination, messages).await?;
-    let (mut ids, mut preview) = (Vec::new(), EditReport::new(destination, 0));
-    for (done, &id) in (1..).zip(&all) {
-        let message = message(admin, id).await?;
-        let mut edits = message.edits.iter();
-        if edits.any(|edited| edited.destination == destination && edited.waits) {
-            preview.waiting += 1;
-        } else {
-            let edited = patched(&message, destination, &patch)?;
-            preview.example.get_or_insert(edited);
-            ids.push(id);
+    let (all, tally): (Vec<Named>, _) = match messages {
+        Messages::Ids(ids) => {
+            let named = ids.iter().map(|&id| (id, None)).collect();
+            (named, sampled(admin, destination, messages).await?)
         }
+        Messages::Matching(filter) => {
+            picked(admin, destination, filter, |row| (row.id, Some(row.seq))).await?
+        }
+    };
+    let (mut named, mut preview, mut done) = (Vec::new(), EditReport::new(destination, 0), 0);
+    for part in all.chunks(READ_BYTES / payload_max(admin).await) {
+        for message in read(admin, part).await? {
+            let mut edits = message.edits.iter();
+            if edits.any(|edited| edited.destination == destination && edited.waits) {
+                preview.waiting += 1;
+            } else if is_editable(&message, destination) {
+                let edited = patched(&message, destination, &patch)?;
+                preview.example.get_or_insert(edited);
+                named.push((message.id, Some(message.seq)));
+            }
+        }
+        done += part.len() as u64;
         progress(Stage::Checking.at(done, all.len() as u64));
     }
-    preview.messages = ids.len() as u64;
+    preview.messages = named.len() as u64;
     preview.dry_run = true;
-    let preview = preview.unless_empty()?;
     Ok(EditPlan {
-        ids,
+        messages: named,
         patch,
-        preview,
-        tally: sampled(admin, destination, messages).await?,
+        preview: preview.unless_empty()?,
+        tally,
     })
+}
+
+/// Reads messages by seq where possible, because a search for an id may read the message table.
+async fn read(admin: &dyn Admin, named: &[Named]) -> Result<Vec<MessageDetail>, Error> {
+    let seqs: Option<Vec<Seq>> = named.iter().map(|(_, seq)| *seq).collect();
+    if let Some((store, seqs)) = admin.inspect().zip(seqs) {
+        let stored = store.messages(&seqs, u32::MAX).await?;
+        return Ok(stored.into_iter().map(|message| message.detail).collect());
+    }
+    let mut messages = Vec::new();
+    for (id, _) in named {
+        messages.push(message(admin, *id).await?);
+    }
+    Ok(messages)
+}
+
+pub(super) fn is_editable(message: &MessageDetail, destination: &str) -> bool {
+    let state = super::state_at(message, destination);
+    matches!(state, "dead" | "expired" | "retrying")
+}
+
+/// Returns the store's payload limit. A role from before the limit cannot read it, and gets the
+/// default.
+pub(super) async fn payload_max(admin: &dyn Admin) -> usize {
+    let limit = admin.payload_limit().await;
+    limit.unwrap_or(outbox_core::limits::PAYLOAD_BYTES_MAX)
 }
 
 impl EditPlan {
@@ -163,7 +203,7 @@ impl EditPlan {
         &self.preview
     }
 
-    /// Edits and resends the messages that are still dead, in batches of one transaction each.
+    /// Edits and resends the messages that are still dead or retrying, one transaction per batch.
     pub async fn execute(
         self,
         admin: &dyn Admin,
@@ -173,17 +213,22 @@ impl EditPlan {
         let admin = audited.as_deref().unwrap_or(admin);
         let destination = &self.preview.destination;
         let (mut messages, mut batch, mut bytes) = (0, Vec::new(), 0);
-        let total = self.ids.len() as u64;
-        for (done, &id) in (1..).zip(&self.ids) {
-            let message = message(admin, id).await?;
-            let edit = patched(&message, destination, &self.patch)?.into_edit(&message);
-            bytes += edit.payload.len();
-            batch.push(edit);
-            if batch.len() == BATCH_MESSAGES || bytes > BATCH_BYTES || done == total {
-                messages += admin.edit(destination, &std::mem::take(&mut batch)).await?;
-                bytes = 0;
+        let (total, mut done) = (self.messages.len() as u64, 0);
+        for part in self.messages.chunks(READ_BYTES / payload_max(admin).await) {
+            for message in read(admin, part).await? {
+                let edit = patched(&message, destination, &self.patch)?.into_edit(&message);
+                bytes += edit.payload.len();
+                batch.push(edit);
+                if batch.len() == BATCH_MESSAGES || bytes > BATCH_BYTES {
+                    messages += admin.edit(destination, &std::mem::take(&mut batch)).await?;
+                    bytes = 0;
+                }
             }
+            done += part.len() as u64;
             progress(Stage::Editing.at(done, total));
+        }
+        if !batch.is_empty() {
+            messages += admin.edit(destination, &batch).await?;
         }
         let report = EditReport {
             messages,
@@ -222,7 +267,7 @@ impl Draft {
     ///
     /// # Errors
     /// [`Error::Uneditable`] if nothing changed, and [`Error::NothingToEdit`] if the message is
-    /// not dead.
+    /// neither dead nor retrying.
     pub async fn save(self, admin: &dyn Admin, edited: Document) -> Result<EditReport, Error> {
         if edited == self.document {
             return Err(cannot(self.message.id, "nothing was changed"));

@@ -1,14 +1,14 @@
 //! Failures by their cause: `outbox dead groups`, and `outbox dead letters --groups`.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use chrono::{DateTime, Utc};
-use outbox_core::{Admin, ExceptionRow};
+use outbox_core::{Admin, DeliveryState, ExceptionRow};
 use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::cause::{cause, group};
-use super::wanted::{Filter, Wanted};
+use super::wanted::{Filter, RETRYING_GROUP, Wanted};
 use crate::Error;
 
 /// Causes that are told apart. What has more of them is no longer sorted out by a person; the rest is counted.
@@ -44,6 +44,18 @@ pub struct Grouped {
     pub groups: Vec<Group>,
     /// Failures of further causes, beyond those that are told apart.
     pub others: u64,
+    /// By destination: the retrying messages that only wait for their target. They have no cause,
+    /// and are in no group.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub untried: BTreeMap<String, u64>,
+}
+
+impl Grouped {
+    /// Returns how many messages were counted, in groups or not.
+    pub fn messages(&self) -> u64 {
+        let grouped = self.groups.iter().map(|group| group.messages);
+        self.others + grouped.chain(self.untried.values().copied()).sum::<u64>()
+    }
 }
 
 /// Failures with the same cause, topic and destination or consumer.
@@ -55,6 +67,9 @@ pub struct Group {
     /// Where they failed.
     #[serde(flatten)]
     pub place: Place,
+    /// Dead or retrying. `None` for a consumer's dead letters.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub state: Option<DeliveryState>,
     /// Their topic.
     pub topic: String,
     /// What the errors have in common.
@@ -76,21 +91,25 @@ pub(crate) struct Counter {
     others: u64,
 }
 
-/// Groups the dead messages that match `filter` by cause, at one destination or at all of them.
+/// Groups the messages that match `filter` by cause, at one destination or at all of them.
 pub async fn groups(
     admin: &dyn Admin,
     destination: Option<&str>,
     filter: &Filter,
 ) -> Result<Grouped, Error> {
     let wanted = Wanted::new(filter)?;
-    let mut counter = Counter::default();
+    let (mut counter, mut untried) = (Counter::default(), BTreeMap::new());
     let mut take = |row: ExceptionRow| {
+        if row.is_untried() {
+            *untried.entry(row.destination).or_default() += 1;
+            return;
+        }
         counter.count(Failure {
             place: Place::Destination(row.destination),
             topic: row.topic,
             error: row.last_error.unwrap_or_default(),
             // Every attempt changes the time of a retrying message's record.
-            at: match filter.retrying {
+            at: match filter.is_retrying() {
                 true => Some(row.created_at),
                 false => row.updated_at,
             },
@@ -108,7 +127,17 @@ pub async fn groups(
     for destination in destinations {
         wanted.each(admin, &destination, &mut take).await?;
     }
-    Ok(counter.grouped())
+    let mut grouped = Grouped {
+        untried,
+        ..counter.grouped()
+    };
+    for group in &mut grouped.groups {
+        group.state = Some(filter.state());
+        if filter.is_retrying() {
+            group.group.insert_str(0, RETRYING_GROUP);
+        }
+    }
+    Ok(grouped)
 }
 
 impl Place {
@@ -131,6 +160,7 @@ impl Counter {
         let group = self.groups.entry(name.clone()).or_insert_with(|| Group {
             group: name,
             place: failure.place,
+            state: None,
             topic: failure.topic,
             cause,
             messages: 0,
@@ -149,6 +179,7 @@ impl Counter {
         Grouped {
             groups,
             others: self.others,
+            untried: BTreeMap::new(),
         }
     }
 }

@@ -1,7 +1,8 @@
-//! Messages that did not go through: list, group, resend, discard, unblock and edit them.
+//! Messages that did not go through: list, group, retry, resend, discard, unblock and edit them.
 
 pub mod edit;
 pub mod repair;
+pub mod retry;
 pub mod trial;
 
 pub(crate) mod cause;
@@ -10,6 +11,7 @@ pub(crate) mod groups;
 mod numbers;
 mod patch;
 pub(crate) mod wanted;
+mod watch;
 
 use chrono::{DateTime, Utc};
 use outbox_core::{
@@ -50,10 +52,10 @@ pub async fn plan(
         Messages::Ids(ids) if action == RequestAction::Resend => Selection::Ids(ids.clone()),
         // To be sent again is all that can happen to what was sent.
         Messages::Ids(ids) => Selection::Open(ids.clone()),
-        Messages::Matching(filter) if filter.retrying => {
-            let (ids, causes) = wanted::picked(admin, destination, filter, |row| row.id).await?;
+        Messages::Matching(filter) if filter.is_retrying() => {
+            let (seqs, causes) = wanted::picked(admin, destination, filter, |row| row.seq).await?;
             tally = Some(causes);
-            Selection::Open(ids)
+            Selection::Seqs(seqs)
         }
         // Nobody gives up what dies while he is asked about the others.
         Messages::Matching(filter) if filter.needs_scan() || action == RequestAction::Discard => {
@@ -99,9 +101,15 @@ impl RequestPlan {
     /// [`Error::NoMatch`] if it selects no message.
     pub async fn execute(self, admin: &dyn Admin) -> Result<Requested, Error> {
         let audited = self.tally.audited(admin, None);
-        let messages = (audited.as_deref().unwrap_or(admin))
-            .request(&self.destination, self.action, &self.selection)
-            .await?;
+        let (admin, name) = (audited.as_deref().unwrap_or(admin), &self.destination);
+        let messages = match (self.action, &self.selection) {
+            // Retrying messages, which the relay may deliver before it reads the request.
+            (RequestAction::Resend, Selection::Seqs(seqs)) if !seqs.is_empty() => {
+                admin.retry(name, seqs, None).await?;
+                seqs.len() as u64
+            }
+            _ => admin.request(name, self.action, &self.selection).await?,
+        };
         Ok(Requested {
             unknown: self.unknown,
             ..Requested::new(&self.destination, self.action, messages)?
@@ -205,6 +213,22 @@ async fn failures(message: &MessageDetail, admin: &dyn Admin) -> Result<Vec<Exce
         failures.extend(record(admin, destination, message.seq).await?);
     }
     Ok(failures)
+}
+
+/// Returns the word for the state of `message` at `destination`.
+fn state_at<'a>(message: &'a MessageDetail, destination: &str) -> &'a str {
+    let mut statuses = message.statuses.iter();
+    let status = statuses.find(|(name, _)| name == destination);
+    status.map_or("unrouted", |(_, state)| state)
+}
+
+fn wrong_state(action: &'static str, message: &MessageDetail, destination: &str) -> Error {
+    Error::WrongState {
+        action,
+        id: message.id,
+        destination: destination.to_owned(),
+        state: state_at(message, destination).replace("parked_from", "parked"),
+    }
 }
 
 /// Returns the delivery record of one message at `destination`.

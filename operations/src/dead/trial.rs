@@ -4,14 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use chrono::{DateTime, Utc};
-use outbox_core::{Admin, DeliveryState, ExceptionRow, InboxAdmin, Selection, Seq};
+use outbox_core::{Admin, DeliveryState, ExceptionRow, InboxAdmin, Selection};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::detail::Tally;
-use super::wanted::{Filter, each, picked};
+use super::wanted::{Filter, picked};
+use super::watch::{Change, Selected, changes, refreshed, seqs};
 use crate::{Error, OnProgress, Stage, visits};
 
 /// How often the store is looked at.
@@ -45,33 +45,11 @@ impl Default for TrialOptions {
 #[derive(Debug)]
 pub struct TrialPlan {
     destination: String,
-    first: Failed,
+    first: (Selected, Uuid),
     /// By seq.
-    rest: Vec<Failed>,
+    rest: Vec<Selected>,
+    is_retrying: bool,
     tally: Tally,
-}
-
-/// A message that is dead, as it was before it was sent again.
-#[derive(Debug)]
-struct Failed {
-    seq: Seq,
-    id: Uuid,
-    updated_at: Option<DateTime<Utc>>,
-}
-
-impl Failed {
-    fn of(row: &ExceptionRow) -> Self {
-        Self {
-            seq: row.seq,
-            id: row.id,
-            updated_at: row.updated_at,
-        }
-    }
-
-    /// Whether its row says that it was sent again, and failed again. Until then it waits for the relay, or for its place.
-    fn failed_again(&self, row: &ExceptionRow) -> bool {
-        row.updated_at != self.updated_at && row.attempts > 0
-    }
 }
 
 /// The result of a trial.
@@ -86,7 +64,7 @@ pub struct Tried {
     pub messages: u64,
 }
 
-/// Plans a trial of the dead messages that match `filter`, oldest first.
+/// Plans a trial of the messages that match `filter`, oldest first.
 ///
 /// # Errors
 /// [`Error::NothingToTry`] if none matches.
@@ -95,17 +73,18 @@ pub async fn plan(
     destination: &str,
     filter: &Filter,
 ) -> Result<TrialPlan, Error> {
-    let (mut rest, tally) = picked(admin, destination, filter, Failed::of).await?;
-    rest.sort_by_key(|failed| failed.seq);
+    let of = |row: &ExceptionRow| (Selected::of(row), row.id);
+    let (mut all, tally) = picked(admin, destination, filter, of).await?;
+    all.sort_by_key(|(one, _)| one.seq);
     let destination = destination.to_owned();
-    if rest.is_empty() {
+    let Some((first, rest)) = all.split_first() else {
         return Err(Error::NothingToTry { destination });
-    }
-    let first = rest.remove(0);
+    };
     Ok(TrialPlan {
         destination,
-        first,
-        rest,
+        first: *first,
+        rest: rest.iter().map(|(one, _)| *one).collect(),
+        is_retrying: filter.is_retrying(),
         tally,
     })
 }
@@ -115,7 +94,7 @@ impl TrialPlan {
     pub fn preview(&self) -> Tried {
         Tried {
             destination: self.destination.clone(),
-            trial: self.first.id,
+            trial: self.first.1,
             messages: 1 + self.rest.len() as u64,
         }
     }
@@ -151,7 +130,7 @@ impl TrialPlan {
         admin: &dyn Admin,
         options: &TrialOptions,
     ) -> Result<Instant, Error> {
-        let (destination, id) = (self.destination.clone(), self.first.id);
+        let (destination, id) = (self.destination.clone(), self.first.1);
         // When the error returns ours are taken back, and nobody else must have asked for the same ones.
         let others = admin.resends(&destination).await?;
         if others > 0 {
@@ -160,11 +139,9 @@ impl TrialPlan {
                 others,
             });
         }
-        let only = Selection::Still(vec![self.first.seq]);
-        admin.resend(&destination, &only, None).await?;
+        let (trial, _) = self.request(admin, &[self.first.0], None).await?;
         let deadline = Instant::now() + options.timeout;
-        let trial = std::slice::from_ref(&self.first);
-        if arrived(trial, &destination, admin, |_| deadline).await? > 0 {
+        if arrived(&trial, &destination, admin, |_| deadline).await? > 0 {
             return Err(Error::TrialDiscarded { destination, id });
         }
         if let Some((inbox, consumer)) = &options.applied_by {
@@ -181,12 +158,8 @@ impl TrialPlan {
         mut deadline: Instant,
         progress: OnProgress<'_>,
     ) -> Result<u64, Error> {
-        let (destination, rest) = (&self.destination, &self.rest);
-        let seqs: Vec<Seq> = rest.iter().map(|failed| failed.seq).collect();
-        let others = Selection::Still(seqs.clone());
-        let asked = admin
-            .resend(destination, &others, Some(options.rate))
-            .await?;
+        let destination = &self.destination;
+        let (rest, asked) = self.request(admin, &self.rest, Some(options.rate)).await?;
         let mut before = usize::MAX;
         // As long as some arrive, the others have their time.
         let moves = |left: usize| {
@@ -196,20 +169,45 @@ impl TrialPlan {
             }
             deadline
         };
-        match arrived(rest, destination, admin, moves).await {
+        match arrived(&rest, destination, admin, moves).await {
             Ok(given_up) => Ok(asked.saturating_sub(given_up)),
             Err(cause) => Err(Error::TrialStopped {
                 cause: Box::new(cause),
-                left: admin.take_back(destination, &seqs).await?,
+                left: admin.take_back(destination, &seqs(&rest)).await?,
             }),
         }
+    }
+
+    /// Requests `messages`. Returns those to wait for, and how many will count as sent.
+    async fn request(
+        &self,
+        admin: &dyn Admin,
+        messages: &[Selected],
+        rate: Option<u32>,
+    ) -> Result<(Vec<Selected>, u64), Error> {
+        let (name, mut messages) = (&self.destination, messages.to_vec());
+        if !self.is_retrying {
+            let dead = Selection::Still(seqs(&messages));
+            return Ok((messages, admin.resend(name, &dead, rate).await?));
+        }
+        // The relay has continued to try them, and only what fails from now on stops the trial.
+        for now in refreshed(admin, name, &messages).await? {
+            if let Ok(at) = messages.binary_search_by_key(&now.seq, |one| one.seq) {
+                messages[at] = now;
+            }
+        }
+        if !messages.is_empty() {
+            admin.retry(name, &seqs(&messages), rate).await?;
+        }
+        let count = messages.len() as u64;
+        Ok((messages, count))
     }
 }
 
 /// Waits until none of `all`, which stand by seq, has a row any more, but for those that somebody has given up meanwhile;
 /// answers how many these are. `deadline` is told how many are left.
 async fn arrived(
-    all: &[Failed],
+    all: &[Selected],
     destination: &str,
     admin: &dyn Admin,
     mut deadline: impl FnMut(usize) -> Instant,
@@ -217,20 +215,17 @@ async fn arrived(
     let mut is_first = true;
     loop {
         let (mut left, mut given_up, mut again) = (0, 0, None);
-        let take = |row: ExceptionRow| {
-            let Ok(at) = all.binary_search_by_key(&row.seq, |failed| failed.seq) else {
-                return;
-            };
+        let take = |row: ExceptionRow, change| {
             if row.state == DeliveryState::Discarded {
                 given_up += 1;
                 return;
             }
             left += 1;
-            if all[at].failed_again(&row) {
+            if change == Change::FailedAgain {
                 again.get_or_insert(row);
             }
         };
-        each(admin, destination, None, take).await?;
+        changes(admin, destination, all, take).await?;
         if let Some(row) = again {
             return Err(Error::FailedAgain {
                 destination: destination.to_owned(),

@@ -16,21 +16,24 @@ use crate::Error;
 /// Rows that are asked for at a time.
 pub(crate) const PAGE_ROWS: usize = 2_000;
 
+/// How the name of a group of retrying messages starts. The rest is that of the dead ones.
+pub(super) const RETRYING_GROUP: &str = "r-";
+
 /// The messages that an operation applies to.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Messages {
     /// These messages. An empty list selects none.
     Ids(Vec<Uuid>),
-    /// The dead messages that match. The default filter matches all of them.
+    /// The messages that match. The default filter matches all dead ones.
     Matching(Filter),
 }
 
-/// Selects dead messages. A message must match every field that is set.
+/// Selects dead messages, or retrying ones. A message must match every field that is set.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Filter {
-    /// The name of a [`Group`](super::Group).
+    /// The name of a [`Group`](super::Group). That of retrying messages implies `retrying`.
     pub group: Option<String>,
     /// A pattern that the topic matches.
     pub topic: Option<TopicPattern>,
@@ -38,8 +41,8 @@ pub struct Filter {
     pub key: Option<String>,
     /// Text that the last error contains.
     pub error: Option<String>,
-    /// When the message was dead-lettered, both ends included. An end without a fraction includes
-    /// that entire second.
+    /// When the message was dead-lettered or last deferred, both ends included. An end without a
+    /// fraction includes that entire second.
     pub failed_between: Option<(DateTime<Utc>, DateTime<Utc>)>,
     /// The message was enqueued at or after this time.
     pub since: Option<DateTime<Utc>>,
@@ -49,11 +52,19 @@ pub struct Filter {
     pub expired: bool,
     /// Selects retrying messages instead of dead ones.
     pub retrying: bool,
+    /// Leaves out the retrying messages that [only wait](ExceptionRow::is_untried) for their target.
+    pub rejected_only: bool,
     /// The message's seq is one of these.
     pub seqs: Option<BTreeSet<Seq>>,
 }
 
 impl Filter {
+    /// Returns whether it selects retrying messages, by `retrying` or by the name of its group.
+    pub fn is_retrying(&self) -> bool {
+        let group = self.group.as_deref();
+        self.retrying || group.is_some_and(|name| name.starts_with(RETRYING_GROUP))
+    }
+
     /// Returns whether a field is set that [`outbox_core::Selection::Dead`] cannot express.
     pub(super) fn needs_scan(&self) -> bool {
         let texts = [&self.group, &self.key, &self.error];
@@ -63,8 +74,8 @@ impl Filter {
             || texts.iter().any(|text| text.is_some())
     }
 
-    fn state(&self) -> DeliveryState {
-        match self.retrying {
+    pub(super) fn state(&self) -> DeliveryState {
+        match self.is_retrying() {
             true => DeliveryState::Retrying,
             false => DeliveryState::Dead,
         }
@@ -117,7 +128,7 @@ impl<'a> Wanted<'a> {
                     take(row);
                 }
             };
-            each(admin, destination, Some(state), matching).await?;
+            each(admin, destination, state, matching).await?;
         }
         Ok(())
     }
@@ -126,6 +137,10 @@ impl<'a> Wanted<'a> {
         let filter = self.filter;
         let error = row.last_error.as_deref().unwrap_or_default();
         let failed_then = |(from, to)| row.updated_at.is_some_and(|at| (from..to).contains(&at));
+        let is_in_group = |name: &str| {
+            let name = name.strip_prefix(RETRYING_GROUP).unwrap_or(name);
+            !row.is_untried() && name == group(&row.destination, &row.topic, &cause(error))
+        };
         filter
             .topic
             .as_ref()
@@ -142,23 +157,21 @@ impl<'a> Wanted<'a> {
             && filter.since.is_none_or(|since| row.created_at >= since)
             && filter.until.is_none_or(|until| row.created_at < until)
             && self.failed.is_none_or(failed_then)
-            && filter
-                .group
-                .as_ref()
-                .is_none_or(|wanted| *wanted == group(&row.destination, &row.topic, &cause(error)))
+            && !(filter.rejected_only && row.is_untried())
+            && filter.group.as_deref().is_none_or(is_in_group)
     }
 }
 
-/// Tells `take` of every row at a destination, by seq: of one state, or of all.
-pub(super) async fn each(
+/// Passes every row of one state at a destination to `take`, by seq.
+async fn each(
     admin: &dyn Admin,
     destination: &str,
-    state: Option<DeliveryState>,
+    state: DeliveryState,
     mut take: impl FnMut(ExceptionRow),
 ) -> Result<(), Error> {
     let mut filter = ExceptionFilter {
         destination: Some(destination.to_owned()),
-        state,
+        state: Some(state),
         after: None,
         limit: PAGE_ROWS,
     };
@@ -261,8 +274,8 @@ impl<T> Page<T> {
     }
 }
 
-/// Returns up to `limit` dead messages at `destination` that match `filter` and come after the seq
-/// `after`. It examines about 10,000 dead messages at most.
+/// Returns up to `limit` messages at `destination` that match `filter` and come after the seq
+/// `after`. It examines about 10,000 dead or retrying messages at most.
 pub async fn page(
     admin: &dyn Admin,
     destination: &str,

@@ -1,4 +1,4 @@
-//! `outbox dead edit`: edits dead messages with a patch or in an editor, and resends them.
+//! `outbox dead edit`: edits dead or retrying messages with a patch or in an editor, and resends them.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,21 +6,32 @@ use std::process::Command;
 use outbox_core::Admin;
 use outbox_operations::Error;
 use outbox_operations::dead::edit::{self, Document, Draft, EditReport, Patch};
+use outbox_operations::dead::repair;
+use outbox_operations::repair::{Action, Options};
+use serde::Serialize;
+use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::{ask, messages};
+use super::{ask, matching, messages};
 use crate::args::{DeadEdit, DeadSelection};
 use crate::exit::{Exit, Problem};
 use crate::input::read_text;
 use crate::output::{Output, thousands};
 
 /// Runs the command.
-pub(super) async fn run(args: &DeadEdit, admin: &dyn Admin, output: Output) -> Result<(), Problem> {
+pub(super) async fn run(
+    args: &DeadEdit,
+    admin: &dyn Admin,
+    output: Output,
+) -> Result<Exit, Problem> {
     let selection = &args.selection;
     let Some(patch) = args.patch.as_deref().map(patch).transpose()? else {
         return tell(&by_hand(selection, admin, output).await?, output);
     };
-    let (destination, messages) = (&selection.destination, messages(selection));
+    if args.trial {
+        return trial(args, patch, admin, output).await;
+    }
+    let (destination, messages) = (&selection.destination, messages(selection)?);
     let plan = edit::plan(admin, destination, &messages, patch, &output.bars()).await?;
     if selection.consent.dry_run {
         return tell(plan.preview(), output);
@@ -30,13 +41,67 @@ pub(super) async fn run(args: &DeadEdit, admin: &dyn Admin, output: Output) -> R
     tell(&report, output)
 }
 
+/// The result of `--trial`.
+#[derive(Serialize)]
+struct Tried<'a> {
+    destination: &'a str,
+    action: &'static str,
+    /// Edited: delivered or queued.
+    messages: u64,
+    delivered: u64,
+}
+
+async fn trial(
+    args: &DeadEdit,
+    patch: Patch,
+    admin: &dyn Admin,
+    output: Output,
+) -> Result<Exit, Problem> {
+    let (destination, filter) = (&args.selection.destination, matching(&args.selection)?);
+    let edit = Action::Edit(patch);
+    let plan = repair::plan(admin, destination, &filter, edit, &output.bars()).await?;
+    confirm(plan.preview().messages, &args.selection, output)?;
+    let (mut options, never) = (Options::default(), CancellationToken::new());
+    (options.try_first, options.timeout) = (true, args.patience.0);
+    let result = plan
+        .execute(admin, &options, &never, &output.bars())
+        .await?;
+    if let Some((id, last_error)) = result.failure {
+        let mut problem = Problem::from(Error::FailedAgain {
+            destination: destination.clone(),
+            id: id.unwrap_or_default(),
+            last_error,
+        });
+        let (done, left) = (thousands(result.done), thousands(result.untouched));
+        problem.text += &format!(
+            ". The trial stopped with {done} messages delivered and {left} not sent. Hint: this \
+             message keeps its edit, and the next patch applies to that"
+        );
+        return Err(problem);
+    }
+    let tried = Tried {
+        destination,
+        action: "edit",
+        messages: result.done + result.queued,
+        delivered: result.done,
+    };
+    output.emit(&tried, |tried| {
+        let (messages, delivered) = (thousands(tried.messages), thousands(tried.delivered));
+        let queued = thousands(result.queued);
+        format!(
+            "edited {messages} messages at {destination}: {delivered} delivered, {queued} queued"
+        )
+    })?;
+    Ok(Exit::Ok)
+}
+
 async fn by_hand(
     selection: &DeadSelection,
     admin: &dyn Admin,
     output: Output,
 ) -> Result<EditReport, Problem> {
     let destination = selection.destination.clone();
-    let all = edit::select(admin, &destination, &messages(selection)).await?;
+    let all = edit::select(admin, &destination, &messages(selection)?).await?;
     if all.len() > 1 || output.json || selection.consent.dry_run {
         let text = format!(
             "edit {} messages at {destination:?}: the editor opens only one message, and not \
@@ -108,7 +173,7 @@ fn cannot(id: Uuid, problem: &str) -> Problem {
     Error::Uneditable { id, problem }.into()
 }
 
-fn tell(said: &EditReport, output: Output) -> Result<(), Problem> {
+fn tell(said: &EditReport, output: Output) -> Result<Exit, Problem> {
     output.emit(said, |said| {
         let messages = thousands(said.messages);
         let example = said
@@ -133,5 +198,6 @@ fn tell(said: &EditReport, output: Output) -> Result<(), Problem> {
                 said.destination
             ),
         }
-    })
+    })?;
+    Ok(Exit::Ok)
 }

@@ -1,0 +1,178 @@
+//! Follows the delivery records of the messages that a repair has selected.
+
+use chrono::{DateTime, TimeDelta, Utc};
+use outbox_core::{Admin, DeliveryState, ExceptionCursor, ExceptionFilter, ExceptionRow, Seq};
+
+use super::wanted::PAGE_ROWS;
+use crate::Error;
+
+/// A request makes a record due at once, and a rejection defers it by twice this or more.
+const DEFERRED: TimeDelta = TimeDelta::milliseconds(500);
+
+/// A message, and its delivery record before the repair.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Selected {
+    pub seq: Seq,
+    /// `None`: it has no record.
+    pub state: Option<DeliveryState>,
+    attempts: u32,
+    updated_at: Option<DateTime<Utc>>,
+}
+
+/// What has happened to a record since it was selected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    None,
+    /// It was written, but not for a failure.
+    Written,
+    FailedAgain,
+}
+
+impl Selected {
+    pub fn of(row: &ExceptionRow) -> Self {
+        Self {
+            seq: row.seq,
+            state: Some(row.state),
+            attempts: row.attempts,
+            updated_at: row.updated_at,
+        }
+    }
+
+    pub fn without_record(seq: Seq) -> Self {
+        Self {
+            seq,
+            ..Self::default()
+        }
+    }
+
+    /// `is_applied`: the relay has applied the request. `is_alone`: that named only this message.
+    fn change(&self, row: &ExceptionRow, is_applied: bool, is_alone: bool) -> Change {
+        if row.updated_at == self.updated_at {
+            return Change::None;
+        }
+        // The relay also writes a retrying record while it waits, with the attempts that it had.
+        let is_old_count = self.state == Some(DeliveryState::Retrying)
+            && row.attempts == self.attempts
+            && !is_applied;
+        // A held message uses no attempts. But the relay clears the error of one that is requested
+        // alone, so an error after that is new.
+        let times = row.next_attempt.zip(row.updated_at);
+        let is_held = row.state == DeliveryState::Retrying
+            && !row.is_untried()
+            && times.is_some_and(|(next, written)| next - written >= DEFERRED);
+        match (row.attempts > 0 && !is_old_count) || (is_held && is_applied && is_alone) {
+            true => Change::FailedAgain,
+            false => Change::Written,
+        }
+    }
+}
+
+/// Passes the record of each of `messages` that has one to `take`. They must be sorted by seq.
+pub(super) async fn changes(
+    admin: &dyn Admin,
+    destination: &str,
+    messages: &[Selected],
+    mut take: impl FnMut(ExceptionRow, Change),
+) -> Result<(), Error> {
+    let (is_applied, is_alone) = (admin.resends(destination).await? == 0, messages.len() == 1);
+    let compare = |before: &Selected, row: ExceptionRow| {
+        let change = before.change(&row, is_applied, is_alone);
+        take(row, change);
+    };
+    records(admin, destination, messages, compare).await
+}
+
+/// Returns those of `messages` whose state has not changed, as their records are now.
+pub(super) async fn refreshed(
+    admin: &dyn Admin,
+    destination: &str,
+    messages: &[Selected],
+) -> Result<Vec<Selected>, Error> {
+    let mut same = Vec::new();
+    let keep = |before: &Selected, row: ExceptionRow| {
+        same.extend((before.state == Some(row.state)).then(|| Selected::of(&row)));
+    };
+    records(admin, destination, messages, keep).await?;
+    Ok(same)
+}
+
+pub(super) fn seqs(messages: &[Selected]) -> Vec<Seq> {
+    messages.iter().map(|one| one.seq).collect()
+}
+
+async fn records(
+    admin: &dyn Admin,
+    destination: &str,
+    messages: &[Selected],
+    mut take: impl FnMut(&Selected, ExceptionRow),
+) -> Result<(), Error> {
+    let (Some(first), Some(last)) = (messages.first(), messages.last()) else {
+        return Ok(());
+    };
+    let mut filter = ExceptionFilter {
+        destination: Some(destination.to_owned()),
+        state: None,
+        after: Some(ExceptionCursor {
+            seq: first.seq - 1,
+            destination: None,
+        }),
+        limit: PAGE_ROWS.min(first.seq.abs_diff(last.seq) as usize + 1),
+    };
+    while filter.after.as_ref().is_some_and(|at| at.seq < last.seq) {
+        let page = admin.exceptions(&filter).await?;
+        let rows = page.rows.into_iter();
+        for row in rows.filter(|row| row.state != DeliveryState::ParkedFrom) {
+            if let Ok(at) = messages.binary_search_by_key(&row.seq, |one| one.seq) {
+                take(&messages[at], row);
+            }
+        }
+        filter.after = page.next;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use outbox_core::WAITING_FOR_TARGET;
+
+    use super::*;
+
+    /// A retrying record that was written at the second `at`, and is due `wait` seconds later.
+    fn row(at: i64, wait: i64, attempts: u32, error: &str) -> ExceptionRow {
+        let time = |seconds| DateTime::from_timestamp(seconds, 0);
+        ExceptionRow {
+            destination: "d".to_owned(),
+            seq: 1,
+            id: uuid::Uuid::nil(),
+            topic: "t".to_owned(),
+            key: None,
+            state: DeliveryState::Retrying,
+            attempts,
+            next_attempt: time(at + wait),
+            last_error: Some(error.to_owned()),
+            blocks_key: false,
+            created_at: DateTime::UNIX_EPOCH,
+            updated_at: time(at),
+        }
+    }
+
+    #[test]
+    fn only_a_rejection_after_the_request_is_a_new_failure() {
+        use Change::{FailedAgain, None, Written};
+        let before = Selected::of(&row(1, 60, 2, "no"));
+        for (now, is_applied, is_alone, expected) in [
+            (row(1, 60, 2, "no"), true, true, None),
+            (row(2, 10, 2, "no"), false, true, Written),
+            (row(2, 10, 3, "no"), false, false, FailedAgain),
+            (row(2, 10, 2, "no"), true, false, FailedAgain),
+            (row(2, 0, 0, "no"), true, true, Written),
+            (row(2, 1, 0, WAITING_FOR_TARGET), true, true, Written),
+            (row(2, 1, 0, "no"), false, true, Written),
+            (row(2, 1, 0, "no"), true, false, Written),
+            (row(2, 1, 0, "no"), true, true, FailedAgain),
+        ] {
+            let change = before.change(&now, is_applied, is_alone);
+            assert_eq!(change, expected, "{now:?} {is_applied} {is_alone}");
+        }
+    }
+}
