@@ -1,5 +1,6 @@
 //! Groups the failures of all destinations and consumers by cause, in the background.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::LazyLock;
@@ -30,6 +31,8 @@ pub(crate) struct Causes {
     pub dead: u64,
     /// The same for retrying messages.
     pub retrying: u64,
+    /// By destination: those of them that only wait for their target.
+    pub untried: BTreeMap<String, u64>,
     /// The consumers that have applied or dead-lettered a message, each with its inbox.
     pub consumers: Vec<(String, usize)>,
     /// The inboxes that could not be read.
@@ -37,7 +40,7 @@ pub(crate) struct Causes {
 }
 
 pub(crate) struct Cause {
-    /// The group's name, after a consumer's inbox or after `r` for retrying messages.
+    /// The group's name, after a consumer's inbox if it has one.
     pub id: String,
     /// `None` for the failures of a destination.
     pub inbox: Option<usize>,
@@ -56,21 +59,21 @@ impl Causes {
     }
 
     fn add(&mut self, app: &App, grouped: Grouped, inbox: Option<usize>, is_retrying: bool) {
-        let messages = grouped.others + grouped.groups.iter().map(|g| g.messages).sum::<u64>();
         match is_retrying {
-            true => self.retrying += messages,
-            false => self.dead += messages,
+            true => self.retrying += grouped.messages(),
+            false => self.dead += grouped.messages(),
         }
+        self.untried.extend(grouped.untried);
         for group in grouped.groups {
+            let prefix = if is_retrying { "r-" } else { "" };
             let name = match app.hiding_of(inbox.is_some()).restricts(&group.topic) {
-                true => format!("{:016x}", ID_KEY.hash_one(&group.group)),
+                true => format!("{prefix}{:016x}", ID_KEY.hash_one(&group.group)),
                 false => group.group.clone(),
             };
             self.groups.push(Cause {
-                id: match (inbox, is_retrying) {
-                    (Some(inbox), _) => format!("{inbox}-{name}"),
-                    (None, true) => format!("r-{name}"),
-                    (None, false) => name,
+                id: match inbox {
+                    Some(inbox) => format!("{inbox}-{name}"),
+                    None => name,
                 },
                 inbox,
                 is_retrying,

@@ -35,14 +35,24 @@ export function progress({ progress }) {
   );
 }
 
+/**
+ * Returns whether the job ended with a request, and not with a result.
+ * @param {Api.Job} job
+ */
+const isHandedOver = ({ target, result, state }) =>
+  target.retrying && state === "succeeded" && !result?.done;
+
 /** @param {Api.Job} job */
-function outcome({ kind, state, result, error, target }) {
+function outcome(job) {
+  const { kind, state, result, error, target } = job;
   const where = target.consumer ? `for consumer ${target.consumer}` : `at ${target.destination}`;
   if (!result)
     return h("div", h("strong", `The repair ${where} has stopped.`), error && h("p", error));
-  if (target.retrying) {
+  if (isHandedOver(job)) {
     const verb = kind === "discard" ? "discard" : "retry";
-    return h("strong", `The relay was asked to ${verb} ${count(result.queued)} ${where} now.`);
+    const what = count(result.queued, kind === "edit" ? "edited message" : "message");
+    const object = result.queued ? `${what} ${where}` : target.destination;
+    return h("strong", `The relay was asked to ${verb} ${object} now.`);
   }
   const verb =
     kind === "discard"
@@ -97,7 +107,7 @@ export function followJobs(tray) {
       !target.retrying &&
       !location.pathname.endsWith("/reconcile");
     const tone =
-      state === "failed" ? "error" : state === "cancelled" || target.retrying ? "none" : "ok";
+      state === "failed" ? "error" : state === "cancelled" || isHandedOver(job) ? "none" : "ok";
     const link =
       verify &&
       h("a.button", { href: href("reconcile", { destination: target.destination }) }, "Verify");

@@ -1,4 +1,4 @@
-// The dialogs that resend, edit and discard. The server plans first, so each states its number.
+// The dialogs that retry, resend, edit and discard. The server plans first, so each states its number.
 
 import { call, get, pause, reason } from "./api.js";
 import { h, submit } from "./dom.js";
@@ -27,8 +27,7 @@ import { button, checkbox, dialog, field, notice, select } from "./widgets.js";
 export function repairButtons(subject, actions = ["resend", "edit", "discard"]) {
   const one = (/** @type {Api.RepairAction} */ action) =>
     button(verbOf(action, subject.isRetrying), action, { onclick: () => repair(action, subject) });
-  const possible = actions.filter((action) => action !== "edit" || !subject.isRetrying);
-  return canAct() && h("div.actions", possible.map(one));
+  return canAct() && h("div.actions", actions.map(one));
 }
 
 /** @param {string} action */
@@ -41,8 +40,19 @@ function verbOf(action, isRetrying = false) {
 export function retryAll(destination) {
   const flow = confirmation();
   flow
-    .plan("repairs", { action: "resend", destination, filter: { state: "retrying" } })
+    .plan("repairs", { action: "retry", destination })
     .catch((error) => flow.fail("Retry now", error));
+}
+
+/**
+ * Returns "Retry now" for a destination that may be backing off.
+ * @param {Api.Destination} destination
+ */
+export function retryButton({ name, paused, retrying, pending, health }) {
+  const waits = retrying > 0 || (pending > 0 && health.severity !== "ok");
+  return (
+    canAct() && !paused && waits && button("Retry now", "resend", { onclick: () => retryAll(name) })
+  );
 }
 
 /**
@@ -108,8 +118,14 @@ async function repair(action, subject) {
   const flow = confirmation();
   const title = verbOf(action, subject.isRetrying);
   try {
-    if (action === "discard" || subject.isRetrying)
-      return await flow.plan("repairs", { action, ...subject.target });
+    const { filter, seqs } = subject.target;
+    // Nothing is known to be wrong with a message that only waits, unless the user has ticked it.
+    const target =
+      filter && !seqs && action !== "resend"
+        ? { ...subject.target, filter: { ...filter, rejected_only: true } }
+        : subject.target;
+    if (action === "discard" || (action === "resend" && subject.isRetrying))
+      return await flow.plan("repairs", { action, ...target });
     const editor = action === "edit" && patchEditor(await subject.example(), subject.error);
     const brokers = subject.isLetter ? await sources(subject.topic) : [];
     const [isMany, isPaced] = [subject.messages > 1, action === "resend" && !subject.isLetter];
@@ -117,7 +133,7 @@ async function repair(action, subject) {
       flow.plan("repairs", {
         action,
         destination: fields.get("destination") ?? brokers[0]?.[0],
-        ...subject.target,
+        ...target,
         patch: editor ? editor.read(fields) : undefined,
         try_first: !isMany || fields.has("try_first"),
         rate: Number(fields.get("rate")) || undefined,
@@ -166,10 +182,10 @@ async function repair(action, subject) {
 }
 
 /** @param {string} reconciliation */
-export function resendMissing(reconciliation) {
+export function resendMissing(reconciliation, undecided = false) {
   const flow = confirmation();
   flow
-    .plan(`reconciliations/${reconciliation}/resend`)
+    .plan(`reconciliations/${reconciliation}/resend${undecided ? "?undecided=true" : ""}`)
     .catch((error) => flow.fail("Resend", error));
 }
 
@@ -181,8 +197,10 @@ function consequence({ kind, messages, target: { destination, consumer, retrying
       ? `This deletes ${them} permanently. Consumer ${consumer} will not apply ${them}.`
       : `The relay will not deliver ${them} to ${destination}. Later messages with the same key continue.`;
   }
-  if (retrying) {
-    return `The relay tries ${them} at ${destination} now, or at its next probe of an unavailable broker, and restarts the count of attempts. A message that it delivers at the same moment may arrive twice.`;
+  if (retrying && kind === "resend") {
+    return messages
+      ? `The relay ends the backoff, tries ${them} at ${destination} now, and restarts the count of attempts.`
+      : `The relay ends the backoff, and tries the messages that wait for ${destination} now.`;
   }
   if (consumer) {
     return `This republishes ${them} through ${destination}, for consumer ${consumer}. The inboxes of other consumers drop duplicates.`;
@@ -221,7 +239,7 @@ function confirmation() {
   /** @param {Api.Job} job */
   const ask = (job) => {
     const verb = verbOf(job.kind, job.target.retrying);
-    const action = `${verb.replace(" now", "")} ${count(job.messages ?? 0)}`;
+    const action = job.messages ? `${verb.replace(" now", "")} ${count(job.messages)}` : verb;
     const onclick = async () => {
       if (!unconfirmed) return;
       unconfirmed = undefined;

@@ -34,8 +34,17 @@ pub(super) struct FailureList {
     retrying_total: u64,
     /// Their 200 largest groups, largest first.
     retrying: Vec<Failure>,
+    /// Those of them that are in no group, because they only wait for their target.
+    untried: Vec<Untried>,
     /// Inboxes whose dead letters are not included.
     unread_inboxes: Vec<UnreadInbox>,
+}
+
+/// Retrying messages that their target has not rejected.
+#[derive(Serialize, ToSchema)]
+pub(super) struct Untried {
+    destination: String,
+    messages: u64,
 }
 
 /// Failures with the same cause and topic, at one destination or of one consumer.
@@ -91,14 +100,17 @@ pub(super) struct FailurePage {
 struct FailedMessage {
     /// Null for a consumer's record that did not come from an outbox.
     id: Option<Uuid>,
-    /// Set for a destination's dead message.
+    /// Set for a destination's message.
     seq: Option<i64>,
     /// Set for a consumer's dead letter.
     letter: Option<String>,
     key: Option<String>,
+    /// 0 for a held message, whose failures use no attempts.
     attempts: i64,
     error: String,
     failed_at: Option<DateTime<Utc>>,
+    /// Set for a retrying message.
+    next_attempt_at: Option<DateTime<Utc>>,
 }
 
 /// A record that a consumer could not apply.
@@ -139,12 +151,17 @@ pub(super) async fn list(
         let groups = groups.filter(|cause| cause.is_retrying == is_retrying);
         groups.take(GROUPS_MAX).map(|c| failure(&app, c)).collect()
     };
+    let untried = counted.value.untried.iter().map(|(name, count)| Untried {
+        destination: name.clone(),
+        messages: *count,
+    });
     Ok(Json(FailureList {
         counted_at: counted.at,
         total: counted.value.dead,
         failures: largest(false),
         retrying_total: counted.value.retrying,
         retrying: largest(true),
+        untried: untried.collect(),
         unread_inboxes: unread(&app, &counted.value.unread),
     }))
 }
@@ -176,6 +193,7 @@ pub(super) async fn show(
                 attempts: row.attempts.into(),
                 error: app.error_of(false, &row.topic, &row.last_error.unwrap_or_default()),
                 failed_at: row.updated_at,
+                next_attempt_at: row.next_attempt,
             });
             (rows.collect(), page.examined, page.next)
         }
@@ -191,6 +209,7 @@ pub(super) async fn show(
                 attempts: letter.attempts,
                 error: letter.error,
                 failed_at: Some(letter.failed_at),
+                next_attempt_at: None,
             });
             (rows.collect(), page.examined, page.next)
         }

@@ -96,7 +96,8 @@ pub(crate) struct JobTarget {
     pub destination: Option<String>,
     pub consumer: Option<String>,
     pub topic: Option<String>,
-    /// The messages were selected as retrying. The job ends when the relay has the request.
+    /// The messages were selected as retrying. The job awaits only a single `message`, or the
+    /// first of `try_first`, and ends when the relay has the request for the others.
     pub retrying: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Resends, edits and discards. Each is a job that plans, waits for a confirmation, and runs.
+//! Retries, resends, edits and discards. Each is a job that plans, waits for a confirmation, and runs.
 
 use std::num::NonZeroU32;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use crate::error::{Problem, ProblemKind};
 use crate::hiding::Hiding;
 use crate::jobs::Handle;
 
-/// Set exactly one of `failure`, `filter`, `message` and `letter`.
+/// Set exactly one of `failure`, `filter`, `message` and `letter`. A `retry` takes none of them.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RepairRequest {
-    action: RepairAction,
+    pub action: RepairAction,
     /// All messages of this cause.
     pub failure: Option<String>,
     /// All messages at `destination` that match.
@@ -45,8 +45,8 @@ pub(super) struct RepairRequest {
     pub seq: Option<i64>,
     /// One dead letter of a consumer.
     pub letter: Option<String>,
-    /// Required with `message` and `filter`. For dead letters, the destination whose broker the
-    /// consumer reads, if that is not the only one that covers their topic.
+    /// Required with `message`, `filter` and `retry`. For dead letters, the destination whose
+    /// broker the consumer reads, if that is not the only one that covers their topic.
     pub destination: Option<String>,
     /// For `edit`: a JSON Patch (RFC 6902) of `{"payload": …, "headers": …}`.
     #[schema(value_type = Option<Vec<Object>>)]
@@ -62,12 +62,15 @@ pub(super) struct RepairRequest {
     confirmed: bool,
 }
 
+/// A `retry` resends all retrying messages of a destination, and ends the backoff of its broker
+/// even if there are none. Its job has the kind `resend`.
 #[derive(Clone, Copy, PartialEq, Deserialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
-enum RepairAction {
+pub(super) enum RepairAction {
     Resend,
     Edit,
     Discard,
+    Retry,
 }
 
 struct Repair {
@@ -79,7 +82,7 @@ struct Repair {
     confirmed: bool,
 }
 
-/// Plan a resend, an edit or a discard
+/// Plan a retry, a resend, an edit or a discard
 ///
 /// Needs the role operator. Poll the job until it is `awaiting_confirmation`, check its `messages`,
 /// and confirm it.
@@ -100,7 +103,7 @@ pub(super) async fn create(
         (RepairAction::Edit, Some(patch)) if !patch.is_empty() => {
             (JobKind::Edit, Action::Edit(patch))
         }
-        (RepairAction::Resend, None) => (JobKind::Resend, Action::Resend),
+        (RepairAction::Resend | RepairAction::Retry, None) => (JobKind::Resend, Action::Resend),
         (RepairAction::Discard, None) => (JobKind::Discard, Action::Discard),
         _ => {
             return Err(invalid(
@@ -112,17 +115,11 @@ pub(super) async fn create(
     let (selection, mut target) = select(&app, &request).await?;
     let topic = target.topic.clone().unwrap_or_else(|| "*".to_owned());
     if let Action::Edit(patch) = &mut action {
-        if target.retrying {
-            return Err(invalid("action", "only dead messages can be edited"));
-        }
         let hiding = app.hiding_of(target.consumer.is_some());
         hiding.guard_patch(&topic, patch)?;
     }
-    if request.try_first && target.retrying && kind == JobKind::Resend {
-        return Err(invalid(
-            "try_first",
-            "it does not apply to retrying messages",
-        ));
+    if request.action == RepairAction::Retry && (request.try_first || request.rate.is_some()) {
+        return Err(invalid("action", "retry takes neither try_first nor rate"));
     }
     if request.rate.is_some() && (kind != JobKind::Resend || target.consumer.is_some()) {
         return Err(invalid(
@@ -183,6 +180,7 @@ impl Repair {
             Selection::Letters(inbox, letters) => {
                 return self.run_letters(&**inbox, letters, action).await;
             }
+            Selection::Destination => return self.run_retry(destination).await,
             Selection::Matching(filter) => {
                 let plan = dead::repair::plan(admin, destination, filter, action, &progress);
                 stop.run_until_cancelled(plan).await
@@ -197,6 +195,21 @@ impl Repair {
             }
             _ => Ok(()),
         }
+    }
+
+    async fn run_retry(&self, destination: &str) -> Result<(), Problem> {
+        let plan = dead::retry::plan(&*self.admin, destination, None);
+        let planned = self.handle.stop.run_until_cancelled(plan).await;
+        let Some(plan) = planned.transpose()? else {
+            return Ok(());
+        };
+        let (mut preview, mut repaired) = (Preview::default(), Repaired::default());
+        preview.messages = plan.preview().messages;
+        if !self.confirmation(&preview).await? {
+            return Ok(());
+        }
+        repaired.queued = plan.execute(&*self.admin).await?.messages;
+        self.finish(Ok(repaired))
     }
 
     async fn run_letters(

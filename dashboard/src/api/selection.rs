@@ -12,7 +12,7 @@ use utoipa::ToSchema;
 use super::failures::{causes_with, find_letter};
 use super::input::{self, invalid};
 use super::jobs::JobTarget;
-use super::repairs::RepairRequest;
+use super::repairs::{RepairAction, RepairRequest};
 use crate::app::App;
 use crate::error::Problem;
 
@@ -29,6 +29,9 @@ pub(super) struct RepairFilter {
     since: Option<String>,
     /// Enqueued before this time or age.
     until: Option<String>,
+    /// Leave out the retrying messages that only wait for their target, and were not rejected.
+    #[serde(default)]
+    rejected_only: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]
@@ -42,6 +45,8 @@ pub(super) enum Selection {
     Matching(Box<dead::Filter>),
     Message(Box<MessageDetail>),
     Letters(Arc<dyn InboxAdmin>, Letters),
+    /// Everything that waits for the target's destination.
+    Destination,
 }
 
 /// Returns what `request` selects. The target's topic covers every selected message, or is `None`.
@@ -51,11 +56,25 @@ pub(super) async fn select(
 ) -> Result<(Selection, JobTarget), Problem> {
     let mut target = JobTarget::default();
     let destination = || {
-        let missing = || invalid("destination", "it is required with message and with filter");
+        let missing = || {
+            invalid(
+                "destination",
+                "it is required with message, filter and retry",
+            )
+        };
         request.destination.clone().ok_or_else(missing).map(Some)
     };
     let (failure, letter) = (&request.failure, &request.letter);
+    let is_retry = request.action == RepairAction::Retry;
     let selection = match (failure, &request.filter, request.message, letter) {
+        (None, None, None, None) if is_retry => {
+            (target.destination, target.retrying) = (destination()?, true);
+            Selection::Destination
+        }
+        _ if is_retry => {
+            let problem = "retry takes only a destination. Hint: use resend for some messages";
+            return Err(invalid("action", problem));
+        }
         (Some(id), None, None, None) => {
             let counted = causes_with(app, id).await?;
             let cause = counted.value.find(id)?;
@@ -76,6 +95,7 @@ pub(super) async fn select(
             let mut filter = dead::Filter::default();
             filter.retrying = wanted.state == RepairState::Retrying;
             filter.topic = input::parse("topic", wanted.topic.as_deref())?;
+            filter.rejected_only = wanted.rejected_only;
             filter.key = wanted.key.clone();
             filter.since = input::time("since", wanted.since.as_deref())?;
             filter.until = input::time("until", wanted.until.as_deref())?;
@@ -88,6 +108,8 @@ pub(super) async fn select(
             let _turn = app.turn().await;
             let message = search::find(&*app.admin, id, request.seq).await?.detail;
             (target.message, target.topic) = (Some(id), Some(message.topic.clone()));
+            let mut states = message.statuses.iter().filter(|(_, s)| s == "retrying");
+            target.retrying = states.any(|(name, _)| Some(name) == target.destination.as_ref());
             Selection::Message(Box::new(message))
         }
         (None, None, None, Some(id)) => {

@@ -2,7 +2,7 @@
 
 import { ApiError, get, href, reason } from "../api.js";
 import { h } from "../dom.js";
-import { ago, count, number } from "../format.js";
+import { ago, count, number, time } from "../format.js";
 import { icon } from "../icons.js";
 import { payloadView } from "../payload.js";
 import { contentOf, failureSubject, repairButtons } from "../repair.js";
@@ -40,6 +40,7 @@ export function failure(page) {
       ];
     }
     const { messages, next, examined } = found;
+    const { retrying, consumer } = found.failure;
     const rows = messages.map((m) => [
       h(
         "div.ticked",
@@ -53,14 +54,14 @@ export function failure(page) {
         ),
       ),
       h("div.mono.muted.clip.preview", { title: m.error }, m.error),
-      number(m.attempts),
-      ago(m.failed_at),
+      retrying && !m.attempts
+        ? h("span", { title: "Its failures use no attempts" }, "Held")
+        : number(m.attempts),
+      m.next_attempt_at ? time(m.next_attempt_at) : ago(m.failed_at),
       m.letter && button("Record", null, { onclick: () => showLetter(m.letter ?? "") }),
     ]);
-    const columns = ["Message", "Error", "#Attempts", "#Last attempt", "_Content"].slice(
-      0,
-      found.failure.consumer ? 5 : 4,
-    );
+    const when = retrying ? "#Next attempt" : "#Last attempt";
+    const columns = ["Message", "Error", "#Attempts", when, "_Content"].slice(0, consumer ? 5 : 4);
     const footer = h(
       "footer",
       h("span.muted.grow", `Oldest first. Examined ${count(examined, "failure")} for this page.`),

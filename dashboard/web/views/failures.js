@@ -20,6 +20,9 @@ export function failures(page) {
       (f) =>
         (!destination || f.destination === destination) && (!consumer || f.consumer === consumer),
     );
+    const untried = list.untried.filter(
+      (u) => !consumer && (!destination || u.destination === destination),
+    );
     const isComplete = !page.problems().length && !list.unread_inboxes.length;
     const none = empty(
       "none",
@@ -28,7 +31,9 @@ export function failures(page) {
       h("a", { href: "." }, "The overview"),
       " shows other problems, such as an unavailable broker.",
     );
-    const retrying = new Set(shown.flatMap((f) => (f.retrying ? [f.destination ?? ""] : [])));
+    const waiting = [...shown.filter((f) => f.retrying), ...untried];
+    const retrying = new Set(waiting.map((one) => one.destination ?? ""));
+    const cards = [...shown.map((one) => failureCard(one, true)), ...untried.map(untriedCard)];
     const retry = (/** @type {string} */ name) =>
       button(retrying.size > 1 ? `Retry all now at ${name}` : "Retry all now", "resend", {
         onclick: () => retryAll(name),
@@ -56,11 +61,41 @@ export function failures(page) {
             destination ?? consumer,
           ),
         ),
-      shown.length > 0 && readOnlyHint(),
-      shown.length ? shown.map((failure) => failureCard(failure, true)) : h("div.card", none),
+      cards.length > 0 && readOnlyHint(),
+      cards.length ? cards : h("div.card", none),
     ];
   });
   page.load(async () => (list = await get("failures")), 3);
+}
+
+/** @param {number} messages */
+const size = (messages) =>
+  h(
+    "div.size",
+    h("strong", number(messages)),
+    h("small.muted", messages === 1 ? "message" : "messages"),
+  );
+
+/**
+ * These have no cause, so there is nothing to edit or discard.
+ * @param {Api.Untried} untried
+ */
+function untriedCard({ destination, messages }) {
+  return h(
+    "article.card.failure.untried",
+    { "data-key": `untried ${destination}` },
+    size(messages),
+    h(
+      "div.grow.stack",
+      h("h2", "Waiting for the target, and not rejected"),
+      h(
+        "div.badges",
+        badge("warning", "Retrying"),
+        badge("none", `Destination ${destination}`),
+        h("span.muted", "The target is slow, or rejects other messages."),
+      ),
+    ),
+  );
 }
 
 /**
@@ -73,11 +108,7 @@ export function failureCard(failure, isLinked) {
   return h(
     `article.card.failure${retrying ? ".retrying" : ""}`,
     { "data-key": id },
-    h(
-      "div.size",
-      h("strong", number(messages)),
-      h("small.muted", messages === 1 ? "message" : "messages"),
-    ),
+    size(messages),
     h(
       "div.grow.stack",
       h("h2.mono", isLinked ? h("a", { href: `failures/${id}` }, text) : text),

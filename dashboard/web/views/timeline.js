@@ -14,7 +14,7 @@ import { STATE_TONES, badge } from "../widgets.js";
 const ACTIONS = {
   pending: [],
   sent: ["resend"],
-  retrying: ["resend", "discard"],
+  retrying: ["resend", "edit", "discard"],
   parked: ["discard"],
   scheduled: ["discard"],
   dead: ["resend", "edit", "discard"],
@@ -81,6 +81,7 @@ function delivery(m, d) {
     target,
     topic: m.topic,
     isLetter: false,
+    isRetrying: d.state === "retrying",
     messages: 1,
     error: d.last_error ?? "",
     example: async () => d.edit ?? m,
