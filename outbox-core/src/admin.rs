@@ -28,8 +28,14 @@ pub trait Admin: Operate + CommitLedger {
     /// file, so that of two files the later one is in force.
     async fn declared(&self) -> Result<Vec<Destination>, StoreError>;
 
-    /// Backlog, age, rate and exceptions of each destination.
+    /// Backlog, age, rate and delivery records of each destination. It counts every record, and no
+    /// message after a marker. [`Admin::reading`] has what waits, at a bounded cost.
     async fn status(&self) -> Result<Status, StoreError>;
+
+    /// Returns the status, and what waits at each destination, from one snapshot.
+    async fn reading(&self, _counting: crate::Counting) -> Result<crate::Reading, StoreError> {
+        Ok(self.status().await?.into())
+    }
 
     /// Delivery rows that match, by seq and destination.
     async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError>;
@@ -105,6 +111,11 @@ pub trait Admin: Operate + CommitLedger {
         Ok(Vec::new())
     }
 
+    /// Returns where relays keep their unresolved alerts. `None`: this store keeps none.
+    fn open_alerts(&self) -> Option<&dyn crate::OpenAlerts> {
+        None
+    }
+
     /// Returns the relays whose last [visit](crate::Visitable::visit) is still valid. They serve
     /// this store without a heartbeat while it is idle.
     async fn visitors(&self) -> Result<Vec<crate::Visitor>, StoreError> {
@@ -129,6 +140,15 @@ pub trait Admin: Operate + CommitLedger {
         Err(StoreError::Refused {
             problem: format!("it cannot have a payload limit of {bytes} bytes"),
             cure: "keep the default".to_owned(),
+        })
+    }
+
+    /// Creates the triggers that reject a deletion of unsent messages, or drops them. Returns
+    /// whether that changed anything.
+    async fn set_protected(&self, _wanted: bool) -> Result<bool, StoreError> {
+        Err(StoreError::Refused {
+            problem: "it cannot protect unsent messages".to_owned(),
+            cure: "deny clean-up jobs the privilege to delete messages".to_owned(),
         })
     }
 
@@ -263,11 +283,11 @@ pub struct DestinationStatus {
     pub paused: bool,
     /// Every seq at or below is accounted for, but for gaps.
     pub cursor: Seq,
-    /// Messages that are to be sent and that nobody has tried yet, those in gaps included.
+    /// Messages that are due and that no relay has tried yet, those in gaps included.
     pub pending: u64,
     /// Whether `pending` was counted to the last one; a large one is estimated.
     pub pending_exact: bool,
-    /// Age of the oldest of them, in seconds; `None` when there is none.
+    /// Seconds since the oldest of them became due; `None` when there is none.
     pub oldest_pending_seconds: Option<f64>,
     /// Open gaps.
     pub gaps: u64,
@@ -279,7 +299,7 @@ pub struct DestinationStatus {
     pub blocked_keys: u64,
     /// Of those, keys with a marker.
     pub parked_keys: u64,
-    /// Rows by state.
+    /// Rows by state, and unread messages that are not due.
     pub scheduled: u64,
     /// Rows by state.
     pub dead: u64,

@@ -10,6 +10,7 @@
 //! - [`Pending`], [`Page`], [`Settlement`]: one turn of the relay's loop.
 //! - [`Store`] and [`Session`]: the contract of a store, as the relay sees it.
 //! - [`Admin`] and [`Operate`]: the contract of a store, as the operator sees it.
+//! - [`Tally`], [`Reading`]: what waits at each destination, and since when.
 //! - [`Inspect`]: searches and history, for the dashboard.
 //! - [`Erase`]: removes a subject's data.
 //! - [`store_rules`]: the rules that every store applies, for store implementers.
@@ -25,6 +26,8 @@
 //! - [`AlertSink`] and [`Clock`]: the outside world.
 
 pub mod capture;
+#[doc(hidden)]
+pub mod census;
 pub mod json;
 pub mod limits;
 pub mod store_rules;
@@ -55,6 +58,7 @@ mod report;
 mod retry;
 mod standstill;
 mod store;
+mod tally;
 mod target;
 mod timer;
 mod topic;
@@ -92,8 +96,9 @@ pub use prepared::{Preparation, Prepare, PreparedStore, PutOff, Question, Undeci
 pub use rate::{InvalidRate, Pacer, Rate};
 pub use report::*;
 pub use retry::RetryPolicy;
-pub use standstill::{delivery_findings, relays_finding, standstill_finding};
+pub use standstill::*;
 pub use store::*;
+pub use tally::*;
 pub use target::*;
 pub use timer::{FiredTimers, StoredTimer, TimerAdmin, TimerQuery, TimerSummary};
 pub use topic::{InvalidPattern, TopicPattern};

@@ -1,6 +1,6 @@
 //! The doctor's look at delivery itself: who should be sending, and what waits all the same.
 
-use crate::{DestinationStatus, Finding, LeadState, Severity, Status};
+use crate::{Count, DestinationStatus, Figure, Finding, LeadState, Severity, Status, Tally};
 
 /// Age in seconds of the oldest message at which a destination that is led stands still: an ordinary one is
 /// sent within milliseconds.
@@ -9,31 +9,49 @@ const WAITING_MAX: f64 = 60.0;
 const START: &str = "start `outbox relay` with this store's configuration";
 
 /// One finding about the relays, and one for each destination that cannot deliver or is retrying.
+/// [`Reading::findings`](crate::Reading::findings) also knows what waits without being pending.
 pub fn delivery_findings(status: &Status) -> Vec<Finding> {
-    let mut findings = vec![relays_finding(status)];
-    let destinations = status.destinations.iter();
-    findings.extend(destinations.filter_map(|d| standstill_finding(d, status)));
-    findings.extend(status.destinations.iter().filter_map(retried));
+    findings(status, &tallies(status))
+}
+
+/// [`relays_finding_with`], for a status without tallies.
+pub fn relays_finding(status: &Status) -> Finding {
+    relays_finding_with(status, &tallies(status))
+}
+
+/// [`standstill_finding_with`], for a status without tallies.
+pub fn standstill_finding(d: &DestinationStatus, status: &Status) -> Option<Finding> {
+    standstill_finding_with(d, &d.into(), status)
+}
+
+fn tallies(status: &Status) -> Vec<Tally> {
+    status.destinations.iter().map(Tally::from).collect()
+}
+
+pub(crate) fn findings(status: &Status, tallies: &[Tally]) -> Vec<Finding> {
+    let mut findings = vec![relays_finding_with(status, tallies)];
+    let destinations = status.destinations.iter().zip(tallies);
+    findings.extend(destinations.filter_map(|(d, t)| standstill_finding_with(d, t, status)));
+    findings.extend(tallies.iter().filter_map(retried));
     if findings.len() == 1 && findings[0].severity == Severity::Ok {
         findings.push(ok("waiting", "no messages are overdue"));
     }
     findings
 }
 
-/// What the broker does not take now waits as rows, and is not among the pending.
-fn retried(d: &DestinationStatus) -> Option<Finding> {
+fn retried(tally: &Tally) -> Option<Finding> {
     let text = format!(
         "{} being retried at destination {:?}",
-        messages_are(d.retrying, true),
-        d.name
+        tally.get(Figure::Retrying).messages_are(),
+        tally.destination
     );
     let cure = "run `outbox dead list --state retrying` to see the errors. A denied, full or \
          unavailable target needs a fix at the broker or receiver";
-    (d.retrying > 0).then(|| bad(Severity::Warning, "waiting", text, cure))
+    (tally.retrying > 0).then(|| bad(Severity::Warning, "waiting", text, cure))
 }
 
 /// Reports whether any relay runs. Without one nothing is sent, however well everything else is.
-pub fn relays_finding(status: &Status) -> Finding {
+pub fn relays_finding_with(status: &Status, tallies: &[Tally]) -> Finding {
     let alive = status.relays.iter().filter(|relay| relay.alive).count();
     if alive > 0 && status.destinations.is_empty() && status.last_seq > 0 {
         let text = "a relay is running, but the store has no destination, so nothing is delivered";
@@ -43,23 +61,25 @@ pub fn relays_finding(status: &Status) -> Finding {
     if alive > 0 {
         return ok("relays", format!("running relays: {alive}"));
     }
-    let all = &status.destinations;
-    if all.is_empty() {
-        let waiting = messages_are(status.last_seq.unsigned_abs(), true);
-        let text = format!("no relay has ever run, and {waiting} waiting");
+    if status.destinations.is_empty() {
+        // A rollback uses up a seq too.
+        let waiting = Count::new(status.last_seq.unsigned_abs(), true).messages_are();
+        let bound = if status.last_seq > 1 { "up to " } else { "" };
+        let text = format!("no relay has ever run, and {bound}{waiting} waiting");
         return match status.last_seq {
             ..=0 => ok("relays", "no relay is running, and no messages are waiting"),
             _ => bad(Severity::Error, "relays", text, START),
         };
     }
-    let pending: u64 = all.iter().map(|d| d.pending).sum();
-    let is_exact = all.iter().all(|d| d.pending_exact || d.pending == 0);
-    let (severity, waiting) = match pending {
-        0 => (Severity::Warning, "new messages will wait".to_owned()),
-        _ => (
-            Severity::Error,
-            format!("{} waiting", messages_are(pending, is_exact)),
-        ),
+    let count: Count = tallies.iter().map(Tally::count).sum();
+    let waiting = match count.value {
+        0 => "new messages will wait".to_owned(),
+        _ => format!("{} waiting", count.messages_are()),
+    };
+    // A relay would not send the parked ones either.
+    let severity = match tallies.iter().any(|tally| tally.waiting > tally.parked) {
+        true => Severity::Error,
+        false => Severity::Warning,
     };
     let relays = status.relays.iter();
     let last = relays.min_by(|a, b| a.silent_seconds.total_cmp(&b.silent_seconds));
@@ -72,17 +92,18 @@ pub fn relays_finding(status: &Status) -> Finding {
 }
 
 /// Reports why a destination does not deliver, whether or not a message is waiting. `None` if it
-/// delivers, or if [`relays_finding`] has the reason.
-pub fn standstill_finding(d: &DestinationStatus, status: &Status) -> Option<Finding> {
-    let (name, oldest) = (&d.name, d.oldest_pending_seconds.unwrap_or(0.0));
-    let subject = match d.pending {
+/// delivers, or if [`relays_finding_with`] has the reason.
+pub fn standstill_finding_with(
+    d: &DestinationStatus,
+    tally: &Tally,
+    status: &Status,
+) -> Option<Finding> {
+    let name = &d.name;
+    let subject = match tally.waiting {
         0 => format!("destination {name:?} does not deliver"),
-        pending => format!(
-            "{} waiting for destination {name:?}, the oldest for {}",
-            messages_are(pending, d.pending_exact),
-            duration(oldest)
-        ),
+        _ => waiting_text(tally),
     };
+    let is_overdue = |age: Option<f64>| age >= Some(WAITING_MAX);
     let say = |severity, why: &str, cure: &str| {
         Some(bad(severity, "waiting", format!("{subject}: {why}"), cure))
     };
@@ -98,19 +119,34 @@ pub fn standstill_finding(d: &DestinationStatus, status: &Status) -> Option<Find
         Some(LeadState::Outage { text }) => say(
             Severity::Error,
             text,
-            "fix the cause that the error names. No messages are lost and no retry attempts are \
-             used",
+            match text.contains("rejects every message") {
+                true => {
+                    "fix the cause that the error names. No messages are lost, and no retry \
+                         attempts are used until `retry.max_hold` has passed, if it is set"
+                }
+                false => {
+                    "fix the cause that the error names. No messages are lost and no retry \
+                          attempts are used"
+                }
+            },
         ),
         Some(LeadState::Stopped { text }) => say(
             Severity::Error,
             &format!("delivery has stopped: failed to {text}"),
             "fix the reported error. The relay retries every 15 s",
         ),
-        _ if d.pending == 0 || oldest < WAITING_MAX => None,
+        // Retrying and parked messages have findings of their own, and a resend may have a rate.
+        Some(_) if !is_overdue(tally.oldest_pending_seconds) => None,
+        None if tally.waiting == tally.parked || !is_overdue(tally.oldest_waiting_seconds) => None,
         Some(_) => say(
             Severity::Warning,
             "its relay is not keeping up",
             "check the relay's log output and `outbox_relay_publish_seconds`",
+        ),
+        None if d.owner.is_some() => say(
+            Severity::Error,
+            "no relay leads it, because its relay has stopped",
+            "restart that relay, or add the destination to the configuration of a running one",
         ),
         None => say(
             Severity::Error,
@@ -121,12 +157,12 @@ pub fn standstill_finding(d: &DestinationStatus, status: &Status) -> Option<Find
     }
 }
 
-fn messages_are(count: u64, is_exact: bool) -> String {
-    match (count, is_exact) {
-        (1, _) => "1 message is".to_owned(),
-        (_, true) => format!("{count} messages are"),
-        (_, false) => format!("about {count} messages are"),
-    }
+/// Returns the sentence that states what waits at a destination.
+pub fn waiting_text(tally: &Tally) -> String {
+    let (count, name) = (tally.count().messages_are(), &tally.destination);
+    let oldest = tally.oldest_waiting_seconds.map(duration);
+    let oldest = oldest.map_or_else(String::new, |age| format!(", the oldest for {age}"));
+    format!("{count} waiting for destination {name:?}{oldest}")
 }
 
 fn ok(check: &str, text: impl Into<String>) -> Finding {
@@ -144,9 +180,10 @@ fn bad(severity: Severity, check: &str, text: impl Into<String>, cure: &str) -> 
 
 fn duration(seconds: f64) -> String {
     match seconds {
-        s if s < 120.0 => format!("{s:.0} s"),
-        s if s < 7_200.0 => format!("{:.0} min", s / 60.0),
-        s => format!("{:.1} h", s / 3_600.0),
+        ..120.0 => format!("{seconds:.0} s"),
+        ..7_200.0 => format!("{:.0} min", seconds / 60.0),
+        ..172_800.0 => format!("{:.1} h", seconds / 3_600.0),
+        _ => format!("{:.1} d", seconds / 86_400.0),
     }
 }
 
@@ -204,7 +241,10 @@ mod tests {
         };
         let (severity, text) = worst(&new);
         assert_eq!(severity, Severity::Error);
-        assert!(text.contains("has ever run, and 2 messages"), "{text}");
+        assert!(
+            text.contains("has ever run, and up to 2 messages"),
+            "{text}"
+        );
         let backlog = status(&[relay(false)], waiting(1.0, None));
         let (severity, text) = worst(&backlog);
         assert_eq!(severity, Severity::Error);

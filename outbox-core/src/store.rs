@@ -58,10 +58,17 @@ pub trait Store: Send + Sync {
         std::future::pending().await
     }
 
-    /// What waits at each destination now, by name: cheap enough to be asked every few seconds. A
-    /// store that does not know answers nothing.
+    /// Returns the pending and dead messages of each destination, by name. A store that cannot tell
+    /// returns nothing.
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
         Ok(Vec::new())
+    }
+
+    /// Returns what waits at each destination, by name, at a [bounded](crate::Counting::Bounded)
+    /// cost. A wrapper must forward it, or only pending messages count as waiting.
+    async fn tallies(&self) -> Result<Vec<crate::Tally>, StoreError> {
+        let backlogs = self.backlogs().await?;
+        Ok(backlogs.into_iter().map(crate::Tally::from).collect())
     }
 
     /// Takes the lease of `seen.destination` if it is still as `seen` (owner and epoch), with the

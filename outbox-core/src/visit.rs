@@ -72,6 +72,11 @@ impl Visited {
             dead: 0,
         }
     }
+
+    /// Returns `false` if the store may have stopped counting the dead messages.
+    pub fn is_dead_exact(&self) -> bool {
+        self.dead != 1_000
+    }
 }
 
 /// A relay that visits a store.

@@ -10,15 +10,17 @@ mod ledger;
 mod logs;
 mod look;
 pub(crate) mod migrate;
+mod open_alerts;
 pub(crate) mod operate;
 mod request;
 mod selection;
 pub(crate) mod status;
 
 use async_trait::async_trait;
+use outbox_core::census::Depth;
 use outbox_core::{
-    Admin, Adoption, AuditFilter, Decision, Destination, DiskUse, Edit, ExceptionFilter,
-    ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reconciled,
+    Admin, Adoption, AuditFilter, Counting, Decision, Destination, DiskUse, Edit, ExceptionFilter,
+    ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reading, Reconciled,
     RequestAction, Selection, Status, StoreError, Visitor,
 };
 use uuid::Uuid;
@@ -46,7 +48,13 @@ impl Admin for MySqlStore {
     }
 
     async fn status(&self) -> Result<Status, StoreError> {
-        status::status(&mut self.read("read the status").await?).await
+        let mut db = self.read("read the status").await?;
+        Ok(status::reading(&mut db, Depth::Records).await?.status)
+    }
+
+    async fn reading(&self, counting: Counting) -> Result<Reading, StoreError> {
+        let mut db = self.read("read the status").await?;
+        status::reading(&mut db, Depth::All(counting)).await
     }
 
     async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError> {
@@ -112,6 +120,10 @@ impl Admin for MySqlStore {
         import::position(&mut self.db("read the import's position").await?, source).await
     }
 
+    fn open_alerts(&self) -> Option<&dyn outbox_core::OpenAlerts> {
+        Some(self)
+    }
+
     async fn alerts(&self) -> Result<Vec<FiringAlert>, StoreError> {
         crate::report::alerts(&mut self.db("read the alerts").await?).await
     }
@@ -130,6 +142,10 @@ impl Admin for MySqlStore {
 
     async fn set_payload_limit(&self, bytes: usize) -> Result<(), StoreError> {
         crate::payload_limit::set(self, bytes).await
+    }
+
+    async fn set_protected(&self, wanted: bool) -> Result<bool, StoreError> {
+        crate::protect::set(self, wanted).await
     }
 
     fn timers(&self) -> Option<&dyn outbox_core::TimerAdmin> {

@@ -69,11 +69,5 @@ pub(crate) const RETENTION_CHUNK: i64 = 2_000;
 /// A round of retention stops after this long.
 pub(crate) const RETENTION_ROUND: Duration = Duration::from_secs(20);
 
-/// Messages that are read for each destination to count its backlog for an operator.
-pub(crate) const BACKLOG_ROWS_ASKED: u32 = 10_000;
-
-/// The same for a relay's gauges.
-pub(crate) const BACKLOG_ROWS_MEASURED: u32 = 1_000;
-
 /// Operators see a relay as gone after this many seconds without a heartbeat.
 pub(crate) const RELAY_SILENCE_SECONDS: u32 = 60;

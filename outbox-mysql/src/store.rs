@@ -4,10 +4,11 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
+use outbox_core::census::Depth;
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{
-    Backlog, Board, FiringAlert, InboxAdmin, Lease, LeaseRow, Maintained, Maintenance, RelayReport,
-    Session, Store, StoreError,
+    Backlog, Board, Counting, FiringAlert, InboxAdmin, Lease, LeaseRow, Maintained, Maintenance,
+    RelayReport, Session, Store, StoreError, Tally,
 };
 use sqlx::MySqlConnection;
 use tokio::sync::Semaphore;
@@ -16,7 +17,6 @@ use crate::admin::migrate;
 use crate::connect::{ConnectionSettings, Connector};
 use crate::heartbeat::Heart;
 use crate::inbox::MySqlInbox;
-use crate::limits::BACKLOG_ROWS_MEASURED;
 use crate::pool::{Db, Lane, Pool, setup};
 use crate::routes::Routes;
 use crate::sequencer::Sequencer;
@@ -207,9 +207,14 @@ impl Store for MySqlStore {
 
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
         let mut db = self.read("count pending messages").await?;
-        Ok(backlog::measure(&mut db, BACKLOG_ROWS_MEASURED)
-            .await?
-            .backlogs)
+        let tallies = backlog::measure(&mut db, Depth::Records).await?.tallies;
+        Ok(tallies.into_iter().map(Backlog::from).collect())
+    }
+
+    async fn tallies(&self) -> Result<Vec<Tally>, StoreError> {
+        let mut db = self.read("count waiting messages").await?;
+        let depth = Depth::All(Counting::Bounded);
+        Ok(backlog::measure(&mut db, depth).await?.tallies)
     }
 
     async fn claim(&self, seen: &LeaseRow, instance: &str) -> Result<Option<Lease>, StoreError> {

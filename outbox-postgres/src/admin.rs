@@ -4,7 +4,7 @@
 //!
 //! - [`migrate`]: create or upgrade the schema; [`version`]: say exactly what is wrong with it.
 //! - [`declare`]: destinations and their routes.
-//! - [`status`], [`look`]: what stands, at a glance and in detail.
+//! - [`status`], [`look`]: what stands, at a glance and in detail; [`census`]: what waits.
 //! - [`inspect`]: searches and history, for the dashboard.
 //! - [`request`]: ask the leader of a destination for something.
 //! - [`ledger`]: what was committed, for a reconciliation.
@@ -18,6 +18,7 @@
 
 mod adopt;
 mod audit;
+mod census;
 mod declare;
 mod desk;
 mod dump;
@@ -29,15 +30,17 @@ mod ledger;
 mod logs;
 mod look;
 pub(crate) mod migrate;
+mod open_alerts;
 mod operate;
 mod request;
 pub(crate) mod status;
 pub(crate) mod version;
 
 use async_trait::async_trait;
+use outbox_core::census::Depth;
 use outbox_core::{
-    Admin, Adoption, AuditFilter, Decision, Destination, DiskUse, Edit, ExceptionFilter,
-    ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reconciled,
+    Admin, Adoption, AuditFilter, Counting, Decision, Destination, DiskUse, Edit, ExceptionFilter,
+    ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reading, Reconciled,
     RequestAction, Selection, Status, StoreError, Visitor,
 };
 use uuid::Uuid;
@@ -69,9 +72,13 @@ impl Admin for PostgresStore {
     }
 
     async fn status(&self) -> Result<Status, StoreError> {
-        status::status(&self.desk())
-            .await
-            .takes(READER, self.pool())
+        let reading = status::reading(&self.desk(), Depth::Records).await;
+        reading.map(|r| r.status).takes(READER, self.pool())
+    }
+
+    async fn reading(&self, counting: Counting) -> Result<Reading, StoreError> {
+        let reading = status::reading(&self.desk(), Depth::All(counting)).await;
+        reading.takes(READER, self.pool())
     }
 
     async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError> {
@@ -155,6 +162,10 @@ impl Admin for PostgresStore {
             .takes(OPERATOR, self.pool())
     }
 
+    fn open_alerts(&self) -> Option<&dyn outbox_core::OpenAlerts> {
+        Some(self)
+    }
+
     async fn alerts(&self) -> Result<Vec<FiringAlert>, StoreError> {
         status::alerts(&self.desk())
             .await
@@ -177,6 +188,11 @@ impl Admin for PostgresStore {
 
     async fn set_payload_limit(&self, bytes: usize) -> Result<(), StoreError> {
         crate::payload_limit::set(self, bytes).await
+    }
+
+    async fn set_protected(&self, wanted: bool) -> Result<bool, StoreError> {
+        let changed = crate::protect::set(&self.desk(), wanted).await;
+        changed.takes(OPERATOR, self.pool())
     }
 
     fn timers(&self) -> Option<&dyn outbox_core::TimerAdmin> {

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use outbox_core::census::Depth;
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{
-    Backlog, Board, FiringAlert, InboxAdmin, Lease, LeaseRow, Maintained, Maintenance, RelayReport,
-    Session, Store, StoreError, limits,
+    Backlog, Board, Counting, FiringAlert, InboxAdmin, Lease, LeaseRow, Maintained, Maintenance,
+    RelayReport, Session, Store, StoreError, Tally, limits,
 };
 use sqlx::PgPool;
 use sqlx::postgres::PgPoolOptions;
@@ -305,7 +306,16 @@ impl Store for PostgresStore {
     }
 
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
-        self.until_failover(status::backlogs(&self.desk())).await
+        let tallies = self
+            .until_failover(status::tallies(&self.desk(), Depth::Records))
+            .await?;
+        Ok(tallies.into_iter().map(Backlog::from).collect())
+    }
+
+    async fn tallies(&self) -> Result<Vec<Tally>, StoreError> {
+        let depth = Depth::All(Counting::Bounded);
+        self.until_failover(status::tallies(&self.desk(), depth))
+            .await
     }
 
     async fn claim(&self, seen: &LeaseRow, instance: &str) -> Result<Option<Lease>, StoreError> {

@@ -10,15 +10,17 @@ mod ledger;
 mod logs;
 mod look;
 pub(crate) mod migrate;
+mod open_alerts;
 pub(crate) mod operate;
 mod repair;
 pub(crate) mod request;
 pub(crate) mod status;
 
 use async_trait::async_trait;
+use outbox_core::census::Depth;
 use outbox_core::{
-    Admin, Adoption, AuditFilter, Decision, Destination, DiskUse, Edit, ExceptionFilter,
-    ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reconciled,
+    Admin, Adoption, AuditFilter, Counting, Decision, Destination, DiskUse, Edit, ExceptionFilter,
+    ExceptionPage, Finding, FiringAlert, Inspect, Message, MessageDetail, Reading, Reconciled,
     RequestAction, Selection, Status, StoreError, Visitor,
 };
 use uuid::Uuid;
@@ -42,7 +44,12 @@ impl Admin for SqliteStore {
     }
 
     async fn status(&self) -> Result<Status, StoreError> {
-        status::status(&mut *self.read().await?).await
+        let reading = status::reading(&mut *self.read().await?, Depth::Records).await?;
+        Ok(reading.status)
+    }
+
+    async fn reading(&self, counting: Counting) -> Result<Reading, StoreError> {
+        status::reading(&mut *self.read().await?, Depth::All(counting)).await
     }
 
     async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError> {
@@ -104,6 +111,10 @@ impl Admin for SqliteStore {
         import::import(self, source, from, to, messages).await
     }
 
+    fn open_alerts(&self) -> Option<&dyn outbox_core::OpenAlerts> {
+        Some(self)
+    }
+
     async fn alerts(&self) -> Result<Vec<FiringAlert>, StoreError> {
         report::alerts(&mut *self.read().await?).await
     }
@@ -122,6 +133,10 @@ impl Admin for SqliteStore {
 
     async fn set_payload_limit(&self, bytes: usize) -> Result<(), StoreError> {
         crate::payload_limit::set(self, bytes).await
+    }
+
+    async fn set_protected(&self, wanted: bool) -> Result<bool, StoreError> {
+        crate::protect::set(self, wanted).await
     }
 
     fn timers(&self) -> Option<&dyn outbox_core::TimerAdmin> {

@@ -50,15 +50,14 @@ pub const WAL_BYTES_ALARM: u64 = 8 * WAL_BYTES_MAX;
 /// the row decides nothing.
 pub const RELAY_ROW_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Rows of the log that are read for each destination to count what waits, for a person who asks. What is
-/// behind them is estimated.
+/// Rows of the message table that are counted for each destination. More are estimated.
 pub const BACKLOG_ROWS_ASKED: u32 = 10_000;
 
 /// A relay that was silent for so long is not there any more, as far as people are told. Who leads is decided by
 /// the relays, on their own clocks.
 pub const RELAY_SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// The same for a relay's gauges, every few seconds.
+/// Unused: a relay's gauges read [`BACKLOG_ROWS_ASKED`] rows too.
 pub const BACKLOG_ROWS_MEASURED: u32 = 1_000;
 
 /// The window over which release 3d6b46d measured `seqs_per_second`.

@@ -4,10 +4,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use outbox_core::census::Depth;
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{
-    Backlog, Beat, Board, FiringAlert, InboxAdmin, Lease, LeaseRow, Maintained, Maintenance,
-    RelayReport, Session, Store, StoreError,
+    Backlog, Beat, Board, Counting, FiringAlert, InboxAdmin, Lease, LeaseRow, Maintained,
+    Maintenance, RelayReport, Session, Store, StoreError, Tally,
 };
 use sqlx::sqlite::{SqlitePool, SqliteRow};
 use sqlx::{Row, Sqlite, SqliteConnection, Transaction};
@@ -226,7 +227,12 @@ impl Store for SqliteStore {
     }
 
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
-        backlog::measure(&mut *self.read().await?, limits::BACKLOG_ROWS_MEASURED).await
+        let tallies = backlog::tallies(&mut *self.read().await?, Depth::Records).await?;
+        Ok(tallies.into_iter().map(Backlog::from).collect())
+    }
+
+    async fn tallies(&self) -> Result<Vec<Tally>, StoreError> {
+        backlog::tallies(&mut *self.read().await?, Depth::All(Counting::Bounded)).await
     }
 
     async fn claim(&self, seen: &LeaseRow, instance: &str) -> Result<Option<Lease>, StoreError> {

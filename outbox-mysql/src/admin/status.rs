@@ -1,37 +1,27 @@
 //! The status of the store and its destinations.
 
-use std::collections::HashMap;
-
-use outbox_core::{DestinationStatus, Status, StoreError, UnroutedStatus, consumers_of, lead_of};
+use outbox_core::census::Depth;
+use outbox_core::{
+    Counting, DestinationStatus, Reading, Status, StoreError, UnroutedStatus, consumers_of, lead_of,
+};
 
 use crate::backlog::measure;
-use crate::limits::BACKLOG_ROWS_ASKED;
 use crate::opening::config;
 use crate::pool::Db;
 use crate::report::relays;
 use crate::row::get;
 use crate::sql::sql;
 
-/// Reads the status. `db` must be in a snapshot.
-pub(crate) async fn status(db: &mut Db) -> Result<Status, StoreError> {
+/// Returns a bounded reading. `db` must be in a snapshot.
+pub(crate) async fn bounded(db: &mut Db) -> Result<Reading, StoreError> {
+    reading(db, Depth::All(Counting::Bounded)).await
+}
+
+/// Returns the status and the tallies. `db` must be in a snapshot.
+pub(crate) async fn reading(db: &mut Db, depth: Depth) -> Result<Reading, StoreError> {
     let relays = relays(db).await?;
-    let measured = measure(db, BACKLOG_ROWS_ASKED).await?;
-    let mut backlogs = measured.backlogs.into_iter();
-    // The keys with a marker count as `parked_keys`, and all blocked ones as `blocked_keys`.
-    let counts = sql!(
-        "select destination, state, count(*) from outbox_delivery group by destination, state; \
-         select destination, 'parked_keys', count(*) from outbox_parked_key group by destination; \
-         select destination, 'blocked_keys', count(*) from ( \
-             select destination, topic, message_key from outbox_delivery \
-              where message_key is not null \
-                and (state in ('retrying', 'parked') or state = 'dead' and blocks_key) \
-             union select destination, topic, message_key from outbox_parked_key) blocked \
-          group by destination"
-    );
-    let counts = db.all::<(String, String, u64)>(counts).await?.into_iter();
-    let counts: HashMap<_, _> = counts
-        .map(|(name, what, count)| ((name, what), count))
-        .collect();
+    let mut measured = measure(db, depth).await?;
+    let mut tallies = measured.tallies.iter_mut();
     let destinations = sql!(
         "select d.config, d.paused, l.epoch, p.cursor_seq, coalesce(d.reconciled, '') \
            from outbox_destination d join outbox_lease l on l.destination = d.name \
@@ -39,38 +29,19 @@ pub(crate) async fn status(db: &mut Db) -> Result<Status, StoreError> {
           order by d.name"
     );
     let destinations = db.map(destinations, |row| {
-        let (declared, backlog) = (
-            config(&get::<String>(row, 0)?)?,
-            backlogs.next().unwrap_or_default(),
-        );
-        let name = declared.name;
-        let count = |what: &str| {
-            counts
-                .get(&(name.clone(), what.to_owned()))
-                .copied()
-                .unwrap_or(0)
-        };
+        let declared = config(&get::<String>(row, 0)?)?;
+        let reconciled = serde_json::from_str(&get::<String>(row, 4)?).ok();
+        let counted = tallies.next().map(|tally| tally.status_with(reconciled));
+        let counted = counted.unwrap_or_default();
         Ok(DestinationStatus {
             patterns: declared.patterns.into_iter().map(String::from).collect(),
             broker: declared.broker,
-            lead: lead_of(&relays, backlog.owner.as_deref(), &name),
-            owner: backlog.owner,
+            lead: lead_of(&relays, counted.owner.as_deref(), &counted.name),
             paused: get(row, 1)?,
             epoch: get(row, 2)?,
             cursor: get(row, 3)?,
-            pending: backlog.pending,
-            pending_exact: backlog.exact,
-            oldest_pending_seconds: backlog.oldest_seconds,
             gaps: measured.gaps,
-            retrying: count("retrying"),
-            parked: count("parked"),
-            blocked_keys: count("blocked_keys"),
-            parked_keys: count("parked_keys"),
-            scheduled: count("scheduled"),
-            dead: count("dead"),
-            expired: count("expired"),
-            reconciled: serde_json::from_str(&get::<String>(row, 4)?).ok(),
-            name,
+            ..counted
         })
     });
     let destinations = destinations.await?;
@@ -84,11 +55,12 @@ pub(crate) async fn status(db: &mut Db) -> Result<Status, StoreError> {
         last,
     });
     let unrouted = unrouted.collect();
-    Ok(Status {
+    let status = Status {
         last_seq: measured.last_seq,
         destinations,
         unrouted,
         consumers: consumers_of(&relays),
         relays: relays.into_iter().map(|(relay, _)| relay).collect(),
-    })
+    };
+    Ok(Reading::new(status, measured.tallies))
 }

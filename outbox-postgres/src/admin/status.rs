@@ -2,60 +2,90 @@
 
 use std::collections::BTreeMap;
 
+use outbox_core::census::Depth;
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{
-    Backlog, DestinationStatus, FiringAlert, Reconciled, RelayReport, RelayStatus, Sample, Status,
-    StoreError, UnroutedStatus, consumers_of,
+    Counting, DestinationStatus, FiringAlert, Reading, Reconciled, RelayReport, RelayStatus,
+    Status, StoreError, Tally, UnroutedStatus, consumers_of,
 };
 use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 
-use super::{Desk, declare::last_seq, request::known};
+use super::census::Outlines;
+use super::{Desk, declare::last_seq, request::known, version};
 use crate::charset::storable_json;
 use crate::error::OrStoreError;
-use crate::sql::{
-    ADMIN_RECONCILED, ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED, BACKLOG, BACKLOG_LARGE,
-};
+use crate::pool::Loan;
+use crate::sql::{ADMIN_RECONCILED, ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED};
+use crate::store::BEGIN;
 
 const CONTEXT: &str = "read the status";
 
-/// Rows of the log that are read to count what waits for a person who asks: a tenth of a second.
-const ROWS_ASKED: i64 = 10_000;
-
-/// The same for a relay, which asks all the time: some milliseconds.
-const ROWS_MEASURED: i64 = 1_000;
-
-/// This many destinations with a large backlog get those rows each, and more divide them. A row costs
-/// about 3 µs, so a thousand full samples would keep a backend busy for half a minute.
-const FULL_SAMPLES: i64 = 20;
-
-/// A sample shrinks by at most this factor. A smaller one would say little about a rare topic.
-const SAMPLE_DIVISOR_MAX: i64 = 10;
-
-/// Backlog, age, rate and exceptions of each destination, and what no route covers.
-pub(super) async fn status(desk: &Desk<'_>) -> Result<Status, StoreError> {
-    let mut tx = desk.begin().await?;
-    let status = read(desk, &mut tx).await?;
+/// Returns the status and the tallies, from one snapshot.
+pub(super) async fn reading(desk: &Desk<'_>, depth: Depth) -> Result<Reading, StoreError> {
+    let (mut tx, outlines) = snapshot(desk, true).await?;
+    let tallies = outlines.tallies(desk, &mut tx, depth).await?;
+    let reading = complete(desk, &mut tx, tallies).await?;
     tx.commit().await.or_store(CONTEXT)?;
-    Ok(status)
+    Ok(reading)
 }
 
-/// The same, as part of the caller's transaction.
-pub(crate) async fn read(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Status, StoreError> {
+/// Returns a bounded reading, as part of the caller's transaction.
+pub(crate) async fn bounded(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Reading, StoreError> {
+    let (outlines, depth) = (
+        Outlines::read(desk, tx).await?,
+        Depth::All(Counting::Bounded),
+    );
+    let tallies = outlines.tallies(desk, tx, depth).await?;
+    complete(desk, tx, tallies).await
+}
+
+/// Returns the tallies alone, for a relay.
+pub(crate) async fn tallies(desk: &Desk<'_>, depth: Depth) -> Result<Vec<Tally>, StoreError> {
+    let (mut tx, outlines) = snapshot(desk, false).await?;
+    let tallies = outlines.tallies(desk, &mut tx, depth).await?;
+    tx.commit().await.or_store(CONTEXT)?;
+    Ok(tallies)
+}
+
+/// Begins a transaction in which a message is counted once, although a relay moves it.
+///
+/// A rotation truncates a progress table, and hides it from a snapshot that has not read it yet.
+/// That is repeated once: the next rotation is minutes away.
+async fn snapshot(desk: &Desk<'_>, checks_version: bool) -> Result<(Loan, Outlines), StoreError> {
+    let begin = BEGIN.replace("read committed", "repeatable read");
+    let mut is_repeated = false;
+    loop {
+        let mut tx = desk.pool.begin_with(&begin).await?;
+        if checks_version {
+            version::check(desk, &mut tx).await?;
+        }
+        let outlines = Outlines::read(desk, &mut tx).await?;
+        if outlines.has_progress || std::mem::replace(&mut is_repeated, true) {
+            return Ok((tx, outlines));
+        }
+        tx.commit().await.or_store(CONTEXT)?;
+    }
+}
+
+async fn complete(
+    desk: &Desk<'_>,
+    tx: &mut PgConnection,
+    tallies: Vec<Tally>,
+) -> Result<Reading, StoreError> {
     let last_seq = last_seq(desk, &mut *tx).await?;
     let relays = relays(desk, &mut *tx).await?;
-    let backlogs = read_backlogs(desk, &mut *tx, ROWS_ASKED).await?;
-    let backlogs: BTreeMap<_, _> = backlogs
-        .into_iter()
-        .map(|backlog| (backlog.destination.clone(), backlog))
+    let mut counted: BTreeMap<_, _> = (tallies.into_iter())
+        .map(|tally| (tally.destination.clone(), tally))
         .collect();
+    let (mut destinations, mut tallies) = (Vec::new(), Vec::new());
     let rows = desk.query(ADMIN_STATUS).fetch_all(&mut *tx).await;
-    let destinations = rows
-        .or_store(CONTEXT)?
-        .iter()
-        .map(|row| destination(row, &backlogs, &relays))
-        .collect::<Result<_, _>>()
-        .or_store(CONTEXT)?;
+    for row in rows.or_store(CONTEXT)? {
+        let name: String = row.try_get(0).or_store(CONTEXT)?;
+        let mut tally = counted.remove(&name).unwrap_or_else(|| Tally::new(name));
+        destinations.push(destination(&row, &mut tally, &relays).or_store(CONTEXT)?);
+        tallies.push(tally);
+    }
     let rows = desk.query(ADMIN_UNROUTED).fetch_all(tx).await;
     let unrouted = rows
         .or_store(CONTEXT)?
@@ -63,21 +93,14 @@ pub(crate) async fn read(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Statu
         .map(unrouted)
         .collect::<Result<_, _>>()
         .or_store(CONTEXT)?;
-    Ok(Status {
+    let status = Status {
         last_seq,
         destinations,
         unrouted,
         consumers: consumers_of(&relays),
         relays: relays.into_iter().map(|(relay, _)| relay).collect(),
-    })
-}
-
-/// What waits, for a relay's gauges.
-pub(crate) async fn backlogs(desk: &Desk<'_>) -> Result<Vec<Backlog>, StoreError> {
-    let mut tx = desk.begin_anywhere().await?;
-    let backlogs = read_backlogs(desk, &mut tx, ROWS_MEASURED).await?;
-    tx.commit().await.or_store(CONTEXT)?;
-    Ok(backlogs)
+    };
+    Ok(Reading::new(status, tallies))
 }
 
 /// Keeps what was found when ledgers were compared.
@@ -94,44 +117,6 @@ pub(super) async fn note_reconciled(
     let note = note.bind(found);
     note.execute(&mut *tx).await.or_store(CONTEXT)?;
     tx.commit().await.or_store(CONTEXT)
-}
-
-async fn read_backlogs(
-    desk: &Desk<'_>,
-    tx: &mut PgConnection,
-    rows_max: i64,
-) -> Result<Vec<Backlog>, StoreError> {
-    let rows_min = rows_max / SAMPLE_DIVISOR_MAX;
-    let large = desk.query(BACKLOG_LARGE).bind(rows_min);
-    let large = large.fetch_one(&mut *tx).await.or_store(CONTEXT)?;
-    let large: i64 = large.try_get(0).or_store(CONTEXT)?;
-    let rows_max = (rows_max * FULL_SAMPLES / large.max(FULL_SAMPLES)).max(rows_min);
-    let rows = desk.query(BACKLOG).bind(rows_max).fetch_all(tx).await;
-    let rows = rows.or_store(CONTEXT)?;
-    rows.iter()
-        .map(backlog)
-        .collect::<Result<_, _>>()
-        .or_store(CONTEXT)
-}
-
-fn backlog(row: &PgRow) -> Result<Backlog, sqlx::Error> {
-    let count = |at: usize| row.try_get::<i64, _>(at).map(i64::unsigned_abs);
-    let sample = |at: usize| {
-        Ok::<_, sqlx::Error>(Sample {
-            found: count(at)?,
-            read: count(at + 1)?,
-            all: count(at + 2)?,
-        })
-    };
-    let ((ahead, ahead_exact), (late, late_exact)) = (sample(2)?.total(), sample(5)?.total());
-    Ok(Backlog {
-        destination: row.try_get(0)?,
-        owner: row.try_get(1)?,
-        pending: ahead + late,
-        exact: ahead_exact && late_exact,
-        oldest_seconds: row.try_get::<Option<f64>, _>(8)?.map(|age| age.max(0.0)),
-        dead: count(9)?,
-    })
 }
 
 /// Returns the alerts that live relays report.
@@ -169,37 +154,21 @@ async fn relays(
 
 fn destination(
     row: &PgRow,
-    backlogs: &BTreeMap<String, Backlog>,
+    tally: &mut Tally,
     relays: &[(RelayStatus, RelayReport)],
 ) -> Result<DestinationStatus, sqlx::Error> {
-    let count = |at: usize| row.try_get::<i64, _>(at).map(i64::unsigned_abs);
-    let name: String = row.try_get(0)?;
-    let owner: Option<String> = row.try_get(3)?;
-    let backlog = backlogs.get(&name).cloned().unwrap_or_default();
+    // One that cannot be read is none.
+    let reconciled: Option<serde_json::Value> = row.try_get(7)?;
+    let reconciled = reconciled.and_then(|found| serde_json::from_value(found).ok());
     Ok(DestinationStatus {
         broker: row.try_get::<Option<_>, _>(1)?.unwrap_or_default(),
         paused: row.try_get(2)?,
-        lead: outbox_core::lead_of(relays, owner.as_deref(), &name),
-        owner,
-        epoch: row.try_get(4)?,
-        cursor: row.try_get(5)?,
-        patterns: row.try_get(6)?,
-        pending: backlog.pending,
-        pending_exact: backlog.exact,
-        oldest_pending_seconds: backlog.oldest_seconds,
-        gaps: count(7)?,
-        parked_keys: count(8)?,
-        blocked_keys: count(9)?,
-        retrying: count(10)?,
-        parked: count(11)?,
-        scheduled: count(12)?,
-        dead: count(13)?,
-        expired: count(14)?,
-        // One that cannot be read is none.
-        reconciled: row
-            .try_get::<Option<serde_json::Value>, _>(15)?
-            .and_then(|found| serde_json::from_value(found).ok()),
-        name,
+        lead: outbox_core::lead_of(relays, tally.owner.as_deref(), &tally.destination),
+        epoch: row.try_get(3)?,
+        cursor: row.try_get(4)?,
+        patterns: row.try_get(5)?,
+        gaps: row.try_get::<i64, _>(6)?.unsigned_abs(),
+        ..tally.status_with(reconciled)
     })
 }
 
