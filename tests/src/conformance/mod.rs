@@ -280,6 +280,8 @@ macro_rules! store_conformance {
                 seqs_are_not_used_again_after_retention,
             }
             watching {
+                open_alerts_outlive_their_relay,
+                consumer_lag_counts_from_when_a_message_was_due,
                 alerts_are_read_only_while_their_relay_lives,
                 disk_use_is_near_the_size_of_the_messages,
                 size_limit_deletes_delivered_messages_and_no_others,
