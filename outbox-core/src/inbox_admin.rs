@@ -40,6 +40,14 @@ pub trait InboxAdmin: Send + Sync {
     /// Returns the progress that each consumer last reported, largest lag first, at most 10,000.
     async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxAdminError>;
 
+    /// Returns, with the consumer's name, when the oldest unapplied message of each process was
+    /// enqueued, and the oldest deferred one. [`InboxAdmin::standings`] has the age of the earliest.
+    async fn unapplied_enqueue_times(
+        &self,
+    ) -> Result<Vec<(String, DateTime<Utc>)>, InboxAdminError> {
+        Ok(Vec::new())
+    }
+
     /// Returns the consumers that have [problems](ConsumerHealth::problems), by name. An inbox that
     /// does not record them returns none.
     async fn consumer_health(&self) -> Result<Vec<ConsumerHealth>, InboxAdminError> {

@@ -33,6 +33,13 @@ pub trait CommitLedger: Send + Sync {
         limit: u32,
     ) -> Result<Vec<Committed>, StoreError>;
 
+    /// Returns the seqs from `from` to `to` of the messages whose `deliver_after` is still ahead, in
+    /// any order. By default they cannot be told from other [waiting](Fate::Waiting) ones.
+    async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {
+        let _ = (from, to);
+        Ok(Vec::new())
+    }
+
     /// Like [`crate::Admin::note_reconciled`], with the undecided messages. Returns `false` if this
     /// store cannot keep their number, and has stored nothing.
     async fn note_run(&self, destination: &str, run: &ReconciledRun) -> Result<bool, StoreError> {

@@ -194,6 +194,21 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
         .await
     }
 
+    async fn unapplied_enqueue_times(
+        &self,
+    ) -> Result<Vec<(String, chrono::DateTime<chrono::Utc>)>, InboxAdminError> {
+        let query = sql!(
+            "select consumer, waits_since \
+               from (select c.*, max(reported_at) over (partition by consumer) as latest \
+                       from outbox_inbox_consumer c) reports \
+              where reported_at > latest - interval 30 second and waits_since is not null \
+             union \
+             select consumer, min(created_at) from outbox_inbox_deferred group by consumer"
+        );
+        self.map(query, |row| Ok((get(row, 0)?, get(row, 1)?)))
+            .await
+    }
+
     async fn consumer_health(&self) -> Result<Vec<ConsumerHealth>, InboxAdminError> {
         let query = sql!(
             "select consumer, max(restarts), least(sum(lost), 1000000000000000000), \
@@ -317,14 +332,21 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
             since,
             limit
         );
-        self.map(query, |row| {
-            Ok(Sighting {
-                id: get(row, 0)?,
-                arrived_at: get(row, 1)?,
-                dead: false,
-            })
-        })
-        .await
+        self.map(query, sighting).await
+    }
+
+    async fn applied_among(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Sighting>, InboxAdminError> {
+        let query = sql!(
+            "select message_id, accepted_at from outbox_inbox \
+              where consumer = {consumer} and message_id in ({ids})",
+            consumer,
+            ids = crate::sql::Sql::list(ids)
+        );
+        self.map(query, sighting).await
     }
 
     async fn reaches_back(
@@ -351,6 +373,14 @@ impl<P: Connections> InboxAdmin for MySqlInbox<P> {
     async fn erase(&self, subjects: &Subjects, dry_run: bool) -> Result<u64, InboxAdminError> {
         crate::erase::inbox::erase(&self.pool, subjects, dry_run).await
     }
+}
+
+fn sighting(row: &MySqlRow) -> Result<Sighting, StoreError> {
+    Ok(Sighting {
+        id: get(row, 0)?,
+        arrived_at: get(row, 1)?,
+        dead: false,
+    })
 }
 
 fn letter(row: &MySqlRow) -> Result<DeadLetter, StoreError> {

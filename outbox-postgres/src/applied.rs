@@ -31,6 +31,9 @@ const NOTES_PRUNED: &str =
 const APPLIED: &str = "select message_id, accepted_at from {schema}.inbox
       where consumer = $1 and accepted_at >= $2 and message_id > $3 order by message_id limit $4";
 
+const AMONG: &str = "select message_id, accepted_at from {schema}.inbox
+      where consumer = $1 and message_id = any ($2)";
+
 /// What a role needs `select` on.
 const LOOKED_AT: [&str; 3] = ["inbox", "inbox_dead", "inbox_pruned"];
 
@@ -91,6 +94,17 @@ impl PostgresInbox {
         let applied = self.statement(APPLIED).bind(consumer.to_owned());
         let applied = applied.bind(since).bind(after).bind(i64::from(limit));
         let rows = self.look(applied).await?;
+        let applied = rows.iter().map(sighting);
+        applied.collect::<sqlx::Result<_>>().map_err(failed)
+    }
+
+    pub(crate) async fn find_applied(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Sighting>, InboxError> {
+        let among = self.statement(AMONG).bind(consumer.to_owned());
+        let rows = self.look(among.bind(ids.to_vec())).await?;
         let applied = rows.iter().map(sighting);
         applied.collect::<sqlx::Result<_>>().map_err(failed)
     }

@@ -27,6 +27,9 @@ const NOTES_PRUNED: &str = "select 1 from sqlite_schema where name = 'outbox_inb
 const APPLIED: &str = "select message_id, accepted_at from outbox_inbox
      where consumer = ?1 and accepted_at >= ?2 and message_id > ?3 order by message_id limit ?4";
 
+const AMONG: &str = "select message_id, accepted_at from outbox_inbox
+     where consumer = ?1 and message_id in (select unhex(value, '-') from json_each(?2))";
+
 impl SqliteInbox {
     /// The consumers that have applied something, or given it up, by name.
     ///
@@ -91,6 +94,19 @@ impl SqliteInbox {
             .fetch_all(self.pool())
             .await
             .map_err(failed)?;
+        let applied = rows.iter().map(sighting);
+        applied.collect::<sqlx::Result<_>>().map_err(failed)
+    }
+
+    pub(crate) async fn find_applied(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Sighting>, InboxError> {
+        let ids: serde_json::Value = ids.iter().map(Uuid::to_string).collect();
+        let among = sqlx::query(AMONG).bind(consumer.to_owned());
+        let rows = among.bind(ids.to_string()).fetch_all(self.pool()).await;
+        let rows = rows.map_err(failed)?;
         let applied = rows.iter().map(sighting);
         applied.collect::<sqlx::Result<_>>().map_err(failed)
     }

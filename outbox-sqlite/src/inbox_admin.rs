@@ -46,6 +46,12 @@ impl InboxAdmin for SqliteInbox {
         Self::prune(self, age).await.map_err(classify)
     }
 
+    async fn unapplied_enqueue_times(
+        &self,
+    ) -> Result<Vec<(String, chrono::DateTime<chrono::Utc>)>, InboxAdminError> {
+        self.enqueue_times().await.map_err(classify)
+    }
+
     async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxAdminError> {
         Self::standings(self).await.map_err(classify)
     }
@@ -64,6 +70,14 @@ impl InboxAdmin for SqliteInbox {
         Self::applied(self, consumer, since, after, limit)
             .await
             .map_err(classify)
+    }
+
+    async fn applied_among(
+        &self,
+        consumer: &str,
+        ids: &[Uuid],
+    ) -> Result<Vec<Sighting>, InboxAdminError> {
+        self.find_applied(consumer, ids).await.map_err(classify)
     }
 
     async fn reaches_back(

@@ -2,7 +2,7 @@
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
-use outbox_core::{CommitLedger, Committed, Extent, Fate, Reconciled, Seq, StoreError};
+use outbox_core::{CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, StoreError};
 use sqlx::mysql::MySqlRow;
 
 use super::audit::Deciding;
@@ -125,6 +125,23 @@ impl CommitLedger for MySqlStore {
         }
         Ok(all)
     }
+
+    async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {
+        let mut db = self.read(CONTEXT).await?;
+        let newest = Provisional::read(&mut db, to).await?.between(from, to);
+        let query = sql!(
+            "select {SEQ} from {stored} and m.deliver_after > utc_timestamp(6) union all \
+             select {SEQ} from {newest} and m.deliver_after > utc_timestamp(6)",
+            SEQ,
+            stored = runs::between(from, to),
+            newest
+        );
+        db.map(query, |row| get(row, 0)).await
+    }
+
+    async fn note_run(&self, name: &str, run: &ReconciledRun) -> Result<bool, StoreError> {
+        note_reconciled(self, name, run).await.map(|()| true)
+    }
 }
 
 /// Returns the age of the first message that is retained for its age alone, unless none was deleted.
@@ -134,7 +151,10 @@ async fn retained_since(
     now: DateTime<Utc>,
 ) -> Result<Option<DateTime<Utc>>, StoreError> {
     let unneeded = sql!(
-        "(select count(*) from outbox_delivery d where d.seq = {SEQ}) = 0",
+        "(select count(*) from outbox_delivery d where d.seq = {SEQ}) = 0 and \
+         (select count(*) from outbox_destination n straight_join outbox_parked_key k \
+           where k.destination = n.name and k.topic = m.topic and k.message_key = m.message_key \
+             and k.from_seq <= {SEQ}) = 0",
         SEQ
     );
     let (seq, since) = runs::first(db, 1, unneeded).await?.unwrap_or((last, now));
@@ -148,7 +168,7 @@ async fn retained_since(
 pub(super) async fn note_reconciled(
     store: &MySqlStore,
     name: &str,
-    found: &Reconciled,
+    found: &(impl serde::Serialize + Sync),
 ) -> Result<(), StoreError> {
     const CONTEXT: &str = "record the reconciliation result";
     let found = serde_json::to_string(found).map_err(|e| other(CONTEXT, e))?;

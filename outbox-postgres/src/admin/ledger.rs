@@ -5,16 +5,17 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
-use outbox_core::{CommitLedger, Committed, Extent, Fate, Seq, StoreError};
+use outbox_core::{CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, StoreError};
 use sqlx::Row;
 use sqlx::postgres::PgRow;
 
 use super::request::known;
 use super::{Desk, look};
 use crate::PostgresStore;
+use crate::charset::storable_json;
 use crate::error::{OrStoreError, damaged};
-use crate::role::{READER, Takes};
-use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT};
+use crate::role::{READER, RELAY, Takes};
+use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT, ADMIN_RECONCILED};
 
 const CONTEXT: &str = "read committed messages";
 
@@ -44,6 +45,25 @@ impl CommitLedger for PostgresStore {
             .await
             .takes(READER, self.pool())
     }
+
+    async fn note_run(&self, destination: &str, run: &ReconciledRun) -> Result<bool, StoreError> {
+        let noted = note_run(&self.desk(), destination, run).await;
+        noted.takes(RELAY, self.pool()).map(|()| true)
+    }
+}
+
+pub(super) async fn note_run(
+    desk: &Desk<'_>,
+    destination: &str,
+    run: &(impl serde::Serialize + Sync),
+) -> Result<(), StoreError> {
+    const CONTEXT: &str = "record the reconciliation result";
+    let mut tx = desk.begin().await?;
+    known(desk, &mut tx, destination).await?;
+    let run = storable_json(&mut tx, run).await.or_store(CONTEXT)?;
+    let note = desk.query(ADMIN_RECONCILED).bind(destination.to_owned());
+    note.bind(run).execute(&mut *tx).await.or_store(CONTEXT)?;
+    tx.commit().await.or_store(CONTEXT)
 }
 
 async fn extent(desk: &Desk<'_>, since: DateTime<Utc>) -> Result<Extent, StoreError> {

@@ -3,28 +3,33 @@
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::store_rules::Interner;
-use outbox_core::{CommitLedger, Committed, Extent, Fate, Seq, StoreError};
+use outbox_core::{CommitLedger, Committed, Extent, Fate, Inspect, ReconciledRun, Seq, StoreError};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::request::check_name;
 use crate::erase::IS_ERASED;
-use crate::error::{corrupt, failed};
+use crate::error::{corrupt, failed, other};
 use crate::routes::Routes;
 use crate::row::{from_micros, get, shown, to_micros, uuid};
-use crate::store::{SqliteStore, last_seq};
+use crate::store::{SqliteStore, commit, last_seq};
 
 const CONTEXT: &str = "read committed messages";
 
-/// Times grow with seqs, for writers take turns.
-const FROM: &str = "SELECT seq FROM outbox_message WHERE created_at >= ? ORDER BY seq LIMIT 1";
-const TO: &str = "SELECT seq FROM outbox_message WHERE created_at < ? ORDER BY seq DESC LIMIT 1";
+/// The first message after the last one that was created before a time.
+const AFTER: &str = "SELECT min(seq) FROM outbox_message WHERE seq > \
+     coalesce((SELECT seq FROM outbox_message WHERE created_at < ? ORDER BY seq DESC LIMIT 1), 0)";
+
+const NOT_DUE: &str =
+    "SELECT seq FROM outbox_message WHERE seq BETWEEN ? AND ? AND deliver_after > ?";
 
 /// The first message that is there for its age and not because somebody still needs it, and how many there are up
 /// to it.
 const OLDEST: &str = "SELECT o.seq, o.created_at, \
      (SELECT count(*) FROM outbox_message c WHERE c.seq <= o.seq) \
      FROM outbox_message o WHERE NOT EXISTS (SELECT 1 FROM outbox_delivery d WHERE d.seq = o.seq) \
+     AND NOT EXISTS (SELECT 1 FROM outbox_destination n CROSS JOIN outbox_parked_key k \
+         WHERE k.destination = n.name AND k.topic = o.topic AND k.key = o.key AND k.from_seq <= o.seq) \
      ORDER BY o.seq LIMIT 1";
 
 #[async_trait]
@@ -35,11 +40,16 @@ impl CommitLedger for SqliteStore {
         since: DateTime<Utc>,
         until: DateTime<Utc>,
     ) -> Result<Extent, StoreError> {
+        // Times grow with seqs, for writers take turns.
+        let from = *self.seqs_between(Some(since), None).await?.start();
         let mut tx = self.read().await?;
         let last = last_seq(&mut tx).await?;
+        let after = sqlx::query(AFTER).bind(to_micros(until));
+        let after = after.fetch_one(&mut *tx).await;
+        let after: Option<Seq> = get(&after.map_err(|e| failed(CONTEXT, e))?, 0)?;
         Ok(Extent {
-            from: seq(&mut tx, FROM, since).await?.unwrap_or(last + 1),
-            to: seq(&mut tx, TO, until).await?.unwrap_or(0),
+            from,
+            to: after.map_or(last, |after| after - 1),
             now: Utc::now(),
             retained_since: retained_since(&mut tx, last).await?,
         })
@@ -92,6 +102,33 @@ impl CommitLedger for SqliteStore {
         let rows = rows.map_err(|e| failed(CONTEXT, e))?;
         rows.iter().map(|row| committed(row, &mut topics)).collect()
     }
+
+    async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {
+        let mut tx = self.read().await?;
+        let query = sqlx::query_scalar(NOT_DUE).bind(from).bind(to);
+        let seqs = query.bind(to_micros(Utc::now())).fetch_all(&mut *tx).await;
+        seqs.map_err(|e| failed(CONTEXT, e))
+    }
+
+    async fn note_run(&self, destination: &str, run: &ReconciledRun) -> Result<bool, StoreError> {
+        note_run(self, destination, run).await.map(|()| true)
+    }
+}
+
+pub(super) async fn note_run(
+    store: &SqliteStore,
+    destination: &str,
+    run: &(impl serde::Serialize + Sync),
+) -> Result<(), StoreError> {
+    const NOTE: &str = "UPDATE outbox_destination SET reconciled = ? WHERE name = ?";
+    const CONTEXT: &str = "record the reconciliation result";
+    let run = serde_json::to_string(run).map_err(|e| other(CONTEXT, e))?;
+    let mut tx = store.write().await?;
+    check_name(&mut tx, destination).await?;
+    let note = sqlx::query(NOTE).bind(run).bind(destination.to_owned());
+    let noted = note.execute(&mut *tx).await;
+    noted.map_err(|e| failed(CONTEXT, e))?;
+    commit(tx).await
 }
 
 fn committed(row: &SqliteRow, topics: &mut Interner) -> Result<Committed, StoreError> {
@@ -104,17 +141,6 @@ fn committed(row: &SqliteRow, topics: &mut Interner) -> Result<Committed, StoreE
         created_at: from_micros(get(row, 3)?).unwrap_or_default(),
         fate: Fate::from_word(word).ok_or_else(|| corrupt("state", word))?,
     })
-}
-
-async fn seq(
-    tx: &mut SqliteConnection,
-    sql: &'static str,
-    time: DateTime<Utc>,
-) -> Result<Option<Seq>, StoreError> {
-    let row = sqlx::query(sql).bind(to_micros(time));
-    let row = row.fetch_optional(tx).await;
-    let row = row.map_err(|e| failed(CONTEXT, e))?;
-    row.map(|row| get(&row, 0)).transpose()
 }
 
 async fn retained_since(

@@ -7,6 +7,7 @@ pub(crate) mod consumers;
 pub(crate) mod history;
 pub(crate) mod inboxes;
 pub(crate) mod maintenance;
+pub(crate) mod open_alerts;
 pub(crate) mod quiet;
 pub(crate) mod reconciling;
 pub(crate) mod survey;
