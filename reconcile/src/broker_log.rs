@@ -1,4 +1,4 @@
-//! What a broker's log holds, as a ledger: every partition once, from its first record to where it ended.
+//! What a broker's log holds, as a ledger: every partition once, to where it ended.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -7,8 +7,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{
-    Ledger, LedgerError, Record, STORE_HEADER, Sighting, Source, SourceError, TopicPartition,
-    TopicPattern,
+    Absence, Ledger, LedgerError, Pending, Record, STORE_HEADER, Sighting, Source, SourceError,
+    TopicPartition, TopicPattern,
 };
 use tokio::time::{Instant, timeout};
 
@@ -37,6 +37,8 @@ pub struct BrokerLog {
     heard: Instant,
     /// The name of the store, if it is one of several.
     store: Option<String>,
+    /// Records from outside the window count if their id matches.
+    matches_any_time: bool,
 }
 
 struct Reading {
@@ -62,7 +64,21 @@ impl BrokerLog {
             whole_since: HashMap::new(),
             heard: Instant::now(),
             store: None,
+            matches_any_time: false,
         }
+    }
+
+    /// Lets the source skip the records from before the window. Otherwise it reads from the first.
+    #[must_use]
+    pub fn seeking(self) -> Self {
+        self.source.skip_before(self.since);
+        self
+    }
+
+    /// In some formats a record has only the time at which it was published, which can be any time
+    /// after its message's.
+    pub(crate) fn match_any_time(&mut self) {
+        self.matches_any_time = true;
     }
 
     /// Leaves out the records of other stores than `name`.
@@ -136,16 +152,20 @@ impl BrokerLog {
 
     /// A record says when its message was enqueued, and not when it arrived.
     fn sighting(&self, record: &Record) -> Option<SightingRow> {
-        let since = self.since.checked_sub_signed(MARGIN).unwrap_or(self.since);
+        let since = match self.matches_any_time {
+            true => self.since,
+            false => self.since.checked_sub_signed(MARGIN).unwrap_or(self.since),
+        };
         let stores = (self.store.as_ref(), record.headers.get(STORE_HEADER));
         let is_foreign = matches!(stores, (Some(own), Some(named)) if own != named);
-        let counts = (since..self.until).contains(&record.timestamp) && !is_foreign;
+        let is_within = (since..self.until).contains(&record.timestamp);
+        let counts = (is_within || self.matches_any_time) && !is_foreign;
         counts.then_some(SightingRow {
             id: record.id?,
             arrived_at: None,
             dead: false,
             // A relay with one store sets no header. That store may have been this one.
-            may_be_foreign: matches!(stores, (Some(_), None)),
+            may_be_foreign: !is_within || matches!(stores, (Some(_), None)),
         })
     }
 
@@ -187,6 +207,10 @@ impl Ledger for BrokerLog {
         let told = self.source.whole_since(topic);
         let whole = told.or_else(|| self.whole_since.get(topic).copied());
         whole.filter(|whole| *whole > self.since)
+    }
+
+    fn explain(&self, message: &Pending) -> Absence {
+        self.source.explain(message)
     }
 }
 

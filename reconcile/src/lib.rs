@@ -7,6 +7,8 @@
 //! - [`Report`] and [`Missing`]: what was found, and what to send again.
 //! - [`BrokerLog`]: what a broker holds, as a ledger.
 //! - `sorter`: any number of rows in order, on the disk. `row`: how they lie there.
+//! - `doubts`: which absent messages were pruned. `strangers`: which present ones are unexpected.
+//!   `gaps`: seqs without a message.
 //! - `compare`: one walk through all ledgers at once. `tally`: counts what it meets.
 //!
 //! `docs/operations/reconcile.md` says why the order of reading makes it exact.
@@ -15,14 +17,19 @@ pub mod limits;
 
 mod broker_log;
 mod compare;
+mod doubts;
+mod gaps;
+mod outcome;
 mod reconciliation;
 mod report;
 mod row;
 mod sorter;
+mod strangers;
 mod tally;
 
 pub use broker_log::BrokerLog;
-pub use reconciliation::{Missing, Outcome, Plan, ReconcileError, Reconciliation};
+pub use outcome::{Missing, Outcome, Unseen};
+pub use reconciliation::{Plan, ReconcileError, Reconciliation};
 pub use report::{
     Example, Finding, LedgerReport, OutboxReport, Report, Slice, TopicReport, Verdict,
 };

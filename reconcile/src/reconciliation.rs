@@ -1,23 +1,27 @@
 //! From the plan to the report. The outbox is read first: whatever it calls sent by then, a broker has by the time
 //! that it is read.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::{
-    CommitLedger, Committed, Extent, Fate, Ledger, LedgerError, Seq, StoreError, TopicPattern,
+    CommitLedger, Committed, Extent, Fate, Inspect, Ledger, LedgerError, Seq, StoreError,
+    TopicPattern,
 };
-use uuid::Uuid;
 
 use crate::broker_log::BrokerLog;
 use crate::compare::compare;
+use crate::doubts::{Inquiry, Witness};
+use crate::gaps::Gaps;
 use crate::limits::{MARGIN, NOTES_MAX, PAGE_ROWS};
+use crate::outcome::{Outcome, Unseen};
 use crate::report::{LedgerReport, OutboxReport, Report};
-use crate::row::{CommittedRow, SightingRow, StrangerRow};
+use crate::row::{CommittedRow, SightingRow};
 use crate::sorter::{Sorted, Sorter};
+use crate::strangers::Strangers;
 use crate::tally::{Rules, Side, Tally, micros};
 
 /// Which messages are compared.
@@ -48,9 +52,11 @@ pub struct Reconciliation {
     committed: Sorter<CommittedRow>,
     topics: HashMap<Arc<str>, Topic>,
     ledgers: Vec<Sorted<SightingRow>>,
+    /// For each of the ledgers, itself if it was handed over.
+    witnesses: Vec<Option<Witness>>,
     tally: Tally,
     notes: Vec<String>,
-    retained_since: Option<DateTime<Utc>>,
+    unseen: Unseen,
     /// Stretches of the outbox, both ends included, that may hold more than was read: those outside of the window, and
     /// those where a seq was missing, which a transaction that takes long may commit yet.
     unread: Vec<(Seq, Seq)>,
@@ -65,41 +71,6 @@ struct Topic {
     is_compared: bool,
     /// The broker has acknowledged one of those.
     is_sent: bool,
-}
-
-/// What was found, and what can be done about it.
-pub struct Outcome {
-    /// What was found.
-    pub report: Report,
-    /// What some ledger misses.
-    pub missing: Missing,
-}
-
-/// The messages that some ledger misses, each once.
-pub struct Missing {
-    seqs: Sorted<i64>,
-    count: u64,
-}
-
-impl Missing {
-    /// How many there are in all.
-    pub fn count(&self) -> u64 {
-        self.count
-    }
-
-    /// The next ones in the order of the outbox, at most `limit`. None: that was all.
-    ///
-    /// # Errors
-    /// What the disk says.
-    pub fn next(&mut self, limit: usize) -> io::Result<Vec<Seq>> {
-        let mut seqs = Vec::new();
-        while seqs.len() < limit
-            && let Some(seq) = self.seqs.next()?
-        {
-            seqs.push(seq);
-        }
-        Ok(seqs)
-    }
 }
 
 /// Why nothing could be compared. Completes "failed to …".
@@ -162,7 +133,7 @@ async fn sort(
     }
 }
 
-fn unreadable(name: &str, error: LedgerError) -> ReconcileError {
+pub(crate) fn unreadable(name: &str, error: LedgerError) -> ReconcileError {
     let name = name.to_owned();
     ReconcileError::Ledger { name, error }
 }
@@ -185,20 +156,31 @@ impl Reconciliation {
         let extent = outbox.extent(since - MARGIN, until).await?;
         let mut this = Self::new(plan, since, &extent)?;
         let (mut from, all) = (extent.from, extent.to - extent.from + 1);
+        let mut gaps = Gaps::new(this.since..this.until, &extent);
         loop {
             let of = &this.plan.destination;
             let page = outbox.committed(of, from, extent.to, this.settled_until, PAGE_ROWS);
             let page = page.await?;
             let Some(last) = page.last() else {
                 this.unread.push((from, Seq::MAX));
+                gaps.end_before(extent.to.saturating_add(1));
+                this.unseen.absent_seqs = gaps.count;
+                this.notes.extend(gaps.note());
                 return Ok(this);
             };
             if last.seq - from + 1 != page.len() as Seq {
                 this.unread.push((from, last.seq));
             }
             from = last.seq + 1;
+            let mut waiting = page.iter().filter(|message| message.fate == Fate::Waiting);
+            let mut not_due = HashSet::new();
+            if let Some(first) = waiting.next() {
+                let last = waiting.next_back().unwrap_or(first);
+                not_due.extend(outbox.not_due(first.seq, last.seq).await?);
+            }
             for message in &page {
-                this.take(message)?;
+                gaps.take(message);
+                this.take(message, !not_due.contains(&message.seq))?;
             }
             progress((from - extent.from).unsigned_abs(), all.unsigned_abs());
         }
@@ -237,6 +219,7 @@ impl Reconciliation {
         let rules = Rules {
             since: micros(since),
             until: micros(until),
+            is_shortened: retained.is_some(),
             late: late.num_microseconds().unwrap_or(i64::MAX),
         };
         Ok(Self {
@@ -248,9 +231,13 @@ impl Reconciliation {
             committed: Sorter::new(),
             topics: HashMap::new(),
             ledgers: Vec::new(),
-            tally: Tally::new(rules),
+            witnesses: Vec::new(),
+            tally: Tally::new(rules, Strangers::new(since, extent.retained_since)),
             notes,
-            retained_since: extent.retained_since,
+            unseen: Unseen {
+                is_shortened: retained.is_some(),
+                ..Unseen::default()
+            },
             unread: vec![(Seq::MIN, extent.from - 1)],
         })
     }
@@ -277,7 +264,7 @@ impl Reconciliation {
         self.outbox.committed
     }
 
-    fn take(&mut self, message: &Committed) -> io::Result<()> {
+    fn take(&mut self, message: &Committed, is_due: bool) -> io::Result<()> {
         let new = Topic {
             number: self.topics.len() as u32,
             is_compared: false,
@@ -294,7 +281,8 @@ impl Reconciliation {
         let count = match message.fate {
             _ if !is_compared => None,
             Fate::Elsewhere => None,
-            Fate::Waiting => Some(&mut self.outbox.waiting),
+            Fate::Waiting if is_due => Some(&mut self.outbox.waiting),
+            Fate::Waiting => Some(&mut self.unseen.scheduled),
             Fate::Sent | Fate::SentLately => Some(&mut self.outbox.sent),
             Fate::Dead => Some(&mut self.outbox.dead),
             Fate::Expired => Some(&mut self.outbox.expired),
@@ -360,6 +348,62 @@ impl Reconciliation {
         progress: impl Fn(u64),
     ) -> Result<(), ReconcileError> {
         log.select_store(store);
+        self.read_records(name, log, progress).await
+    }
+
+    /// Reads a broker, and keeps it to ask which absent messages it has pruned. With `store`, it is
+    /// shared as in [`Self::read_shared_broker`].
+    ///
+    /// # Errors
+    /// Those of the broker and the disk.
+    pub async fn read_broker(
+        &mut self,
+        name: &str,
+        store: Option<&str>,
+        mut log: BrokerLog,
+        progress: impl Fn(u64),
+    ) -> Result<(), ReconcileError> {
+        if let Some(store) = store {
+            log.select_store(store);
+        }
+        log.match_any_time();
+        self.read_records(name, &mut log, progress).await?;
+        self.keep(Box::new(log), true);
+        Ok(())
+    }
+
+    /// Reads an inbox, and keeps it to ask about the ids that it has skipped or may have pruned.
+    /// `is_shared` is as in [`Self::read_shared_inbox`].
+    ///
+    /// # Errors
+    /// Those of the ledger and the disk.
+    pub async fn read_inbox(
+        &mut self,
+        name: &str,
+        is_shared: bool,
+        mut inbox: Box<dyn Ledger>,
+        progress: impl Fn(u64),
+    ) -> Result<(), ReconcileError> {
+        match is_shared {
+            true => self.read_shared_inbox(name, &mut *inbox, progress).await?,
+            false => self.read(name, false, &mut *inbox, progress).await?,
+        }
+        if !is_shared && !inbox.skipped().is_empty() {
+            self.notes.push(format!(
+                "{name} was searched for unexpected messages only among the UUIDv7 IDs of this \
+                 range. Hint: pass --full-scan to read the whole inbox"
+            ));
+        }
+        self.keep(inbox, false);
+        Ok(())
+    }
+
+    async fn read_records(
+        &mut self,
+        name: &str,
+        log: &mut BrokerLog,
+        progress: impl Fn(u64),
+    ) -> Result<(), ReconcileError> {
         let (mut sorter, mut read) = (Sorter::new(), 0);
         loop {
             let rows = log.rows().await.map_err(|error| unreadable(name, error))?;
@@ -379,23 +423,33 @@ impl Reconciliation {
         ledger: &dyn Ledger,
         sorter: Sorter<SightingRow>,
     ) -> Result<(), ReconcileError> {
-        let held_since = self.held_since(name, ledger);
+        let (held_since, notes) = self.held_since(name, ledger);
         self.ledgers.push(sorter.sorted()?);
+        self.witnesses.push(None);
         self.tally.sides.push(Side {
             at_once,
             held_since,
+            notes,
             report: LedgerReport {
                 name: name.to_owned(),
                 ..LedgerReport::default()
             },
-            missing: Default::default(),
+            ..Side::default()
         });
         Ok(())
     }
 
+    /// Keeps the ledger that was added last.
+    fn keep(&mut self, ledger: Box<dyn Ledger>, needs_keys: bool) {
+        if let Some((side, witness)) = self.tally.sides.last_mut().zip(self.witnesses.last_mut()) {
+            (side.is_witness, side.skipped) = (true, ledger.skipped());
+            *witness = Some(Witness { ledger, needs_keys });
+        }
+    }
+
     /// From when on a ledger is whole, for each topic; and a note about those of which it is not.
-    fn held_since(&mut self, name: &str, ledger: &dyn Ledger) -> Vec<Option<i64>> {
-        let mut all = vec![None; self.topics.len()];
+    fn held_since(&self, name: &str, ledger: &dyn Ledger) -> (Vec<Option<i64>>, Vec<String>) {
+        let (mut all, mut notes) = (vec![None; self.topics.len()], Vec::new());
         let mut forgotten: BTreeMap<DateTime<Utc>, Vec<&str>> = BTreeMap::new();
         let compared = self.topics.iter().filter(|(_, topic)| topic.is_compared);
         for (topic, of) in compared.clone().filter(|_| !self.plan.never_pruned) {
@@ -413,24 +467,40 @@ impl Reconciliation {
                 [topic, others @ ..] => format!(" of topic {topic} and {} others", others.len()),
                 [] => continue,
             };
-            self.notes.push(format!(
-                "{name} may have pruned messages{of} from before {held}, so older messages that \
-                 are absent count as unknown, not missing"
+            notes.push(format!(
+                "{name} may have pruned messages{of} from before {held}, so older absent ones are \
+                 undecided unless something shows what became of them"
             ));
         }
-        all
+        (all, notes)
     }
 
-    /// Compares everything that was read.
+    /// Compares everything that was read. It cannot read the keys of absent messages, so none counts
+    /// as pruned by a broker: see [`Self::compare_with_keys`].
     ///
     /// # Errors
     /// What the store and the disk say.
     pub async fn compare(self, outbox: &dyn CommitLedger) -> Result<Outcome, ReconcileError> {
+        self.compare_with_keys(outbox, None).await
+    }
+
+    /// Compares everything that was read. `inspect` supplies the keys of absent messages, from which
+    /// a broker finds their partitions.
+    ///
+    /// # Errors
+    /// Those of the store, the ledgers and the disk.
+    pub async fn compare_with_keys(
+        self,
+        outbox: &dyn CommitLedger,
+        inspect: Option<&dyn Inspect>,
+    ) -> Result<Outcome, ReconcileError> {
         let Self {
             committed,
             ledgers,
             mut tally,
             topics,
+            mut witnesses,
+            mut notes,
             ..
         } = self;
         tally.topics = vec![Arc::from(""); topics.len()];
@@ -442,13 +512,27 @@ impl Reconciliation {
             compare(committed.sorted()?, ledgers, &mut tally).map(|()| tally)
         });
         let mut tally = compared.await.map_err(io::Error::other)??;
-        if tally.strangers_count > 0 {
-            let strangers = std::mem::replace(&mut tally.strangers, Sorter::new()).sorted()?;
-            let known = unread(outbox, &self.plan.destination, &self.unread).await?;
-            let oldest = self.retained_since;
-            let unexpected = |stranger: &StrangerRow| tally.unexpected(stranger);
-            tell_unknown(strangers, known, oldest, unexpected)?;
+        let destination = &self.plan.destination;
+        let inquiry = Inquiry {
+            outbox,
+            inspect,
+            destination,
+            never_pruned: self.plan.never_pruned,
+            tally: &mut tally,
+        };
+        inquiry.run(&mut witnesses).await?;
+        let strangers = tally
+            .strangers
+            .unexpected(outbox, destination, &self.unread);
+        let mut strangers = strangers.await?;
+        while let Some(stranger) = strangers.next()? {
+            tally.unexpected(&stranger);
         }
+        notes.extend(tally.sides.iter().flat_map(Side::notes));
+        let missing = tally.take_missing(Unseen {
+            pruned: tally.sides.iter().map(|side| side.pruned).collect(),
+            ..self.unseen
+        })?;
         let report = Report {
             destination: self.plan.destination,
             since: self.since,
@@ -456,68 +540,9 @@ impl Reconciliation {
             settled_until: self.settled_until,
             outbox: self.outbox,
             ledgers: tally.reports(),
-            notes: self.notes,
+            notes,
             slices: tally.slices,
-        };
-        let missing = Missing {
-            seqs: tally.missing.sorted()?,
-            count: tally.missing_count,
         };
         Ok(Outcome { report, missing })
     }
-}
-
-/// The ids of all messages that the outbox retains in these stretches, whenever they were created.
-async fn unread(
-    outbox: &dyn CommitLedger,
-    destination: &str,
-    stretches: &[(Seq, Seq)],
-) -> Result<Sorted<Uuid>, ReconcileError> {
-    // The store's clock may be ahead of ours.
-    let until = Utc::now() + TimeDelta::days(1);
-    let extent = outbox.extent(DateTime::UNIX_EPOCH, until).await?;
-    let mut ids = Sorter::new();
-    for &(first, last) in stretches {
-        let (mut from, to) = (first.max(extent.from), last.min(extent.to));
-        while from <= to {
-            let page = outbox
-                .committed(destination, from, to, until, PAGE_ROWS)
-                .await?;
-            let Some(last) = page.last() else { break };
-            from = last.seq + 1;
-            for message in &page {
-                ids.push(message.id)?;
-            }
-        }
-    }
-    Ok(ids.sorted()?)
-}
-
-/// Tells of each stranger that is not `known` and would be if it had ever been committed.
-fn tell_unknown(
-    mut strangers: Sorted<StrangerRow>,
-    mut known: Sorted<Uuid>,
-    retained_since: Option<DateTime<Utc>>,
-    mut unexpected: impl FnMut(&StrangerRow),
-) -> io::Result<()> {
-    while let Some(stranger) = strangers.next()? {
-        while known.peek().is_some_and(|id| *id < stranger.id) {
-            known.next()?;
-        }
-        // An id that does not say when it was made may be of any time, and is told.
-        let is_retained = match (retained_since, created(stranger.id)) {
-            (Some(retained), Some(created)) => created >= retained,
-            _ => true,
-        };
-        if known.peek() != Some(&stranger.id) && is_retained {
-            unexpected(&stranger);
-        }
-    }
-    Ok(())
-}
-
-/// When a message was created, as far as its id says.
-fn created(id: Uuid) -> Option<DateTime<Utc>> {
-    let (seconds, nanos) = id.get_timestamp()?.to_unix();
-    DateTime::from_timestamp(seconds.try_into().ok()?, nanos)
 }

@@ -2,7 +2,7 @@
 
 use chrono::{DateTime, Utc};
 use outbox_core::Seq;
-use serde::Serialize;
+use serde::{Serialize, Serializer};
 use uuid::Uuid;
 
 /// Everything that was found, for `--json` as it is.
@@ -29,11 +29,11 @@ pub struct Report {
 /// What a report comes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing is missing, dead or unexpected. Duplicates are what inboxes are for, and what came late has come.
+    /// Nothing is missing, undecided, dead or unexpected. Duplicates are what inboxes are for, and what came late has come.
     Well,
     /// Something is.
     Ill,
-    /// Nobody can tell: a ledger has forgotten most of what it could have been compared by.
+    /// Nothing is known to be, but a message is undecided.
     Unknown,
 }
 
@@ -44,7 +44,7 @@ impl Report {
         if self.outbox.dead > 0 || self.ledgers.iter().any(is_ill) {
             return Verdict::Ill;
         }
-        match self.ledgers.iter().any(LedgerReport::has_forgotten) {
+        match self.ledgers.iter().any(|ledger| ledger.unknown > 0) {
             true => Verdict::Unknown,
             false => Verdict::Well,
         }
@@ -58,7 +58,7 @@ pub struct OutboxReport {
     pub committed: u64,
     /// Acknowledged by the broker.
     pub sent: u64,
-    /// Still to be sent, or to be sent again.
+    /// Due, and still to be sent or to be sent again.
     pub waiting: u64,
     /// Failed for good.
     pub dead: u64,
@@ -101,12 +101,18 @@ pub struct LedgerReport {
     pub dead: u64,
     /// Sent lately, and not here yet.
     pub under_way: u64,
-    /// Not here, but from a time of which the ledger has forgotten some.
+    /// Undecided: not here, and the ledger may have pruned it, but nothing shows that it did. JSON
+    /// also has it as `undecided`.
+    #[serde(flatten, serialize_with = "with_alias")]
     pub unknown: u64,
     /// Topics with missing messages, those with most of them first.
     pub topics: Vec<TopicReport>,
     /// Some of what was found.
     pub examples: Vec<Example>,
+}
+
+fn with_alias<S: Serializer>(count: &u64, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map([("undecided", count), ("unknown", count)])
 }
 
 impl LedgerReport {
@@ -124,7 +130,7 @@ impl LedgerReport {
         ]
     }
 
-    /// Whether most could not be compared with it, for it has forgotten messages of that time.
+    /// Whether most of the messages that were sent to it are undecided.
     pub fn has_forgotten(&self) -> bool {
         self.unknown > self.arrived + self.missing + self.dead
     }

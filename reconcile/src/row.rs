@@ -1,5 +1,7 @@
 //! How messages lie on the disk: rows of one length, which sort by id.
 
+use std::cmp::Reverse;
+
 use outbox_core::{Committed, Fate, Sighting};
 use uuid::Uuid;
 
@@ -44,6 +46,35 @@ pub(crate) struct StrangerRow {
     pub id: Uuid,
     pub ledger: u32,
     pub arrived_at: Option<i64>,
+}
+
+/// An absent message that needs a second look. They sort by ledger, and then newest first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DoubtRow {
+    pub ledger: u32,
+    pub seq: Reverse<i64>,
+    pub message: CommittedRow,
+    /// The messages that are decided together with it, if any are.
+    pub group: u32,
+}
+
+/// A message that a ledger should have, and does not. Of one seq, a missing one sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct LackingRow {
+    pub seq: i64,
+    pub is_undecided: bool,
+    pub created_at: i64,
+}
+
+impl DoubtRow {
+    pub fn new(ledger: usize, message: CommittedRow) -> Self {
+        Self {
+            ledger: ledger as u32,
+            seq: Reverse(message.seq),
+            message,
+            group: 0,
+        }
+    }
 }
 
 impl CommittedRow {
@@ -140,6 +171,42 @@ impl Row for StrangerRow {
     }
 }
 
+impl Row for DoubtRow {
+    const BYTES: usize = 8 + CommittedRow::BYTES;
+
+    fn write(&self, to: &mut Vec<u8>) {
+        to.extend(self.ledger.to_le_bytes());
+        to.extend(self.group.to_le_bytes());
+        self.message.write(to);
+    }
+
+    fn read(from: &mut &[u8]) -> Self {
+        let ledger = u32::from_le_bytes(take(from));
+        Self {
+            group: u32::from_le_bytes(take(from)),
+            ..Self::new(ledger as usize, CommittedRow::read(from))
+        }
+    }
+}
+
+impl Row for LackingRow {
+    const BYTES: usize = 17;
+
+    fn write(&self, to: &mut Vec<u8>) {
+        to.extend(self.seq.to_le_bytes());
+        to.push(self.is_undecided.into());
+        to.extend(self.created_at.to_le_bytes());
+    }
+
+    fn read(from: &mut &[u8]) -> Self {
+        Self {
+            seq: i64::from_le_bytes(take(from)),
+            is_undecided: take::<1>(from)[0] == 1,
+            created_at: i64::from_le_bytes(take(from)),
+        }
+    }
+}
+
 /// An id alone.
 impl Row for Uuid {
     const BYTES: usize = 16;
@@ -153,7 +220,7 @@ impl Row for Uuid {
     }
 }
 
-/// A position in the outbox' log.
+#[cfg(test)]
 impl Row for i64 {
     const BYTES: usize = 8;
 

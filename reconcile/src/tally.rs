@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
@@ -9,21 +10,26 @@ use outbox_core::Fate;
 use uuid::Uuid;
 
 use crate::compare::{Findings, Seen};
-use crate::limits::{EXAMPLES, SLICES, TOPICS};
+use crate::limits::{EXAMPLES, MARGIN, SLICES, TOPICS};
+use crate::outcome::{Missing, Unseen};
 use crate::report::{Example, Finding, LedgerReport, Slice, TopicReport};
-use crate::row::{CommittedRow, StrangerRow};
+use crate::row::{CommittedRow, DoubtRow, LackingRow, StrangerRow};
 use crate::sorter::Sorter;
+use crate::strangers::Strangers;
 
 /// By what a message is judged. All times are microseconds since 1970.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub since: i64,
     pub until: i64,
+    /// The outbox has nothing from before `since`.
+    pub is_shortened: bool,
     /// What takes longer is late.
     pub late: i64,
 }
 
 /// What is known of a ledger beside its messages.
+#[derive(Default)]
 pub(crate) struct Side {
     /// It has a message as soon as the outbox says "sent"; others come behind.
     pub at_once: bool,
@@ -32,6 +38,43 @@ pub(crate) struct Side {
     pub report: LedgerReport,
     /// Missing messages by topic.
     pub missing: BTreeMap<u32, u64>,
+    /// It can still be asked about single messages.
+    pub is_witness: bool,
+    /// The ids that were not read.
+    pub skipped: Vec<RangeInclusive<Uuid>>,
+    /// The absent messages that it is shown to have pruned.
+    pub pruned: u64,
+    /// The most by which a message seemed to arrive before it was created, in microseconds.
+    pub behind: i64,
+    /// Its oldest undecided message.
+    pub undecided: Option<CommittedRow>,
+    /// Why messages can be undecided.
+    pub notes: Vec<String>,
+}
+
+impl Side {
+    pub fn has_skipped(&self, id: Uuid) -> bool {
+        self.skipped.iter().any(|range| range.contains(&id))
+    }
+
+    /// Returns the notes about its absent messages.
+    pub fn notes(&self) -> Vec<String> {
+        let (name, mut notes) = (&self.report.name, Vec::new());
+        if let Some(oldest) = &self.undecided {
+            let (count, id, seq) = (self.report.unknown, oldest.id, oldest.seq);
+            notes.clone_from(&self.notes);
+            notes.push(format!(
+                "{count} message(s) are undecided in {name}; the oldest is {id} (seq {seq})"
+            ));
+        }
+        if self.pruned > 0 {
+            let count = self.pruned;
+            notes.push(format!(
+                "{name} has pruned {count} message(s) of this range, so they were not seen"
+            ));
+        }
+        notes
+    }
 }
 
 /// All counts.
@@ -40,27 +83,24 @@ pub(crate) struct Tally {
     pub sides: Vec<Side>,
     pub slices: Vec<Slice>,
     pub topics: Vec<Arc<str>>,
-    /// What some ledger misses, by seq, each once.
-    pub missing: Sorter<i64>,
-    pub missing_count: u64,
+    /// What is missing or undecided, once for each ledger.
+    lacking: Sorter<LackingRow>,
+    /// What a witness has yet to be asked about.
+    pub doubts: Sorter<DoubtRow>,
     /// What ledgers have and the outbox was not seen to have.
-    pub strangers: Sorter<StrangerRow>,
-    pub strangers_count: u64,
-    last_missing: Option<Uuid>,
+    pub strangers: Strangers,
 }
 
 impl Tally {
-    pub fn new(rules: Rules) -> Self {
+    pub fn new(rules: Rules, strangers: Strangers) -> Self {
         Self {
             rules,
             sides: Vec::new(),
             slices: vec![Slice::default(); SLICES],
             topics: Vec::new(),
-            missing: Sorter::new(),
-            missing_count: 0,
-            strangers: Sorter::new(),
-            strangers_count: 0,
-            last_missing: None,
+            lacking: Sorter::new(),
+            doubts: Sorter::new(),
+            strangers,
         }
     }
 
@@ -83,6 +123,64 @@ impl Tally {
             at: DateTime::from_timestamp_micros(message.created_at),
         };
         self.sides[ledger].report.example(example);
+    }
+
+    /// Returns whether the ledger should have an absent message by now. Counts one that is under way.
+    pub fn is_overdue(&mut self, ledger: usize, message: &CommittedRow) -> bool {
+        let side = &mut self.sides[ledger];
+        let is_under_way = message.fate == Fate::SentLately && !side.at_once;
+        side.report.under_way += u64::from(is_under_way);
+        !is_under_way && matches!(message.fate, Fate::Sent | Fate::SentLately)
+    }
+
+    pub fn missing(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
+        let side = &mut self.sides[ledger];
+        side.report.missing += 1;
+        *side.missing.entry(message.topic).or_default() += 1;
+        self.note(ledger, Finding::Missing, message);
+        self.lacks(message, false)
+    }
+
+    pub fn undecided(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
+        let side = &mut self.sides[ledger];
+        side.report.unknown += 1;
+        if side.undecided.is_none_or(|oldest| message.seq < oldest.seq) {
+            side.undecided = Some(*message);
+        }
+        self.lacks(message, true)
+    }
+
+    fn lacks(&mut self, message: &CommittedRow, is_undecided: bool) -> io::Result<()> {
+        self.lacking.push(LackingRow {
+            seq: message.seq,
+            is_undecided,
+            created_at: message.created_at,
+        })
+    }
+
+    /// Returns each missing or undecided message once, and adds the missing ones to the slices.
+    pub fn take_missing(&mut self, unseen: Unseen) -> io::Result<Missing> {
+        let mut all = std::mem::replace(&mut self.lacking, Sorter::new()).sorted()?;
+        let (mut rows, mut count, mut undecided, mut last) = (Sorter::new(), 0, 0, None);
+        while let Some(row) = all.next()? {
+            if last.replace(row.seq) == Some(row.seq) {
+                continue;
+            }
+            if row.is_undecided {
+                undecided += 1;
+            } else {
+                count += 1;
+                self.slice(row.created_at).missing += 1;
+            }
+            rows.push(row)?;
+        }
+        Ok(Missing {
+            rows: rows.sorted()?,
+            count,
+            undecided,
+            includes_undecided: false,
+            unseen,
+        })
     }
 
     /// A stranger that the outbox has never had.
@@ -115,7 +213,7 @@ impl Tally {
             report.topics.truncate(TOPICS);
             report
                 .examples
-                .sort_by_key(|example| (example.finding, example.at));
+                .sort_by_key(|example| (example.finding, example.at, example.seq));
             report
         };
         self.sides.drain(..).map(whole).collect()
@@ -139,9 +237,13 @@ impl Findings for Tally {
         if message.fate == Fate::Elsewhere {
             return Ok(());
         }
-        let lag = seen
-            .arrived_at
-            .map_or(0, |at| (at - message.created_at).max(0));
+        let lag = seen.arrived_at.map_or(0, |at| at - message.created_at);
+        // An id that arrived much earlier was used before, and says nothing about clocks.
+        if lag > -MARGIN.num_milliseconds() * 1_000 {
+            let side = &mut self.sides[ledger];
+            side.behind = side.behind.max(-lag);
+        }
+        let lag = lag.max(0);
         let slice = self.slice(message.created_at);
         slice.lag_seconds = slice.lag_seconds.max(lag as f64 / 1e6);
         let is_late = lag > self.rules.late;
@@ -164,46 +266,40 @@ impl Findings for Tally {
     }
 
     fn absent(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
-        let created_at = message.created_at;
-        let side = &mut self.sides[ledger];
-        match message.fate {
-            Fate::SentLately if !side.at_once => {
-                side.report.under_way += 1;
-                return Ok(());
-            }
-            Fate::Sent | Fate::SentLately => {}
-            _ => return Ok(()),
+        let doubt = DoubtRow::new(ledger, *message);
+        if message.fate != Fate::Elsewhere && self.sides[ledger].has_skipped(message.id) {
+            return self.doubts.push(doubt);
         }
-        let held_since = side.held_since.get(message.topic as usize);
-        if held_since.is_some_and(|held| held.is_some_and(|held| created_at < held)) {
-            side.report.unknown += 1;
+        if !self.is_overdue(ledger, message) {
             return Ok(());
         }
-        side.report.missing += 1;
-        *side.missing.entry(message.topic).or_default() += 1;
-        self.note(ledger, Finding::Missing, message);
-        // Another ledger may miss it as well.
-        if self.last_missing.replace(message.id) != Some(message.id) {
-            self.slice(created_at).missing += 1;
-            self.missing_count += 1;
-            self.missing.push(message.seq)?;
+        let side = &self.sides[ledger];
+        match side.held_since.get(message.topic as usize) {
+            Some(Some(held)) if message.created_at < *held && side.is_witness => {
+                self.doubts.push(doubt)
+            }
+            Some(Some(held)) if message.created_at < *held => self.undecided(ledger, message),
+            _ => self.missing(ledger, message),
         }
-        Ok(())
     }
 
     /// Within the window it may be a message that was committed late, or created long before it arrived: the outbox
     /// is asked once more.
     fn stranger(&mut self, ledger: usize, seen: &Seen) -> io::Result<()> {
-        let within = self.rules.since..self.rules.until;
+        let mut within = self.rules.since..self.rules.until;
+        // It may have been on its way when the oldest retained message was created.
+        if self.rules.is_shortened && self.sides[ledger].is_witness {
+            within.start = within.start.saturating_add(self.rules.late);
+        }
         if seen.arrived_at.is_some_and(|at| !within.contains(&at)) {
             return Ok(());
         }
-        self.strangers_count += 1;
-        self.strangers.push(StrangerRow {
+        let stranger = StrangerRow {
             id: seen.id,
             ledger: ledger as u32,
             arrived_at: seen.arrived_at,
-        })
+        };
+        self.strangers.push(stranger)
     }
 }
 

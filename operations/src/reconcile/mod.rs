@@ -4,11 +4,17 @@
 
 mod inbox;
 
-use chrono::Utc;
-use outbox_core::{Admin, Ledger, Reconciled, Selection};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use chrono::{DateTime, Utc};
+use outbox_core::{
+    Admin, HeldRecords, Ledger, Reconciled, ReconciledRun, Selection, Severity, Source,
+};
 use outbox_reconcile::{BrokerLog, Missing, Outcome, Plan, ReconcileError, Reconciliation, Report};
 
-use crate::{Brokers, Error, OnProgress, Stage};
+use crate::{BrokerError, Brokers, Error, OnProgress, Stage};
 pub use inbox::{Applied, consumers};
 
 /// Messages that are asked for in one transaction of the store: what was asked for before a kill is under way, and
@@ -27,6 +33,8 @@ pub struct Ledgers<'a> {
     pub others: Vec<(String, Box<dyn Ledger>)>,
     /// The store's name, if other stores may share the broker and the inboxes.
     pub store: Option<String>,
+    /// Read the whole broker and each whole inbox, and not only the window.
+    pub full_scan: bool,
 }
 
 /// Returns the destination to reconcile: `named` if it exists, or else the store's only one.
@@ -58,33 +66,89 @@ pub async fn compare(
         // Opened only now, so that it holds every message that the outbox reported as sent.
         let source = brokers.held(comparison.destination()).await?;
         let mut log = BrokerLog::new(source, comparison.topics(), comparison.window());
-        match &ledgers.store {
-            Some(store) => {
-                comparison
-                    .read_shared_broker("broker", store, &mut log, of_ledger)
-                    .await?
-            }
-            None => comparison.read("broker", true, &mut log, of_ledger).await?,
+        if !ledgers.full_scan {
+            log = log.seeking();
         }
+        let store = ledgers.store.as_deref();
+        comparison
+            .read_broker("broker", store, log, of_ledger)
+            .await?;
     }
     for mut inbox in ledgers.consumers {
         inbox.since(comparison.window().0);
-        let name = inbox.name();
-        match ledgers.store {
-            Some(_) => {
-                comparison
-                    .read_shared_inbox(&name, &mut inbox, of_ledger)
-                    .await?
-            }
-            None => comparison.read(&name, false, &mut inbox, of_ledger).await?,
+        if !ledgers.full_scan {
+            inbox.seek(comparison.window());
         }
+        let (name, is_shared) = (inbox.name(), ledgers.store.is_some());
+        comparison
+            .read_inbox(&name, is_shared, Box::new(inbox), of_ledger)
+            .await?;
     }
     for (name, mut ledger) in ledgers.others {
         comparison
             .read(&name, false, &mut *ledger, of_ledger)
             .await?;
     }
-    Ok(comparison.compare(admin).await?)
+    let mut outcome = comparison.compare_with_keys(admin, admin.inspect()).await?;
+    if outcome.unseen().absent_seqs > 0 || outcome.unseen().is_shortened {
+        outcome.report.notes.extend(missing_partitions(admin).await);
+    }
+    Ok(outcome)
+}
+
+/// Returns the store's own findings about partitions that were dropped. A store that cannot be
+/// examined has none: the report mentions the absent seqs in any case.
+async fn missing_partitions(admin: &dyn Admin) -> impl Iterator<Item = String> {
+    let findings = admin.doctor().await.unwrap_or_default().into_iter();
+    findings
+        .filter(|found| found.check == "partitions_missing" && found.severity != Severity::Ok)
+        .map(|found| found.text)
+}
+
+/// Returns whether no message of `destination` from `since` on is missing or undecided in a broker.
+pub async fn broker_has_all(
+    admin: &dyn Admin,
+    destination: &str,
+    records: &dyn HeldRecords,
+    since: DateTime<Utc>,
+) -> Result<bool, Error> {
+    struct Opened<'a>(&'a dyn HeldRecords);
+
+    #[async_trait]
+    impl Brokers for Opened<'_> {
+        async fn check(&self, destination: &str) -> Result<(), BrokerError> {
+            self.held(destination).await.map(drop)
+        }
+
+        async fn held(&self, _destination: &str) -> Result<Arc<dyn Source>, BrokerError> {
+            self.0.open().await.map_err(BrokerError::Unavailable)
+        }
+    }
+
+    let plan = Plan {
+        destination: destination.to_owned(),
+        topic: None,
+        since,
+        until: None,
+        late: Duration::ZERO,
+        never_pruned: false,
+    };
+    let ledgers = Ledgers {
+        broker: Some(&Opened(records)),
+        ..Ledgers::default()
+    };
+    if is_emptied(admin).await? {
+        return Ok(true);
+    }
+    let missing = compare(admin, plan, ledgers, &|_| {}).await?.missing;
+    Ok(missing.count() + missing.undecided() == 0)
+}
+
+/// Returns whether retention has emptied the outbox, so that a comparison has no window.
+pub async fn is_emptied(admin: &dyn Admin) -> Result<bool, Error> {
+    let now = Utc::now();
+    let extent = admin.extent(now, now).await?;
+    Ok(extent.retained_since >= Some(extent.now))
 }
 
 /// Requests a resend of the `missing` messages, at most `rate` per second. Returns their number.
@@ -113,6 +177,27 @@ pub fn resend_repairs(report: &Report) -> bool {
 
 /// Stores the totals of `outcome` as the destination's latest result, which the status shows.
 pub async fn record(admin: &dyn Admin, outcome: &Outcome) -> Result<Reconciled, Error> {
+    let run = totals(outcome);
+    record_run(admin, &outcome.report.destination, &run).await?;
+    Ok(run.found)
+}
+
+/// Stores `run` as the latest result of `destination`.
+pub async fn record_run(
+    admin: &dyn Admin,
+    destination: &str,
+    run: &ReconciledRun,
+) -> Result<(), Error> {
+    if !admin.note_run(destination, run).await? {
+        let mut found = run.found.clone();
+        found.missing += run.undecided;
+        admin.note_reconciled(destination, &found).await?;
+    }
+    Ok(())
+}
+
+/// Returns the totals of `outcome`.
+pub fn totals(outcome: &Outcome) -> ReconciledRun {
     let report = &outcome.report;
     let ledgers = &report.ledgers;
     let found = Reconciled {
@@ -122,6 +207,5 @@ pub async fn record(admin: &dyn Admin, outcome: &Outcome) -> Result<Reconciled, 
         unexpected: ledgers.iter().map(|ledger| ledger.unexpected).sum(),
         dead: report.outbox.dead + ledgers.iter().map(|ledger| ledger.dead).sum::<u64>(),
     };
-    admin.note_reconciled(&report.destination, &found).await?;
-    Ok(found)
+    ReconciledRun::new(found, outcome.missing.undecided())
 }

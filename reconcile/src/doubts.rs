@@ -1,0 +1,261 @@
+//! A second look at absent messages: where a ledger has skipped their ids, or may have pruned them.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use chrono::{DateTime, TimeDelta, Utc};
+use outbox_core::{Absence, CommitLedger, Fate, Inspect, Ledger, Pending, Seq};
+
+use crate::ReconcileError;
+use crate::compare::{Findings, Seen};
+use crate::limits::PAGE_ROWS;
+use crate::reconciliation::unreadable;
+use crate::row::{CommittedRow, DoubtRow};
+use crate::sorter::Sorter;
+use crate::tally::{Tally, micros};
+
+/// Messages that are looked up together.
+const AT_ONCE: usize = 1_000;
+
+/// A store may record a message as sent this much later than it was.
+const SEND_TIME_ERROR: TimeDelta = TimeDelta::seconds(30);
+
+/// A ledger that was read, and can still be asked.
+pub(crate) struct Witness {
+    pub ledger: Box<dyn Ledger>,
+    /// It needs a message's key and headers to explain its absence.
+    pub needs_keys: bool,
+}
+
+/// Decides the doubts of a [`Tally`].
+pub(crate) struct Inquiry<'a> {
+    pub outbox: &'a dyn CommitLedger,
+    pub inspect: Option<&'a dyn Inspect>,
+    pub destination: &'a str,
+    pub never_pruned: bool,
+    pub tally: &'a mut Tally,
+}
+
+/// A message that is pruned if it was sent in time.
+struct Claim {
+    message: CommittedRow,
+    sent_by: DateTime<Utc>,
+    /// The name of its trimmed partition, and the number of records that were removed there.
+    trimmed: Option<(String, u64)>,
+}
+
+/// The messages of partitions that were trimmed by hand.
+struct Trimmed {
+    rows: Sorter<DoubtRow>,
+    /// For each ledger and partition, its index in `unexplained`.
+    groups: HashMap<(usize, String), u32>,
+    /// The removed records, less the absent messages.
+    unexplained: Vec<i128>,
+}
+
+impl Inquiry<'_> {
+    /// `witnesses` has an entry for each ledger of the tally.
+    pub async fn run(mut self, witnesses: &mut [Option<Witness>]) -> Result<(), ReconcileError> {
+        let mut doubts = std::mem::replace(&mut self.tally.doubts, Sorter::new()).sorted()?;
+        let mut trimmed = Trimmed {
+            rows: Sorter::new(),
+            groups: HashMap::new(),
+            unexplained: Vec::new(),
+        };
+        while let Some(at) = doubts.peek().map(|doubt| doubt.ledger as usize) {
+            let mut page = Vec::new();
+            while page.len() < AT_ONCE && doubts.peek().is_some_and(|d| d.ledger as usize == at) {
+                page.extend(doubts.next()?.map(|doubt| doubt.message));
+            }
+            let Some(witness) = &mut witnesses[at] else {
+                continue;
+            };
+            let absent = self.look_up(at, witness, page).await?;
+            let claims = self.explain(at, witness, absent).await?;
+            for claim in self.sent_in_time(at, claims).await? {
+                match claim.trimmed {
+                    Some(partition) => trimmed.push(at, partition, claim.message)?,
+                    None => self.tally.sides[at].pruned += 1,
+                }
+            }
+        }
+        let mut rows = trimmed.rows.sorted()?;
+        while let Some(row) = rows.next()? {
+            let at = row.ledger as usize;
+            match trimmed.unexplained[row.group as usize] {
+                0 => self.tally.sides[at].pruned += 1,
+                _ => self.tally.undecided(at, &row.message)?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Looks for the ids that the ledger has skipped. Returns the messages that should be there, and
+    /// are not.
+    async fn look_up(
+        &mut self,
+        at: usize,
+        witness: &mut Witness,
+        page: Vec<CommittedRow>,
+    ) -> Result<Vec<CommittedRow>, ReconcileError> {
+        let side = &self.tally.sides[at];
+        let ids = page.iter().map(|message| message.id);
+        let ids: Vec<_> = ids.filter(|id| side.has_skipped(*id)).collect();
+        let mut found = HashMap::new();
+        if !ids.is_empty() {
+            let sightings = witness.ledger.find(&ids).await;
+            let sightings = sightings.map_err(|error| unreadable(&side.report.name, error))?;
+            found.extend(sightings.into_iter().map(|seen| (seen.id, seen)));
+        }
+        let mut absent = Vec::new();
+        for message in page {
+            if let Some(sighting) = found.get(&message.id) {
+                let seen = Seen {
+                    id: message.id,
+                    times: 1,
+                    arrived_at: sighting.arrived_at.map(micros),
+                    dead: sighting.dead,
+                    may_be_foreign: false,
+                };
+                self.tally.arrived(at, &message, &seen)?;
+            } else if self.tally.is_overdue(at, &message) {
+                absent.push(message);
+            }
+        }
+        Ok(absent)
+    }
+
+    /// Counts the missing and the undecided among `absent`, and returns the others.
+    async fn explain(
+        &mut self,
+        at: usize,
+        witness: &mut Witness,
+        absent: Vec<CommittedRow>,
+    ) -> Result<Vec<Claim>, ReconcileError> {
+        let mut old = Vec::new();
+        for message in absent {
+            let topic = &self.tally.topics[message.topic as usize];
+            match witness.ledger.held_since(topic).map(micros) {
+                Some(held) if message.created_at < held && !self.never_pruned => old.push(message),
+                _ => self.tally.missing(at, &message)?,
+            }
+        }
+        let mut stored = HashMap::new();
+        if let Some(inspect) = self
+            .inspect
+            .filter(|_| witness.needs_keys && !old.is_empty())
+        {
+            let seqs: Vec<_> = old.iter().map(|message| message.seq).collect();
+            let messages = inspect.messages(&seqs, 0).await?.into_iter();
+            stored.extend(messages.map(|message| (message.detail.seq, message.detail)));
+        }
+        // Twice the largest difference that was seen, because the slowest messages show too little.
+        let skew = TimeDelta::microseconds(2 * self.tally.sides[at].behind);
+        let mut claims = Vec::new();
+        for message in old {
+            let mut pending = self.pending(&message);
+            pending.created_at -= skew;
+            let absence = match stored.remove(&message.seq) {
+                None if witness.needs_keys => Absence::Undecided,
+                None => witness.ledger.explain(&pending),
+                Some(detail) => witness.ledger.explain(&Pending {
+                    key: detail.key.map(Arc::from),
+                    headers: Some(Arc::new(detail.headers)),
+                    ..pending
+                }),
+            };
+            let mut claim = |sent_by: DateTime<Utc>, trimmed| {
+                claims.push(Claim {
+                    message,
+                    sent_by: sent_by + skew + SEND_TIME_ERROR,
+                    trimmed,
+                });
+            };
+            match absence {
+                Absence::Missing => self.tally.missing(at, &message)?,
+                Absence::Pruned { sent_by } => claim(sent_by, None),
+                Absence::Trimmed {
+                    partition,
+                    records,
+                    sent_by,
+                } => claim(sent_by, Some((partition, records))),
+                _ => self.tally.undecided(at, &message)?,
+            }
+        }
+        Ok(claims)
+    }
+
+    /// Returns the claims that hold. An old message that was delayed, retried or resent may have
+    /// been stored after all that was pruned, so it is undecided.
+    async fn sent_in_time(
+        &mut self,
+        at: usize,
+        claims: Vec<Claim>,
+    ) -> Result<Vec<Claim>, ReconcileError> {
+        let claims = claims.into_iter().map(|claim| (claim.message.seq, claim));
+        let (mut open, mut held) = (claims.collect::<BTreeMap<Seq, _>>(), Vec::new());
+        // What was sent by the earliest limit was sent by every other. That is usually all.
+        while let Some(sent_by) = open.values().map(|claim| claim.sent_by).min() {
+            let to = open.keys().next_back().copied().unwrap_or_default();
+            let mut next = open.keys().next().copied();
+            while let Some(from) = next {
+                let page = self
+                    .outbox
+                    .committed(self.destination, from, to, sent_by, PAGE_ROWS);
+                let page = page.await?;
+                let sent = page.iter().filter(|message| message.fate == Fate::Sent);
+                held.extend(sent.filter_map(|message| open.remove(&message.seq)));
+                let rest = page
+                    .last()
+                    .and_then(|last| open.range(last.seq + 1..).next());
+                next = rest.map(|(seq, _)| *seq);
+            }
+            // Limits that differ by less than the error share one read.
+            let is_late = |(_, claim): &(Seq, Claim)| claim.sent_by < sent_by + SEND_TIME_ERROR / 3;
+            let late: BTreeMap<_, _>;
+            (late, open) = open.into_iter().partition(is_late);
+            for claim in late.values() {
+                self.tally.undecided(at, &claim.message)?;
+            }
+        }
+        Ok(held)
+    }
+
+    fn pending(&self, message: &CommittedRow) -> Pending {
+        Pending {
+            seq: message.seq,
+            id: message.id,
+            topic: self.tally.topics[message.topic as usize].clone(),
+            key: None,
+            payload: Default::default(),
+            content_type: Arc::default(),
+            headers: None,
+            created_at: DateTime::from_timestamp_micros(message.created_at).unwrap_or_default(),
+            deliver_after: None,
+            expires_at: None,
+            late: false,
+            attempts: 0,
+            redelivery: 0,
+            unreadable: None,
+        }
+    }
+}
+
+impl Trimmed {
+    fn push(
+        &mut self,
+        ledger: usize,
+        (partition, records): (String, u64),
+        message: CommittedRow,
+    ) -> std::io::Result<()> {
+        let group = *self.groups.entry((ledger, partition)).or_insert_with(|| {
+            self.unexplained.push(records.into());
+            self.unexplained.len() as u32 - 1
+        });
+        self.unexplained[group as usize] -= 1;
+        self.rows.push(DoubtRow {
+            group,
+            ..DoubtRow::new(ledger, message)
+        })
+    }
+}

@@ -1,0 +1,92 @@
+//! What a reconciliation ends with: its report, and the messages to resend.
+
+use std::io;
+
+use outbox_core::Seq;
+
+use crate::report::Report;
+use crate::row::LackingRow;
+use crate::sorter::Sorted;
+
+/// What was found, and what can be done about it.
+pub struct Outcome {
+    /// What was found.
+    pub report: Report,
+    /// What some ledger misses.
+    pub missing: Missing,
+}
+
+impl Outcome {
+    /// Returns what the report could not compare.
+    pub fn unseen(&self) -> &Unseen {
+        &self.missing.unseen
+    }
+}
+
+/// What a reconciliation did not see, and does not count as a problem.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unseen {
+    /// For each ledger of the report, the absent messages that it is shown to have pruned.
+    pub pruned: Vec<u64>,
+    /// Seqs in the window that have no message: they were rolled back, are not committed yet, or
+    /// were deleted.
+    pub absent_seqs: u64,
+    /// Messages that are not due yet. The report does not count them as waiting.
+    pub scheduled: u64,
+    /// The window was shortened, because the outbox has nothing from its beginning.
+    pub is_shortened: bool,
+}
+
+impl Unseen {
+    /// Returns the pruned messages, summed over the ledgers.
+    pub fn pruned_in_all(&self) -> u64 {
+        self.pruned.iter().sum()
+    }
+}
+
+/// The messages that some ledger misses, each once.
+pub struct Missing {
+    /// With the undecided ones.
+    pub(crate) rows: Sorted<LackingRow>,
+    pub(crate) count: u64,
+    pub(crate) undecided: u64,
+    pub(crate) includes_undecided: bool,
+    pub(crate) unseen: Unseen,
+}
+
+impl Missing {
+    /// How many there are in all.
+    pub fn count(&self) -> u64 {
+        match self.includes_undecided {
+            true => self.count + self.undecided,
+            false => self.count,
+        }
+    }
+
+    /// Returns how many messages are undecided in some ledger and missing in none.
+    pub fn undecided(&self) -> u64 {
+        self.undecided
+    }
+
+    /// Adds the undecided messages. Call it before [`Self::next`].
+    pub fn include_undecided(&mut self) {
+        self.includes_undecided = true;
+    }
+
+    /// The next ones in the order of the outbox, at most `limit`. None: that was all.
+    ///
+    /// # Errors
+    /// What the disk says.
+    pub fn next(&mut self, limit: usize) -> io::Result<Vec<Seq>> {
+        let mut seqs = Vec::new();
+        while seqs.len() < limit
+            && let Some(row) = self.rows.next()?
+        {
+            if self.includes_undecided || !row.is_undecided {
+                seqs.push(row.seq);
+            }
+        }
+        Ok(seqs)
+    }
+}
