@@ -150,12 +150,15 @@ impl Publisher {
             }
             return Ok(Some(code.to_string()));
         }
-        let problem = self.producer.send(call, batches, Some(&session.id)).await?;
+        let mut problem = self.producer.send(call, batches, Some(&session.id)).await?;
         // Without an ID, a batch may still be on its way. The next session's epoch fences it.
         if self.producer.id().is_some() {
             session
                 .end(&mut self.producer.cluster, problem.is_none())
                 .await?;
+        } else {
+            // It also aborts this transaction, even if every batch was acknowledged.
+            problem.get_or_insert_with(|| "the producer lost its ID before the commit".to_owned());
         }
         match call.take_record_failure() {
             Some(reason) => Err(unusable(&topic, &reason)),
