@@ -1,5 +1,6 @@
 //! The admin requests of this adapter.
 
+use outbox_broker_kit::Retention;
 use proto_kafka::ResponseError;
 use proto_kafka::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use proto_kafka::messages::describe_configs_request::DescribeConfigsResource;
@@ -49,16 +50,15 @@ pub(crate) async fn create_test_topic(
     }
 }
 
-/// Returns whether `topic` is compacted, or `None` if its configuration cannot be read.
-pub(crate) async fn is_compacted(cluster: &mut Cluster, topic: &str) -> Option<bool> {
-    const POLICY: &str = "cleanup.policy";
+/// Returns what `topic` may remove, or `None` if its configuration cannot be read.
+pub(crate) async fn retention(cluster: &mut Cluster, topic: &str) -> Option<Retention> {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(TOPIC_RESOURCE)
         .with_resource_name(text(topic))
-        .with_configuration_keys(Some(vec![POLICY.into()]));
+        .with_configuration_keys(Some(Retention::SETTINGS.map(text).into()));
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let response = cluster.ask(1..=4, &request).await.ok()?;
-    let mut settings = response.results.first()?.configs.iter();
-    let policy = settings.find(|setting| &*setting.name == POLICY)?;
-    Some(policy.value.as_ref()?.contains("compact"))
+    let settings = &response.results.first()?.configs;
+    let named = |name: &str| settings.iter().find(|setting| &*setting.name == name);
+    Retention::of_settings(|name| named(name)?.value.as_deref())
 }

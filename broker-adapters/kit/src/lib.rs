@@ -10,6 +10,8 @@
 //! - [`AmqpProperties`]: headers that are native properties in AMQP.
 //! - [`Queue`] and [`QueueSource`]: consuming from brokers that keep no offsets.
 //! - [`Shelf`] and [`ShelfSource`]: looking at all that a broker keeps, without its consumers noticing.
+//! - [`Holdings`]: which absent messages a partitioned topic has pruned.
+//! - [`Watermarks`]: losses that a broker reveals by its offsets.
 //! - [`lanes()`]: for a broker that takes messages one by one, the promises that the port makes for a batch;
 //!   [`grouped_lanes`] where it takes a few with one request, and [`side_by_side`] where it is many servers.
 //! - [`partition`]: Kafka's partition of a key.
@@ -29,6 +31,7 @@ mod connection;
 pub mod deadline;
 mod envelope;
 mod format;
+mod holdings;
 mod lanes;
 mod naming;
 pub mod partition;
@@ -43,6 +46,7 @@ mod stranger;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 mod tls;
+mod watermarks;
 mod weak_inbox;
 
 pub use adapter::{Adapter, ConnectError, Endpoint, OptionHelp, Promises};
@@ -51,15 +55,17 @@ pub use attributes::is_empty_attribute;
 pub use connection::{InUse, SharedConnection};
 pub use envelope::{Envelope, Format, Opened, is_trace_header};
 pub use format::MessageFormat;
+pub use holdings::{Holdings, Retention};
 pub use lanes::{grouped_lanes, lanes, lanes_with_window};
 pub use naming::{Naming, store_of};
 pub use places::Places;
 pub use properties::{AmqpProperties, time_to_live};
 pub use queue::{Delivery, HELD_MAX, Queue, QueueSource};
 pub use reopening::{CONNECTION_LIFETIME, Reopening};
-pub use shelf::{Look, Page, Shelf, ShelfSource};
+pub use shelf::{CLOCKS_APART, Look, Page, Shelf, ShelfSource, is_enqueued_since, seek_time};
 pub use side_by_side::side_by_side;
 pub use span::{UNITS, parse_span};
 pub use stranger::stranger;
 pub use tls::Tls;
+pub use watermarks::Watermarks;
 pub use weak_inbox::{Buried, Claimed, Marks, Times, WeakInbox, WeakTx};

@@ -10,7 +10,8 @@ use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use outbox_core::{
-    Answer, Attempt, Batch, Broker, Capabilities, CheckError, Position, Response, Targets,
+    Answer, Attempt, Batch, Broker, Capabilities, CheckError, HeldRecords, Position, Response,
+    Source, Targets,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
@@ -219,6 +220,17 @@ impl Reopening {
     }
 }
 
+/// The records at an address.
+struct Held(Configure, Address);
+
+#[async_trait]
+impl HeldRecords for Held {
+    async fn open(&self) -> Result<Arc<dyn Source>, String> {
+        let endpoint = (self.0)(&self.1).map_err(|error| error.to_string())?;
+        endpoint.held().await.map_err(|error| error.to_string())
+    }
+}
+
 #[async_trait]
 impl Broker for Reopening {
     fn capabilities(&self) -> Capabilities {
@@ -248,7 +260,11 @@ impl Broker for Reopening {
             true => None,
             false => Some(self.turn.lock().await),
         };
-        let response = broker.deliver(batch, attempt).await;
+        let mut response = broker.deliver(batch, attempt).await;
+        for loss in &mut response.losses {
+            let address = self.state.lock().await.settings.address.clone();
+            loss.records = Some(Arc::new(Held(self.configure, address)));
+        }
         if let Some(targets) = &response.targets {
             *self.targets.write().unwrap_or_else(PoisonError::into_inner) = targets.clone();
         }

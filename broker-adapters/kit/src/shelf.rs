@@ -1,21 +1,39 @@
-//! Looking at all that a broker keeps, from the first message on, without its consumers noticing.
+//! Looking at what a broker keeps, without its consumers noticing.
 //!
 //! Topics are those of the outbox: where their messages lie is told by the destination's [`Naming`]. Each place is read
 //! to where it ended when somebody asked for it, one after the other, so that only one is open at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex as StdMutex, MutexGuard, PoisonError};
+use std::sync::{Mutex as StdMutex, MutexGuard, OnceLock, PoisonError};
 
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
-use outbox_core::{Record, Source, SourceError, Stretch, TopicPartition, TopicPattern};
+use outbox_core::{
+    Absence, Pending, Record, Source, SourceError, Stretch, TopicPartition, TopicPattern,
+};
 use tokio::sync::Mutex;
 
 use crate::{ConnectError, Naming};
 
 /// How far the clocks of a store and of a broker may be apart: what was removed may have been enqueued so much later than
 /// the broker's own time says.
-const CLOCKS_APART: TimeDelta = TimeDelta::seconds(10);
+pub const CLOCKS_APART: TimeDelta = TimeDelta::seconds(10);
+
+/// A seek aims this long before the window, because it goes by another clock than the store's.
+const SEEK_MARGIN: TimeDelta = TimeDelta::minutes(10);
+
+/// Returns the time of storage from which to read the messages that were enqueued from `since` on.
+pub fn seek_time(since: DateTime<Utc>) -> DateTime<Utc> {
+    since.max(DateTime::UNIX_EPOCH + SEEK_MARGIN) - SEEK_MARGIN
+}
+
+/// Returns whether the time or the id of `record` says that it was enqueued at or after `since`. If
+/// it was stored before the [`seek_time`], a clock was slow, and a seek cannot be trusted.
+pub fn is_enqueued_since(record: &Record, since: DateTime<Utc>) -> bool {
+    let made = record.id.and_then(|id| id.get_timestamp());
+    record.timestamp >= since
+        || made.is_some_and(|made| made.to_unix().0 >= since.timestamp().max(0).unsigned_abs())
+}
 
 /// A broker that keeps messages whoever reads them.
 #[async_trait]
@@ -25,6 +43,19 @@ pub trait Shelf: Send + Sync {
     /// # Errors
     /// Also when there is none: it is asked only for places that should have messages.
     async fn look(&self, name: &str) -> Result<Box<dyn Look>, SourceError>;
+
+    /// Like [`Shelf::look`], but may leave out the messages that were enqueued before `since`.
+    ///
+    /// # Errors
+    /// As [`Shelf::look`].
+    async fn look_since(
+        &self,
+        name: &str,
+        since: DateTime<Utc>,
+    ) -> Result<Box<dyn Look>, SourceError> {
+        let _ = since;
+        self.look(name).await
+    }
 }
 
 /// One place while it is being read.
@@ -33,6 +64,12 @@ pub trait Look: Send {
     /// What comes next: at most about `max_bytes`. Waits a moment where nothing is there yet, and an error says why that
     /// would take too long. Whatever the server keeps for this look is gone with the last page.
     async fn next(&mut self, max_bytes: usize) -> Result<Page, SourceError>;
+
+    /// Like [`outbox_core::Ledger::explain`], after the last page.
+    fn explain(&mut self, message: &Pending) -> Absence {
+        let _ = message;
+        Absence::Undecided
+    }
 }
 
 /// Messages that follow each other in one place.
@@ -53,6 +90,10 @@ pub struct ShelfSource<S> {
     naming: Naming,
     /// Places that have not ended, by name.
     open: Mutex<BTreeMap<String, Box<dyn Look>>>,
+    /// Places that have ended, and of which something was removed.
+    pruned: StdMutex<BTreeMap<String, Box<dyn Look>>>,
+    /// Older messages need not be read.
+    since: OnceLock<DateTime<Utc>>,
     /// Since when the places are whole of which something was removed.
     whole_since: StdMutex<BTreeMap<String, DateTime<Utc>>>,
 }
@@ -76,8 +117,14 @@ impl<S: Shelf> ShelfSource<S> {
             shelf,
             naming: naming.clone(),
             open: Mutex::default(),
+            pruned: StdMutex::default(),
+            since: OnceLock::new(),
             whole_since: StdMutex::default(),
         })
+    }
+
+    fn pruned(&self) -> MutexGuard<'_, BTreeMap<String, Box<dyn Look>>> {
+        self.pruned.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn whole(&self) -> MutexGuard<'_, BTreeMap<String, DateTime<Utc>>> {
@@ -108,7 +155,11 @@ impl<S: Shelf> Source for ShelfSource<S> {
         let mut open = self.open.lock().await;
         open.clear();
         for name in &names {
-            open.insert(name.clone(), self.shelf.look(name).await?);
+            let look = match self.since.get() {
+                Some(since) => self.shelf.look_since(name, *since).await?,
+                None => self.shelf.look(name).await?,
+            };
+            open.insert(name.clone(), look);
         }
         let partition = |name: String| TopicPartition {
             topic: name.into(),
@@ -143,7 +194,10 @@ impl<S: Shelf> Source for ShelfSource<S> {
             *known = since.max(*known);
         }
         if page.ended {
-            first.remove();
+            let (name, look) = first.remove_entry();
+            if self.whole().contains_key(&name) {
+                self.pruned().insert(name, look);
+            }
         }
         let number = |(offset, record): (i64, Record)| Record {
             partition: from.clone(),
@@ -172,5 +226,15 @@ impl<S: Shelf> Source for ShelfSource<S> {
     fn whole_since(&self, topic: &str) -> Option<DateTime<Utc>> {
         let whole = self.whole().get(&self.naming.name_of(topic)).copied();
         Some(whole.unwrap_or(DateTime::<Utc>::MIN_UTC))
+    }
+
+    fn skip_before(&self, since: DateTime<Utc>) {
+        self.since.get_or_init(|| since);
+    }
+
+    fn explain(&self, message: &Pending) -> Absence {
+        let mut pruned = self.pruned();
+        let look = pruned.get_mut(&self.naming.name_of(&message.topic));
+        look.map_or(Absence::Undecided, |look| look.explain(message))
     }
 }

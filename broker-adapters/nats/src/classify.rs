@@ -11,7 +11,7 @@ use crate::link::NoAnswer;
 /// What a stream did with a message.
 pub(crate) enum Ack {
     /// It has a sequence in the stream.
-    Stored { duplicate: bool },
+    Stored { duplicate: bool, sequence: u64 },
     /// The stream knows its ID, but has stored no message with it.
     Reserved,
     /// The stream did not store it.
@@ -41,7 +41,14 @@ pub(crate) fn ack(subject: &str, answer: Result<Message, NoAnswer>) -> Result<Ac
     }
     match serde_json::from_slice(&answer.payload) {
         Ok(Response::Ok(PublishAck { sequence: 0, .. })) => Ok(Ack::Reserved),
-        Ok(Response::Ok(PublishAck { duplicate, .. })) => Ok(Ack::Stored { duplicate }),
+        Ok(Response::Ok(PublishAck {
+            duplicate,
+            sequence,
+            ..
+        })) => Ok(Ack::Stored {
+            duplicate,
+            sequence,
+        }),
         Ok(Response::Err { error })
             if error.error_code() == ErrorCode::STREAM_DUPLICATE_MESSAGE_CONFLICT =>
         {

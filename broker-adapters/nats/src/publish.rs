@@ -1,13 +1,15 @@
 //! Messages side by side, those of a key one after the other, each with its acknowledgement.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_nats::{HeaderMap, ServerAddr};
 use async_trait::async_trait;
-use outbox_broker_kit::{CONNECTION_LIFETIME, Envelope, Naming, SharedConnection, lanes};
+use outbox_broker_kit::{
+    CONNECTION_LIFETIME, Envelope, Naming, SharedConnection, Watermarks, lanes,
+};
 use outbox_core::{
-    Answer, Batch, Broker, Capabilities, CheckError, Class, Failure, Outcome, Pending, Stopped,
-    Targets,
+    Answer, Attempt, Batch, Broker, Capabilities, CheckError, Class, Failure, Outcome, Pending,
+    Response, Stopped, Targets,
 };
 use serde_json::{Value, json};
 use tokio::time::Instant;
@@ -31,6 +33,7 @@ pub(crate) struct NatsBroker {
     /// The servers that the cluster had advertised when a link went silent.
     peers: Mutex<Vec<ServerAddr>>,
     ids: Ids,
+    watermarks: Mutex<Watermarks>,
 }
 
 impl NatsBroker {
@@ -40,7 +43,14 @@ impl NatsBroker {
             link: SharedConnection::default(),
             peers: Mutex::default(),
             ids: Ids::default(),
+            watermarks: Mutex::default(),
         }
+    }
+
+    fn watermarks(&self) -> MutexGuard<'_, Watermarks> {
+        self.watermarks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Connects on first use, when the connection has gone silent, and after
@@ -94,14 +104,25 @@ impl NatsBroker {
         }
         let envelope = Envelope::new(message, self.options.format, PREFIX);
         let first = message_id(&batch.fence.destination, &subject, message);
+        let place = format!("the stream of subject {subject:?}");
+        let floor = self.watermarks().end(&place);
         let failure = loop {
             let attempt = self.ids.begin(&first);
             let mut headers = encoded(&envelope, self.options.format);
             headers.insert(MESSAGE_ID, &*attempt.id);
             let answer = link.request(&subject, headers, envelope.payload.clone());
             match ack(&subject, answer.await)? {
-                Ack::Stored { duplicate } => {
+                Ack::Stored {
+                    duplicate,
+                    sequence,
+                } => {
                     self.ids.stored(&first);
+                    // A duplicate has the sequence of its first copy.
+                    if !duplicate {
+                        let offsets = sequence as i64..sequence as i64 + 1;
+                        self.watermarks()
+                            .stored(&place, floor, offsets, message.created_at);
+                    }
                     return Ok(Outcome::Sent { duplicate });
                 }
                 Ack::Reserved if self.ids.reserved(&first, &attempt) => {}
@@ -155,6 +176,12 @@ impl Broker for NatsBroker {
             Ok(link) => lanes(batch, WIDTH, |message| self.send(&link, batch, message)).await,
             Err(text) => Answer::untried(batch, Stopped::Outage(text)),
         }
+    }
+
+    async fn deliver(&self, batch: &Batch, _attempt: Attempt) -> Response {
+        let mut response = Response::from(self.publish(batch).await);
+        response.losses = self.watermarks().take_losses();
+        response
     }
 }
 

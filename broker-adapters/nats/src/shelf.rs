@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use chrono::{DateTime, Utc};
-use outbox_broker_kit::{Look, Page, Shelf};
-use outbox_core::{SourceError, TopicPartition};
+use chrono::{DateTime, TimeDelta, Utc};
+use outbox_broker_kit::{Look, Page, Shelf, is_enqueued_since, seek_time};
+use outbox_core::{Absence, Pending, SourceError, TopicPartition};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -40,6 +40,16 @@ struct Subject {
     reading: Option<Reading>,
     /// When something came last.
     heard: Instant,
+    /// The sequence to read from.
+    start: i64,
+    /// After a seek, the start of the window. The message at `start` must be older.
+    since: Option<DateTime<Utc>>,
+    /// The stream's settings.
+    config: Value,
+    /// When the first message that was read was enqueued.
+    oldest: Option<DateTime<Utc>>,
+    /// When the stream's first message was stored, if earlier ones were removed.
+    trimmed: Option<DateTime<Utc>>,
 }
 
 impl NatsShelf {
@@ -47,11 +57,8 @@ impl NatsShelf {
     pub fn new(options: Options) -> Self {
         Self(Arc::new(NatsSource::new(options)))
     }
-}
 
-#[async_trait]
-impl Shelf for NatsShelf {
-    async fn look(&self, subject: &str) -> Result<Box<dyn Look>, SourceError> {
+    async fn subject(&self, subject: &str) -> Result<Subject, SourceError> {
         let names = self
             .0
             .ask("STREAM.NAMES", json!({ "subject": subject }))
@@ -73,9 +80,14 @@ impl Shelf for NatsShelf {
             last: 0,
             reading: None,
             heard: Instant::now(),
+            start: 1,
+            since: None,
+            config: Value::Null,
+            oldest: None,
+            trimmed: None,
         };
-        let info = found.info(json!({})).await?;
-        if info["config"]["retention"] == "workqueue" {
+        found.config = found.info(json!({})).await?["config"].take();
+        if found.config["retention"] == "workqueue" {
             let text = format!(
                 "stream {stream} is a work queue, which deletes consumed messages. Hint: compare \
                  with the consumers' inbox instead (--inbox)"
@@ -83,7 +95,26 @@ impl Shelf for NatsShelf {
             return Err(SourceError::Permanent(text));
         }
         found.last = found.last().await?;
-        Ok(Box::new(found))
+        Ok(found)
+    }
+}
+
+#[async_trait]
+impl Shelf for NatsShelf {
+    async fn look(&self, subject: &str) -> Result<Box<dyn Look>, SourceError> {
+        Ok(Box::new(self.subject(subject).await?))
+    }
+
+    async fn look_since(
+        &self,
+        subject: &str,
+        since: DateTime<Utc>,
+    ) -> Result<Box<dyn Look>, SourceError> {
+        let mut subject = self.subject(subject).await?;
+        if let Some(start) = subject.last_before(seek_time(since)).await? {
+            (subject.start, subject.since) = (start, Some(since));
+        }
+        Ok(Box::new(subject))
     }
 }
 
@@ -95,12 +126,21 @@ impl Look for Subject {
             None => {
                 self.heard = Instant::now();
                 let (stream, subject) = (self.stream.clone(), self.of.topic.to_string());
-                self.nats.read_from(stream, subject, 1).await?
+                self.nats.read_from(stream, subject, self.start).await?
             }
         };
         let begun = reading.next;
         let read = self.nats.read(&mut reading, &self.of, max_bytes).await;
         let records = read?.records;
+        if let Some(first) = records.first() {
+            // The server's clock was slow, so the seek may have skipped a part of the window.
+            if (self.since.take()).is_some_and(|since| is_enqueued_since(first, since)) {
+                self.forget(&reading).await;
+                self.start = 1;
+                return Ok(Page::default());
+            }
+            self.oldest.get_or_insert(first.timestamp);
+        }
         match records.is_empty() {
             false => self.heard = Instant::now(),
             // It may have been removed meanwhile.
@@ -121,9 +161,38 @@ impl Look for Subject {
         }
         Ok(page)
     }
+
+    /// Only the stream's limits excuse a message. A purge or a deletion does not say what it removed.
+    fn explain(&mut self, message: &Pending) -> Absence {
+        let limit = |name: &str| self.config[name].as_i64().filter(|limit| *limit > 0);
+        let age = limit("max_age").map(TimeDelta::nanoseconds);
+        let expired = self.trimmed.and(age).map(|age| Utc::now() - age);
+        let displaced = limit("max_msgs").or(limit("max_bytes")).and(self.trimmed);
+        let replaced = limit("max_msgs_per_subject").and(self.oldest);
+        match expired.max(displaced).max(replaced) {
+            Some(sent_by) if message.created_at <= sent_by => Absence::Pruned { sent_by },
+            _ => Absence::Undecided,
+        }
+    }
 }
 
 impl Subject {
+    /// Returns the sequence of the subject's last message that was stored before `before`.
+    async fn last_before(&self, before: DateTime<Utc>) -> Result<Option<i64>, SourceError> {
+        let (mut low, mut high, mut found) = (1, self.last + 1, None);
+        while low < high {
+            let middle = low + (high - low) / 2;
+            let next = json!({ "seq": middle, "next_by_subj": &*self.of.topic });
+            let next = self.message(next).await?;
+            let older = next.filter(|next| time(&next["time"]) < before);
+            match older.and_then(|older| older["seq"].as_i64()) {
+                Some(sequence) => (low, found) = (sequence.max(middle) + 1, Some(sequence)),
+                None => high = middle,
+            }
+        }
+        Ok(found)
+    }
+
     async fn info(&self, question: Value) -> Result<Value, SourceError> {
         let stream = &self.stream;
         let info = self
@@ -159,7 +228,7 @@ impl Subject {
     /// What the stream says after messages from `begun` on were read: had any of them been removed before, it would
     /// begin behind it by now.
     async fn whole_since(
-        &self,
+        &mut self,
         begun: i64,
         ended: bool,
     ) -> Result<Option<DateTime<Utc>>, SourceError> {
@@ -170,6 +239,7 @@ impl Subject {
             _ => "first_ts",
         };
         let whole = (number("first_seq") > begun).then(|| time(&state[oldest]));
+        self.trimmed = self.trimmed.max(whole);
         let gap = match number("num_deleted") {
             1..=GAPS_MAX if ended => Some(self.behind_gaps(&state).await?),
             1.. if ended => Some(time(&state["last_ts"])),

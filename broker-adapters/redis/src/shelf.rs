@@ -9,10 +9,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, TimeDelta, Utc};
 use futures_util::future::join_all;
-use outbox_broker_kit::{Look, Page, Shelf};
-use outbox_core::{Record, SourceError, TopicPartition, decode_key};
+use outbox_broker_kit::{CLOCKS_APART, Look, Page, Shelf, is_enqueued_since, seek_time};
+use outbox_core::{Absence, Pending, Record, SourceError, TopicPartition, decode_key};
 use redis::{Cmd, Value, cmd, from_redis_value};
 use tokio::sync::Mutex;
 
@@ -24,6 +24,9 @@ use crate::server::Refused;
 
 /// Entries of one answer, each with a payload of a MiB at most.
 const ENTRIES: usize = 128;
+
+/// Entries before the result of a seek that are read, to see whether it can be trusted.
+const PROBED_ENTRIES: usize = 16;
 
 /// The streams of one server, or of a cluster.
 pub(crate) struct RedisShelf(Arc<Servers>);
@@ -41,6 +44,10 @@ struct Stream {
     at: Id,
     /// That of the last one when somebody asked for the stream.
     end: Id,
+    /// When the first entry that was read was enqueued.
+    oldest: Option<DateTime<Utc>>,
+    /// As of the last page.
+    state: State,
 }
 
 /// Milliseconds since 1970, and a number.
@@ -57,25 +64,48 @@ impl RedisShelf {
             masters: Mutex::default(),
         }))
     }
-}
 
-#[async_trait]
-impl Shelf for RedisShelf {
     /// Streams come with their first entry, and a server that does not write to the disk forgets them: one that is not
     /// there has nothing.
-    async fn look(&self, name: &str) -> Result<Box<dyn Look>, SourceError> {
+    async fn stream(
+        &self,
+        name: &str,
+        since: Option<DateTime<Utc>>,
+    ) -> Result<Box<dyn Look>, SourceError> {
         let Some([told]) = self.0.ask(name, [&info(name)]).await? else {
             return Ok(Box::new(Nothing));
         };
-        Ok(Box::new(Stream {
+        let state = State::of(told)?;
+        let mut stream = Stream {
             servers: self.0.clone(),
             of: TopicPartition {
                 topic: name.into(),
                 partition: 0,
             },
             at: Id::default(),
-            end: State::of(told)?.last,
-        }))
+            end: state.last,
+            oldest: None,
+            state,
+        };
+        if let Some(since) = since {
+            stream.seek(since).await?;
+        }
+        Ok(Box::new(stream))
+    }
+}
+
+#[async_trait]
+impl Shelf for RedisShelf {
+    async fn look(&self, name: &str) -> Result<Box<dyn Look>, SourceError> {
+        self.stream(name, None).await
+    }
+
+    async fn look_since(
+        &self,
+        name: &str,
+        since: DateTime<Utc>,
+    ) -> Result<Box<dyn Look>, SourceError> {
+        self.stream(name, Some(since)).await
     }
 }
 
@@ -108,24 +138,64 @@ impl Look for Stream {
             SourceError::Outage(format!("stream {name:?} was deleted while it was read"))
         })?;
         let entries: Vec<Entry> = from_redis_value(entries).map_err(damaged)?;
-        let whole_since = State::of(state)?.whole_since(self.at);
+        self.state = State::of(state)?;
+        let whole_since = self.state.whole_since(self.at);
         let ended = entries.len() < ENTRIES;
         let mut records = Vec::with_capacity(entries.len());
         for (id, fields) in entries {
             self.at = id.parse()?;
-            records.push(self.record(fields));
+            records.push(self.record(self.at, fields));
         }
+        self.oldest = self.oldest.or(records.first().map(|first| first.timestamp));
         Ok(Page {
             records,
             whole_since,
             ended,
         })
     }
+
+    /// Only trimming excuses a message. `XDEL` does not say which entries it removed.
+    fn explain(&mut self, message: &Pending) -> Absence {
+        let (state, created) = (&self.state, message.created_at);
+        let is_full = (self.servers.options.maxlen).is_some_and(|most| state.length >= most);
+        let is_trimmed = is_full || (state.counts_entries && state.has_lost);
+        let may_be_deleted = created <= state.deleted.time() + CLOCKS_APART;
+        let first = state.first.unwrap_or(state.last).time();
+        // An id is rounded down to milliseconds.
+        let sent_by = first.max(self.oldest.unwrap_or(first)) + TimeDelta::milliseconds(1);
+        match is_trimmed && !may_be_deleted && created < sent_by {
+            true => Absence::Pruned { sent_by },
+            false => Absence::Undecided,
+        }
+    }
 }
 
 impl Stream {
-    /// The entry that was read last.
-    fn record(&self, fields: Vec<(Vec<u8>, Vec<u8>)>) -> Record {
+    /// Skips the entries from before the window, unless the last of them show that the server's
+    /// clock was slow.
+    async fn seek(&mut self, since: DateTime<Utc>) -> Result<(), SourceError> {
+        let name = &*self.of.topic;
+        let mut before = cmd("XREVRANGE");
+        before.arg(name).arg(seek_time(since).timestamp_millis());
+        before.arg("-").arg("COUNT").arg(PROBED_ENTRIES);
+        // The user may lack the permission for this command.
+        let Ok(Some([entries])) = self.servers.ask(name, [&before]).await else {
+            return Ok(());
+        };
+        let entries: Vec<Entry> = from_redis_value(entries).map_err(damaged)?;
+        let mut last = Id::default();
+        for (id, fields) in entries {
+            let id = id.parse()?;
+            if is_enqueued_since(&self.record(id, fields), since) {
+                return Ok(());
+            }
+            last = last.max(id);
+        }
+        self.at = last;
+        Ok(())
+    }
+
+    fn record(&self, id: Id, fields: Vec<(Vec<u8>, Vec<u8>)>) -> Record {
         let message = opened(fields).received_on(&self.of.topic);
         Record {
             partition: self.of.clone(),
@@ -135,7 +205,7 @@ impl Stream {
             payload: message.payload,
             content_type: message.content_type,
             headers: message.headers,
-            timestamp: message.time.unwrap_or_else(|| self.at.time()),
+            timestamp: message.time.unwrap_or_else(|| id.time()),
         }
     }
 }
@@ -192,6 +262,9 @@ struct State {
     last: Id,
     /// Whether it has had more entries than it holds. Servers before Redis 7 do not know, and may have.
     has_lost: bool,
+    /// The server knows that.
+    counts_entries: bool,
+    length: u64,
     /// The last one that was deleted by its id.
     deleted: Id,
 }
@@ -215,6 +288,8 @@ impl State {
             first,
             last: id(told.get("last-generated-id"))?,
             has_lost: number("entries-added") != number("length") || number("length").is_none(),
+            counts_entries: number("entries-added").is_some(),
+            length: number("length").unwrap_or_default().unsigned_abs(),
             deleted: id(told.get("max-deleted-entry-id"))?,
         })
     }

@@ -20,8 +20,9 @@ use outbox_core::{Broker, Source};
 use outbox_log_broker::Log;
 use outbox_log_broker::limits::PARTITIONS_MAX;
 
+use super::held::HeldLog;
 use super::open::open;
-use super::{LogBroker, LogBrokerOptions, LogSource, Onlooker, RemoteLogSource};
+use super::{LogBroker, LogBrokerOptions, LogSource, RemoteLogSource};
 
 /// The bundled log.
 pub static ADAPTER: Adapter = Adapter {
@@ -160,12 +161,12 @@ impl Endpoint for LogAddress {
     async fn held(&self) -> Result<Arc<dyn Source>, ConnectError> {
         let path = match &self.place {
             Place::Folder(path) => path.clone(),
-            Place::Server(client) => return Ok(Arc::new(Onlooker::new(client.clone()))),
+            Place::Server(client) => return Ok(Arc::new(HeldLog::there(client))),
         };
         let seen = tokio::task::spawn_blocking(move || Log::view(path)).await;
         let log = seen.map_err(|error| ConnectError::Local(Box::new(error)))?;
         let log = log.map_err(|error| ConnectError::Local(Box::new(error)))?;
-        Ok(Arc::new(LogSource::new(log)))
+        Ok(Arc::new(HeldLog::here(log)))
     }
 }
 

@@ -2,14 +2,14 @@
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 use outbox_broker::client::{Client, ClientOptions};
-use outbox_broker_kit::partition;
+use outbox_broker_kit::{Watermarks, partition};
 use outbox_core::{
-    Answer, Batch, Broker, Capabilities, CheckError, Failure, KeyRef, Outcome, Pending, Position,
-    Stopped,
+    Answer, Attempt, Batch, Broker, Capabilities, CheckError, Failure, KeyRef, Outcome, Pending,
+    Position, Response, Stopped,
 };
 use outbox_log_broker::batch::{BatchEncoder, RecordFields, record_bytes};
 use outbox_log_broker::{Append, Log, Publication, Sequence, Slice, TopicOptions, limits};
@@ -63,6 +63,7 @@ pub struct LogBroker {
     /// Turns of messages without a key.
     turn: AtomicU32,
     buffers: Mutex<Vec<Vec<u8>>>,
+    watermarks: Mutex<Watermarks>,
 }
 
 impl LogBroker {
@@ -87,7 +88,14 @@ impl LogBroker {
             options,
             turn: AtomicU32::new(0),
             buffers: Mutex::default(),
+            watermarks: Mutex::default(),
         }
+    }
+
+    fn watermarks(&self) -> MutexGuard<'_, Watermarks> {
+        self.watermarks
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
     }
 
     fn buffer(&self) -> Vec<u8> {
@@ -162,13 +170,22 @@ impl LogBroker {
                 }
             };
             append.publication = Some(publication(batch, &chosen));
+            let floor = |slice: &Slice| {
+                let name = format!("partition {} of topic {:?}", slice.partition, slice.topic);
+                (self.watermarks().end(&name), name)
+            };
+            let floors: Vec<_> = append.slices.iter().map(floor).collect();
             match self.home.append(append).await? {
                 Stored::New {
                     buffer,
                     first_offsets,
                 } => {
                     let slices = chosen.chunk_by(|a, b| a.place() == b.place());
-                    for (slice, first) in slices.zip(first_offsets) {
+                    for ((slice, first), (floor, name)) in slices.zip(first_offsets).zip(floors) {
+                        let times = slice.iter().map(|p| batch.messages[p.message].created_at);
+                        let (offsets, oldest) = (first..first + slice.len() as i64, times.min());
+                        self.watermarks()
+                            .stored(&name, floor, offsets, oldest.unwrap_or_default());
                         for (placed, offset) in slice.iter().zip(first..) {
                             let position = Position::new(placed.partition as i32, offset);
                             positions[placed.message] = Some(position);
@@ -385,6 +402,12 @@ impl Broker for LogBroker {
         let outcomes = outcomes.into_iter();
         let outcomes = outcomes.map(|o| o.unwrap_or(Outcome::Untried)).collect();
         (Answer { outcomes, stopped }, positions)
+    }
+
+    async fn deliver(&self, batch: &Batch, _attempt: Attempt) -> Response {
+        let mut response = Response::from(self.publish(batch).await);
+        response.losses = self.watermarks().take_losses();
+        response
     }
 
     fn local_log(&self) -> Option<uuid::Uuid> {

@@ -4,6 +4,7 @@
 mod address;
 mod broker;
 mod headers;
+mod held;
 mod home;
 mod open;
 mod records;

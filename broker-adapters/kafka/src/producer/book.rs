@@ -116,6 +116,7 @@ impl Producer {
         response: &PartitionProduceResponse,
     ) -> Result<Option<String>, Stopped> {
         let (queue, partition) = (&batch.queue, &batch.queue.partition);
+        self.watch_for_loss(call, batch, response);
         let code = match result(response.error_code) {
             Ok(()) | Err(ResponseError::DuplicateSequenceNumber) => {
                 self.sequences
@@ -192,6 +193,42 @@ impl Producer {
             (Verdict::Invalid | Verdict::Unexplained, _) => self.blame(call, batch, code, response),
         }
         Ok(Some(format!("topic {:?}: {text}", partition.topic)))
+    }
+
+    /// A partition has one batch in flight, so a lower offset or a gap in the sequence numbers means
+    /// that acknowledged records are gone. `UNKNOWN_PRODUCER_ID` does not: older brokers return it
+    /// after retention has removed a producer's state. Newer ones then accept any sequence number.
+    fn watch_for_loss(
+        &mut self,
+        call: &Call<'_>,
+        batch: &Outgoing,
+        response: &PartitionProduceResponse,
+    ) {
+        let (queue, (watermarks, generation)) = (&batch.queue, &mut self.watermarks);
+        if std::mem::replace(generation, self.cluster.generation) != self.cluster.generation {
+            watermarks.clear();
+        }
+        let times = queue
+            .numbers
+            .iter()
+            .map(|&n| call.work.message(n).created_at);
+        let Some(oldest) = times.min() else { return };
+        let (partition, first) = (&queue.partition, response.base_offset);
+        let name = format!(
+            "partition {} of topic {:?}",
+            partition.index, partition.topic
+        );
+        match result(response.error_code) {
+            Ok(()) if first >= 0 => {
+                let offsets = first..first + batch.records as i64;
+                watermarks.stored(&name, watermarks.end(&name), offsets, oldest);
+            }
+            Err(ResponseError::OutOfOrderSequenceNumber) => {
+                let reason = "Kafka reported a gap in the producer's sequence numbers";
+                watermarks.suspect(&name, reason.to_owned());
+            }
+            _ => {}
+        }
     }
 
     /// Fails the records that the broker names, or the only one. Otherwise halves the next batch.

@@ -20,6 +20,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use outbox_broker_kit::Watermarks;
 use outbox_core::{Fence, Response, Stopped};
 use proto_kafka::messages::InitProducerIdRequest;
 use tokio::time::Instant;
@@ -60,6 +61,8 @@ pub(crate) struct Producer {
     division: Division,
     /// Spreads the messages that have no key.
     rotation: usize,
+    /// The acknowledged offsets, and the cluster's generation that they belong to.
+    watermarks: (Watermarks, u64),
 }
 
 /// A producer ID with its sequence numbers, while another store uses the connections.
@@ -131,6 +134,7 @@ impl Producer {
             held: HashSet::new(),
             division: Division::default(),
             rotation: usize::from(uuid::Uuid::now_v7().as_bytes()[15]),
+            watermarks: Default::default(),
         }
     }
 
@@ -215,6 +219,7 @@ impl Producer {
         let retry_after = retry_after.filter(|wait| !wait.is_zero() || !call.work.awaits_schema());
         let mut response = Response::from(call.work.answer(stopped));
         response.retry_after = retry_after;
+        response.losses = self.watermarks.0.take_losses();
         response.targets = self.division.take_change(&self.options);
         response
     }

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use outbox_broker_kit::{Look, Page, Shelf};
-use outbox_core::SourceError;
+use chrono::{DateTime, Utc};
+use outbox_broker_kit::{Holdings, Look, Page, Retention, Shelf};
+use outbox_core::{Absence, Pending, SourceError};
 use rdkafka::error::KafkaError;
 use rdkafka::producer::{Producer as _, ThreadedProducer};
 use rdkafka::types::RDKafkaErrorCode as Code;
@@ -39,10 +40,14 @@ struct Topic {
     name: String,
     /// Where each partition ended when somebody asked.
     ends: BTreeMap<i32, i64>,
-    /// Whether messages may be removed from among others; `None`: nobody may tell us.
-    compacts: Option<bool>,
+    /// `None` if the topic's settings cannot be read.
+    retention: Option<Retention>,
+    /// Older messages need not be read.
+    since: Option<DateTime<Utc>>,
     /// `None` before the first page.
     reader: Option<Reader>,
+    /// `None` before the last page.
+    holdings: Option<Holdings>,
 }
 
 impl KafkaShelf {
@@ -68,23 +73,35 @@ impl KafkaShelf {
         };
         self.client.get_or_try_init(connect).await
     }
+
+    async fn topic(&self, name: &str, since: Option<DateTime<Utc>>) -> Result<Topic, SourceError> {
+        let client = self.client().await?;
+        let (asked, topic) = (client.clone(), name.to_owned());
+        Ok(Topic {
+            options: self.options.clone(),
+            name: name.to_owned(),
+            ends: blocking(move || ends(&asked, &topic)).await?,
+            retention: admin::retention(&mut self.options.cluster(), name).await,
+            since,
+            reader: None,
+            holdings: None,
+        })
+    }
 }
 
 #[async_trait]
 #[outbox_macros::outline]
 impl Shelf for KafkaShelf {
     async fn look(&self, name: &str) -> Result<Box<dyn Look>, SourceError> {
-        let client = self.client().await?;
-        let (asked, topic) = (client.clone(), name.to_owned());
-        let ends = blocking(move || ends(&asked, &topic)).await?;
-        let compacts = admin::is_compacted(&mut self.options.cluster(), name).await;
-        Ok(Box::new(Topic {
-            options: self.options.clone(),
-            name: name.to_owned(),
-            ends,
-            compacts,
-            reader: None,
-        }))
+        Ok(Box::new(self.topic(name, None).await?))
+    }
+
+    async fn look_since(
+        &self,
+        name: &str,
+        since: DateTime<Utc>,
+    ) -> Result<Box<dyn Look>, SourceError> {
+        Ok(Box::new(self.topic(name, Some(since)).await?))
     }
 }
 
@@ -94,20 +111,31 @@ impl Look for Topic {
     async fn next(&mut self, max_bytes: usize) -> Result<Page, SourceError> {
         let reader = self.reader.take();
         let (options, topic) = (self.options.clone(), self.name.clone());
-        let (ends, compacts) = (self.ends.clone(), self.compacts);
+        let (ends, retention, since) = (self.ends.clone(), self.retention, self.since);
         let read = blocking(move || {
             let mut reader = match reader {
                 Some(reader) => reader,
-                None => Reader::start(&options, topic, &ends, compacts)?,
+                None => Reader::start(&options, topic, &ends, retention, since)?,
             };
             let page = reader.next(max_bytes)?;
             // To drop it may take a moment.
-            let reader = (!page.ended).then_some(reader);
-            Ok((page, reader))
+            Ok(match page.ended {
+                true => (page, None, Some(reader.into_holdings())),
+                false => (page, Some(reader), None),
+            })
         });
-        let (page, reader) = read.await?;
-        self.reader = reader;
+        let page;
+        (page, self.reader, self.holdings) = read.await?;
         Ok(page)
+    }
+
+    fn explain(&mut self, message: &Pending) -> Absence {
+        let partitioner = self.options.partitioner;
+        let partition_of = |key: &[u8], count| partitioner.partition(key, count);
+        match (&mut self.holdings, self.options.format.key(message)) {
+            (Some(holdings), Ok(key)) => holdings.explain(message, key.as_deref(), partition_of),
+            _ => Absence::Undecided,
+        }
     }
 }
 

@@ -1,13 +1,10 @@
-//! Reads the partitions of one topic from their first record to where they ended.
-//!
-//! Offsets have holes: the end of each transaction takes one, and so does what was aborted. They say nothing, unless the
-//! topic compacts. What retention removes, a partition lacks at its beginning.
+//! Reads the partitions of one topic, from a time or their first record to where they ended.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use chrono::{DateTime, Utc};
-use outbox_broker_kit::Page;
+use outbox_broker_kit::{Holdings, Page, Retention, seek_time};
 use outbox_core::SourceError;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
@@ -36,17 +33,19 @@ pub(super) struct Reader {
 struct Topic {
     name: String,
     format: Format,
-    /// Whether records may be removed from among others; `None`: nobody may tell us.
-    compacts: Option<bool>,
+    /// Whether the topic's settings could be read.
+    is_described: bool,
+    /// Older messages need not be read.
+    since: Option<DateTime<Utc>>,
     /// Partitions that have not ended.
     left: BTreeMap<i32, Partition>,
+    holdings: Holdings,
 }
 
 struct Partition {
+    first: i64,
     next: i64,
     end: i64,
-    /// Records before `next` were removed, and none behind them has come yet.
-    has_lost: bool,
 }
 
 impl Reader {
@@ -54,26 +53,37 @@ impl Reader {
         options: &Options,
         name: String,
         ends: &BTreeMap<i32, i64>,
-        compacts: Option<bool>,
+        retention: Option<Retention>,
+        since: Option<DateTime<Utc>>,
     ) -> Result<Self, SourceError> {
-        let left = ends.iter().map(|(&number, &end)| {
-            let partition = Partition {
-                next: 0,
-                end,
-                has_lost: false,
-            };
-            (number, partition)
-        });
-        let mut topic = Topic {
-            name,
-            format: options.format,
-            compacts,
-            left: left.collect(),
-        };
         let consumer = reader::open(&options.onlooker(), &options.tokens);
         let consumer = consumer.map_err(SourceError::Outage)?;
+        let mut left = BTreeMap::new();
+        for (&number, &end) in ends {
+            let first = first_held(&consumer, &name, number, end)?;
+            let next = first;
+            left.insert(number, Partition { first, next, end });
+        }
+        let found = since.and_then(|since| seek(&consumer, &name, ends, seek_time(since)));
+        let mut holdings = Holdings::new(&name, retention);
+        for (number, partition) in &mut left {
+            let found = found.as_ref().and_then(|found| found.get(number)).copied();
+            partition.next = holdings.begin(*number, partition.first, found);
+        }
+        let topic = Topic {
+            name,
+            format: options.format,
+            is_described: retention.is_some(),
+            since,
+            left,
+            holdings,
+        };
         topic.assign_to(&consumer)?;
         Ok(Self { consumer, topic })
+    }
+
+    pub fn into_holdings(self) -> Holdings {
+        self.topic.holdings
     }
 
     pub fn next(&mut self, max_bytes: usize) -> Result<Page, SourceError> {
@@ -90,20 +100,16 @@ impl Reader {
                 None => {}
                 Some(Ok(message)) => {
                     bytes += message.payload_len() + message.key_len();
-                    self.topic.take(&message, &mut page)?;
+                    self.topic.take(&self.consumer, &message, &mut page)?;
                     heard = Instant::now();
                 }
                 Some(Err(KafkaError::PartitionEOF(number))) => {
-                    let ended = self.topic.left.remove(&number);
-                    if ended.is_some_and(|partition| partition.has_lost) {
-                        // Nobody knows when its last record came.
-                        page.whole_since = Some(Utc::now());
-                    }
+                    self.topic.left.remove(&number);
                     heard = Instant::now();
                 }
                 Some(Err(error)) => match code(&error) {
                     // Retention was faster.
-                    Code::AutoOffsetReset => self.topic.assign_to(&self.consumer)?,
+                    Code::AutoOffsetReset => self.topic.catch_up(&self.consumer)?,
                     Code::TopicAuthorizationFailed | Code::UnknownTopicOrPartition => {
                         let text = format!("topic {:?}: {error}", self.topic.name);
                         return Err(SourceError::Permanent(text));
@@ -114,19 +120,26 @@ impl Reader {
             }
         }
         page.ended = self.topic.left.is_empty();
+        page.whole_since = self.topic.holdings.whole_since().filter(|_| page.ended);
         Ok(page)
     }
 }
 
 impl Topic {
     /// Has each partition read on where it was, or where it begins by now.
-    fn assign_to(&mut self, consumer: &Client) -> Result<(), SourceError> {
-        let mut list = TopicPartitionList::new();
+    fn catch_up(&mut self, consumer: &Client) -> Result<(), SourceError> {
         for (&number, partition) in &mut self.left {
-            let first = first_held(consumer, &self.name, number, partition.end)?;
-            if first > partition.next {
-                (partition.next, partition.has_lost) = (first, true);
+            partition.first = first_held(consumer, &self.name, number, partition.end)?;
+            if partition.first > partition.next {
+                partition.next = self.holdings.begin(number, partition.first, None);
             }
+        }
+        self.assign_to(consumer)
+    }
+
+    fn assign_to(&self, consumer: &Client) -> Result<(), SourceError> {
+        let mut list = TopicPartitionList::new();
+        for (&number, partition) in &self.left {
             let offset = Offset::Offset(partition.next);
             let added = list.add_partition_offset(&self.name, number, offset);
             added.map_err(outage)?;
@@ -134,31 +147,66 @@ impl Topic {
         consumer.assign(&list).map_err(outage)
     }
 
-    fn take(&mut self, message: &BorrowedMessage<'_>, page: &mut Page) -> Result<(), SourceError> {
+    fn take(
+        &mut self,
+        consumer: &Client,
+        message: &BorrowedMessage<'_>,
+        page: &mut Page,
+    ) -> Result<(), SourceError> {
         let number = message.partition();
         let Some(partition) = self.left.get_mut(&number) else {
             // It came after somebody had asked.
             return Ok(());
         };
-        let has_hole = message.offset() > partition.next;
-        if has_hole && self.compacts.is_none() {
+        if message.offset() > partition.next && !self.is_described {
             return Err(SourceError::Permanent(format!(
                 "topic {:?} has missing offsets, and its configuration is needed to distinguish \
                  transaction markers from compaction. Hint: grant DescribeConfigs on the topic",
                 self.name
             )));
         }
-        if partition.has_lost || (has_hole && self.compacts == Some(true)) {
-            page.whole_since = page.whole_since.max(Some(stored_at(message)));
-            partition.has_lost = false;
+        let record = self.format.decode(message);
+        if (self.since).is_some_and(|since| self.holdings.refutes_seek(&record, since)) {
+            partition.next = self.holdings.begin(number, partition.first, None);
+            return self.assign_to(consumer);
         }
-        page.records.push(self.format.decode(message));
+        self.holdings.take(&record, stored_at(message));
+        page.records.push(record);
         partition.next = message.offset() + 1;
         if partition.next >= partition.end {
             self.left.remove(&number);
         }
         Ok(())
     }
+}
+
+/// Returns each partition's first offset from `time` on, or else its end. A partition that cannot be
+/// searched is left out, and is then read from its beginning.
+fn seek(
+    consumer: &Client,
+    topic: &str,
+    ends: &BTreeMap<i32, i64>,
+    time: DateTime<Utc>,
+) -> Option<BTreeMap<i32, i64>> {
+    let (mut list, time) = (TopicPartitionList::new(), time.timestamp_millis());
+    for &number in ends.keys() {
+        let added = list.add_partition_offset(topic, number, Offset::Offset(time));
+        added.ok()?;
+    }
+    let found = consumer.offsets_for_times(list, PATIENCE).ok()?;
+    let found = found
+        .elements()
+        .into_iter()
+        .filter_map(|found| {
+            let (number, end) = (found.partition(), *ends.get(&found.partition())?);
+            match (found.error(), found.offset()) {
+                (Ok(()), Offset::Offset(offset)) => Some((number, offset.min(end))),
+                (Ok(()), Offset::End) => Some((number, end)),
+                _ => None,
+            }
+        })
+        .collect();
+    Some(found)
 }
 
 /// The first offset of a partition, once everything before `end` can be read: what follows an open transaction is hidden,

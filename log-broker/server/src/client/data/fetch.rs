@@ -133,6 +133,20 @@ impl Client {
         Ok(end.map(|end| PartitionOffsets { first, end }))
     }
 
+    /// Returns the first offset whose timestamp is at least `time_ms`, if the partition has one.
+    ///
+    /// # Errors
+    /// [`ClientError`].
+    pub async fn offset_at_time(
+        &self,
+        topic: &str,
+        partition: u32,
+        time_ms: i64,
+    ) -> Result<Option<i64>, ClientError> {
+        let found = self.offset_at(topic, partition, time_ms.max(0)).await?;
+        Ok(found.filter(|offset| *offset >= 0))
+    }
+
     async fn offset_at(
         &self,
         topic: &str,
