@@ -40,9 +40,12 @@ pub struct ReconcileSettings {
     /// Nothing was ever removed from these ledgers.
     #[serde(default)]
     pub never_pruned: bool,
-    /// One unknown message makes the comparison fail.
+    /// A pruned message also makes the comparison fail.
     #[serde(default)]
     pub fail_on_unknown: bool,
+    /// Read the whole broker and inbox.
+    #[serde(default)]
+    pub full_scan: bool,
 }
 
 fn day() -> Span {

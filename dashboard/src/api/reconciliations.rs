@@ -11,9 +11,9 @@ use outbox_core::Admin;
 use outbox_operations::reconcile::{self, Ledgers};
 use outbox_reconcile::Plan;
 use serde::{Deserialize, Serialize};
-use utoipa::ToSchema;
+use utoipa::{IntoParams, ToSchema};
 
-use super::input::{self, Body, invalid};
+use super::input::{self, Body, Query, invalid};
 use super::jobs::{Job, JobKind, JobProgress, JobResult, JobStage, JobTarget, Large};
 use super::message::known_consumers;
 use super::report::Report;
@@ -57,6 +57,7 @@ struct ScheduledResult {
     at: DateTime<Utc>,
     committed: u64,
     missing: u64,
+    undecided: u64,
     unexpected: u64,
     dead: u64,
 }
@@ -84,6 +85,14 @@ pub(super) struct ReconcileRequest {
     never_pruned: bool,
 }
 
+#[derive(Deserialize, IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(super) struct ResendChoice {
+    /// Also resend the undecided messages. A consumer applies one twice if its inbox has pruned it.
+    #[serde(default)]
+    undecided: bool,
+}
+
 /// List the schedules and their last results
 #[utoipa::path(get, path = "/reconciliations", operation_id = "listReconciliations",
     tag = "Reconciliation",
@@ -97,7 +106,7 @@ pub(super) async fn list(Extension(app): Shared) -> Reply<ReconciliationList> {
         names.dedup();
         names
     };
-    let destinations = snapshot.value.overview.status.destinations.iter().map(|d| {
+    let destinations = snapshot.value.overview.destinations().map(|(d, tally)| {
         let schedule = schedules.iter().find(|s| s.destination == d.name);
         DestinationReconciliation {
             destination: d.name.clone(),
@@ -119,6 +128,7 @@ pub(super) async fn list(Extension(app): Shared) -> Reply<ReconciliationList> {
                 at: found.at,
                 committed: found.committed,
                 missing: found.missing,
+                undecided: tally.reconciled_undecided,
                 unexpected: found.unexpected,
                 dead: found.dead,
             }),
@@ -196,8 +206,9 @@ async fn compare(
         .await
         .transpose()?
     {
-        let report = Report::new(outcome.report, outcome.missing.count());
-        *lock(&handle.missing) = report.resendable.then_some(outcome.missing);
+        let report = Report::new(&outcome);
+        let is_resendable = report.resendable || report.undecided_resendable;
+        *lock(&handle.missing) = is_resendable.then_some(outcome.missing);
         handle.update(|job| job.report = Some(Large(Arc::new(report))));
     }
     Ok(())
@@ -208,18 +219,21 @@ async fn compare(
 /// Needs the role operator. Confirm the job as that of a repair. A report can be resent once.
 #[utoipa::path(post, path = "/reconciliations/{id}/resend", operation_id = "resendMissing",
     tag = "Reconciliation",
-    params(("id" = uuid::Uuid, Path, description = "The ID of the reconciliation's job")),
+    params(("id" = uuid::Uuid, Path, description = "The ID of the reconciliation's job"), ResendChoice),
     responses((status = 202, description = "The job of the resend", body = Job)))]
 pub(super) async fn resend(
     Extension(app): Shared,
     Extension(user): Extension<User>,
     Path(id): Path<String>,
+    Query(ResendChoice { undecided }): Query<ResendChoice>,
 ) -> Result<(StatusCode, Json<Job>), Problem> {
     let (admin, source) = (app.acting_as(&user)?, app.jobs.find(&id)?);
     let count = lock(&source.missing)
         .as_ref()
-        .map(|missing| missing.count());
-    let count = count.ok_or_else(nothing_missing)?;
+        .map(|missing| missing.count() + if undecided { missing.undecided() } else { 0 });
+    let count = count
+        .filter(|count| *count > 0)
+        .ok_or_else(nothing_missing)?;
     let target = source.read(|job| JobTarget {
         reconciliation: Some(job.id),
         ..job.target.clone()
@@ -228,7 +242,7 @@ pub(super) async fn resend(
     let (shared, job) = (app.clone(), handle.clone());
     let work = async move {
         match job.confirmation(&shared.jobs, count, false).await? {
-            true => send_missing(&*admin, &source, &job).await,
+            true => send_missing(&*admin, &source, &job, undecided).await,
             false => Ok(()),
         }
     };
@@ -236,11 +250,20 @@ pub(super) async fn resend(
 }
 
 /// Waits until the relay has read the requests. A new reconciliation shows what has arrived.
-async fn send_missing(admin: &dyn Admin, source: &Handle, handle: &Handle) -> Result<(), Problem> {
-    let missing = lock(&source.missing).take().ok_or_else(nothing_missing)?;
+async fn send_missing(
+    admin: &dyn Admin,
+    source: &Handle,
+    handle: &Handle,
+    undecided: bool,
+) -> Result<(), Problem> {
+    let mut missing = lock(&source.missing).take().ok_or_else(nothing_missing)?;
+    if undecided {
+        missing.include_undecided();
+    }
     source.update(|job| {
         if let Some(Large(report)) = &mut job.report {
-            Arc::make_mut(report).resendable = false;
+            let report = Arc::make_mut(report);
+            (report.resendable, report.undecided_resendable) = (false, false);
         }
     });
     let destination = handle.read(|job| job.target.destination.clone().unwrap_or_default());

@@ -18,15 +18,21 @@ pub(crate) struct Report {
     ledgers: Vec<Ledger>,
     /// Messages that at least one ledger lacks.
     missing: u64,
+    /// Messages that are undecided in some ledger and missing in none.
+    undecided: u64,
     /// Whether the missing messages can still be resent from this report.
     pub resendable: bool,
+    /// Whether the undecided messages can still be resent from this report.
+    pub undecided_resendable: bool,
+    /// Seqs of this time that have no message: rolled back, not committed yet, or deleted.
+    absent_seqs: u64,
     /// What could not be compared, and why.
     notes: Vec<String>,
     /// The window in parts of equal length.
     slices: Vec<ReportSlice>,
 }
 
-/// `failed`: a message is missing, dead or unexpected. `unknown`: a ledger has pruned too much.
+/// `failed`: a message is missing, dead or unexpected. `unknown`: a message is undecided.
 #[derive(Clone, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum ReportVerdict {
@@ -41,6 +47,8 @@ struct OutboxCounts {
     committed: u64,
     sent: u64,
     waiting: u64,
+    /// Not due yet.
+    scheduled: u64,
     dead: u64,
     expired: u64,
     discarded: u64,
@@ -62,8 +70,12 @@ struct Ledger {
     late: u64,
     /// Sent recently, and not here yet.
     pending: u64,
-    /// Not here, but possibly pruned.
+    /// Not here. It may have been pruned, but nothing shows that.
+    undecided: u64,
+    /// The same as `undecided`.
     unknown: u64,
+    /// Not here, and shown to be pruned.
+    pruned: u64,
     /// Up to 10 for each finding.
     examples: Vec<LedgerExample>,
 }
@@ -84,7 +96,9 @@ struct ReportSlice {
 }
 
 impl Report {
-    pub fn new(report: reconcile::Report, missing: u64) -> Self {
+    pub fn new(outcome: &reconcile::Outcome) -> Self {
+        let (report, unseen) = (outcome.report.clone(), outcome.unseen());
+        let (missing, undecided) = (outcome.missing.count(), outcome.missing.undecided());
         let slices = report.slices.iter().map(|slice| ReportSlice {
             committed: slice.committed,
             missing: slice.missing,
@@ -103,19 +117,28 @@ impl Report {
                 committed: report.outbox.committed,
                 sent: report.outbox.sent,
                 waiting: report.outbox.waiting,
+                scheduled: unseen.scheduled,
                 dead: report.outbox.dead,
                 expired: report.outbox.expired,
                 discarded: report.outbox.discarded,
             },
-            ledgers: report.ledgers.into_iter().map(ledger).collect(),
+            ledgers: report
+                .ledgers
+                .into_iter()
+                .zip(&unseen.pruned)
+                .map(ledger)
+                .collect(),
             missing,
+            undecided,
             resendable: missing > 0,
+            undecided_resendable: undecided > 0,
+            absent_seqs: unseen.absent_seqs,
             notes: report.notes,
         }
     }
 }
 
-fn ledger(ledger: reconcile::LedgerReport) -> Ledger {
+fn ledger((ledger, &pruned): (reconcile::LedgerReport, &u64)) -> Ledger {
     let examples = ledger.examples.into_iter().map(|example| LedgerExample {
         finding: example.finding.as_str().to_owned(),
         id: example.id,
@@ -131,7 +154,9 @@ fn ledger(ledger: reconcile::LedgerReport) -> Ledger {
         duplicated: ledger.duplicated,
         late: ledger.late,
         pending: ledger.under_way,
+        undecided: ledger.unknown,
         unknown: ledger.unknown,
+        pruned,
         examples: examples.collect(),
     }
 }

@@ -176,10 +176,12 @@ function scheduled({ destinations }) {
         ? badge("none", "Not run yet")
         : last.missing + last.unexpected + last.dead
           ? badge("error", "Problems found")
-          : badge("ok", "Nothing missing"),
+          : last.undecided
+            ? badge("warning", "Undecided")
+            : badge("ok", "Nothing missing"),
       ago(last?.at),
       schedule ? h("code", schedule.cron) : "–",
-      ...[last?.committed, last?.missing, last?.dead, last?.unexpected].map(number),
+      ...[last?.committed, last?.missing, last?.undecided, last?.dead, last?.unexpected].map(number),
     ]);
   const columns = [
     "Destination",
@@ -188,6 +190,7 @@ function scheduled({ destinations }) {
     "Schedule",
     "#Committed",
     "#Missing",
+    "#Undecided",
     "#Dead",
     "#Unexpected",
   ];

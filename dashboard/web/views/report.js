@@ -12,8 +12,8 @@ import { badge, button, table } from "../widgets.js";
  * @param {Api.Report} report
  * @returns {[import("../widgets.js").Tone, string]}
  */
-function verdict({ verdict, outbox, ledgers, missing }) {
-  const most = (/** @type {"dead" | "unexpected" | "unknown" | "pending"} */ name) =>
+function verdict({ verdict, outbox, ledgers, missing, undecided, absent_seqs }) {
+  const most = (/** @type {"dead" | "unexpected" | "pruned" | "pending"} */ name) =>
     Math.max(0, ...ledgers.map((ledger) => ledger[name]));
   const list = (/** @type {[number, string][]} */ parts) =>
     parts
@@ -24,6 +24,7 @@ function verdict({ verdict, outbox, ledgers, missing }) {
   if (verdict === "failed") {
     const found = list([
       [missing, "missing"],
+      [undecided, "undecided"],
       [outbox.dead, "dead"],
       [most("dead"), "dead at a consumer"],
       [most("unexpected"), "unexpected"],
@@ -33,12 +34,13 @@ function verdict({ verdict, outbox, ledgers, missing }) {
   if (verdict === "unknown")
     return [
       "warning",
-      `${number(most("unknown"))} of ${all} cannot be compared, because the broker or an inbox may have pruned them`,
+      `Of ${all}: ${number(undecided)} undecided. They were not found, and nothing shows that they were pruned`,
     ];
-  if (!outbox.committed) return ["none", "No message was committed in this time"];
+  if (!outbox.committed) return ["none", "The outbox has no message of this time"];
   const rest = list([
     [outbox.waiting + most("pending"), "still on the way"],
-    [most("unknown"), "possibly pruned"],
+    [outbox.scheduled, "scheduled"],
+    [most("pruned"), "pruned"],
     [outbox.discarded, "discarded"],
     [outbox.expired, "expired"],
   ]);
@@ -50,7 +52,8 @@ function verdict({ verdict, outbox, ledgers, missing }) {
   const end = consumers.length
     ? `was applied by ${new Intl.ListFormat("en").format(consumers)}`
     : delivered;
-  return ["ok", `Every message ${end}: ${number(outbox.committed)} of ${number(outbox.committed)}`];
+  const which = absent_seqs ? "Every message in the outbox" : "Every message";
+  return ["ok", `${which} ${end}: ${number(outbox.committed)} of ${number(outbox.committed)}`];
 }
 
 /**
@@ -77,10 +80,7 @@ export function report(found, job) {
       "–",
       figure(outbox.dead, "error"),
       figure(outbox.waiting),
-      "–",
-      "–",
-      "–",
-      "–",
+      ...Array(5).fill("–"),
     ],
     ...ledgers.map((l) => [
       ...start(label(l.name.slice(0, 1)) + l.name.slice(1), l.arrived),
@@ -89,8 +89,9 @@ export function report(found, job) {
         figure(l.dead, "error"),
         figure(l.pending),
         figure(l.unexpected, "error"),
+        figure(l.undecided, "error"),
       ],
-      ...[l.duplicated, l.late, l.unknown].map((value) => figure(value)),
+      ...[l.duplicated, l.late, l.pruned].map((value) => figure(value)),
     ]),
   ];
   const examples = ledgers.flatMap(({ name, examples }) =>
@@ -128,6 +129,11 @@ export function report(found, job) {
           { onclick: () => resendMissing(job) },
           "primary",
         ),
+      found.undecided_resendable &&
+        canAct() &&
+        button(`Resend ${number(found.missing + found.undecided)} missing or undecided`, "resend", {
+          onclick: () => resendMissing(job, true),
+        }),
     ),
     table(
       [
@@ -137,9 +143,10 @@ export function report(found, job) {
         "#Dead",
         "#On the way",
         "#Unexpected",
+        "#Undecided",
         "#Duplicated",
         "#Late",
-        "#Unknown",
+        "#Pruned",
       ],
       rows,
     ),

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use outbox_core::{AlertKind, Clock, Reconciled};
+use chrono::SecondsFormat;
+use outbox_core::{AlertKind, Clock, ReconciledRun};
 use tokio_util::sync::CancellationToken;
 
 use crate::alerts::Alerts;
@@ -16,6 +17,10 @@ use crate::options::Reconciling;
 /// How often the clock is looked at: it may be set, or have stood still with the machine.
 const LOOK: Duration = Duration::from_secs(20);
 
+/// The causes of its alerts. A run that fails does not hide what an earlier one found.
+const FOUND: &str = "reconciliation";
+const FAILED: &str = "reconciliation_failed";
+
 /// Keeps one schedule.
 pub(crate) struct Auditor {
     of: Reconciling,
@@ -23,7 +28,7 @@ pub(crate) struct Auditor {
     alerts: Alerts,
     health: Health,
     /// What was found last.
-    found: Option<Reconciled>,
+    found: Option<ReconciledRun>,
 }
 
 impl Auditor {
@@ -66,34 +71,8 @@ impl Auditor {
     async fn reconcile(&mut self) {
         let name = &self.of.destination;
         let (kind, of) = (AlertKind::Losses, Some(name.as_str()));
-        match self.of.reconciler.reconcile().await {
-            Ok(found) => {
-                self.found = Some(found.clone());
-                self.show();
-                tracing::info!(
-                    target: logger::RECONCILING,
-                    destination = %name,
-                    committed = found.committed,
-                    missing = found.missing,
-                    unexpected = found.unexpected,
-                    dead = found.dead,
-                    "reconciliation completed"
-                );
-                match found.is_well() {
-                    true => self.alerts.resolve(kind, of, || {
-                        "reconciliation no longer finds missing messages".to_owned()
-                    }),
-                    false => self.alerts.fire(kind, of, || {
-                        format!(
-                            "of {} committed messages, {} are missing and {} are dead; {} others \
-                             arrived but were never committed. Hint: run `outbox reconcile \
-                             --scheduled -d {name}` to list them, and add --resend to resend the \
-                             missing ones",
-                            found.committed, found.missing, found.dead, found.unexpected
-                        )
-                    }),
-                }
-            }
+        let run = match self.of.reconciler.run().await {
+            Ok(run) => run,
             Err(error) => {
                 tracing::warn!(
                     target: logger::RECONCILING,
@@ -101,19 +80,45 @@ impl Auditor {
                     error,
                     "reconciliation failed"
                 );
-                self.alerts.fire(kind, of, || {
+                return self.alerts.about(FAILED).fire(kind, of, || {
                     format!("cannot check for missing messages: failed to {error}")
                 });
             }
+        };
+        let before = self.found.replace(run.clone()).unwrap_or_default();
+        self.show();
+        tracing::info!(
+            target: logger::RECONCILING,
+            destination = %name,
+            committed = run.found.committed,
+            missing = run.found.missing,
+            undecided = run.undecided,
+            unexpected = run.found.unexpected,
+            dead = run.found.dead,
+            "reconciliation completed"
+        );
+        let alerts = self.alerts.about(FOUND);
+        let mut counts = problems(&run).into_iter().zip(problems(&before));
+        if run.is_well() {
+            let text = || "reconciliation no longer finds missing messages".to_owned();
+            alerts.resolve(kind, of, text);
+        } else if counts.any(|(now, before)| now > before) {
+            alerts.fire_changed(kind, of, describe(name, &run));
+        } else {
+            alerts.fire(kind, of, || describe(name, &run));
         }
+        let text = || "reconciliation runs again".to_owned();
+        self.alerts.about(FAILED).resolve(kind, of, text);
     }
 
     /// Nobody but the leader shows what was found: the others would add another truth.
     fn show(&self) {
-        let Some(found) = &self.found else { return };
-        let nothing = Reconciled::default();
-        let found = match self.health.leads(&self.of.destination) {
-            true => found,
+        let Some(run) = &self.found else { return };
+        let nothing = ReconciledRun::default();
+        let ReconciledRun {
+            found, undecided, ..
+        } = match self.health.leads(&self.of.destination) {
+            true => run,
             false => &nothing,
         };
         let gauge = |metric, value: u64| {
@@ -121,7 +126,33 @@ impl Auditor {
             metrics::gauge!(metric, "destination" => name).set(value as f64);
         };
         gauge(telemetry::MISSING, found.missing);
+        gauge(telemetry::UNDECIDED_ABSENT, *undecided);
         gauge(telemetry::STRANGE, found.unexpected);
         gauge(telemetry::RECONCILED, found.at.timestamp().unsigned_abs());
     }
+}
+
+fn problems(run: &ReconciledRun) -> [u64; 4] {
+    [
+        run.found.missing,
+        run.undecided,
+        run.found.dead,
+        run.found.unexpected,
+    ]
+}
+
+fn describe(name: &str, run: &ReconciledRun) -> String {
+    let [missing, undecided, dead, unexpected] = problems(run);
+    let at = run.found.at.to_rfc3339_opts(SecondsFormat::Secs, true);
+    let more = match undecided {
+        0 => "",
+        _ => ", with --undecided also the undecided ones",
+    };
+    format!(
+        "of {} committed messages, {missing} are missing, {undecided} are undecided and {dead} are \
+         dead at {at}; {unexpected} others arrived but were never committed. Hint: run `outbox \
+         reconcile --scheduled -d {name}` to list them, and add --resend to resend the missing \
+         ones{more}",
+        run.found.committed
+    )
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use outbox_core::Severity;
 use outbox_operations::BrokerError;
 use outbox_operations::verdict::Check;
-use outbox_reconcile::{LedgerReport, Missing, Outcome};
+use outbox_reconcile::{LedgerReport, Missing};
 use serde::Serialize;
 
 use super::needs_one_store;
@@ -76,15 +76,14 @@ pub async fn run(args: &Reconcile, settings: &Settings, output: Output) -> Resul
     };
     let lost = RefCell::new(BTreeMap::new());
     let done = sweep.run(&listing.stores, async |one, store| {
-        let Outcome { report, missing } = compare(args, one, &*store.admin, SILENT).await?;
-        let said = Said::new(args, report, &missing);
+        let (said, missing) = Said::new(args, compare(args, one, &*store.admin, SILENT).await?);
         if resends && missing.count() > 0 {
             let destination = said.report.destination.clone();
             lost.borrow_mut().insert(name(one), (destination, missing));
         }
         Ok(Compared {
             text: hints::usable(&said.verdict_text(args), one),
-            exit: said.exit(args, false),
+            exit: said.exit(args),
             said,
         })
     });
@@ -151,7 +150,7 @@ async fn reach_broker(
 
 fn confirm(lost: &Lost, output: Output) -> Result<(), Problem> {
     let count = thousands(lost.values().map(|(_, missing)| missing.count()).sum());
-    let what = format!("{count} missing messages of {}", stores(lost.len()));
+    let what = format!("{count} messages of {}", stores(lost.len()));
     ask::confirm(
         &format!("resend {what}"),
         &format!("Resend {what}?"),
@@ -184,8 +183,7 @@ async fn resend(
     for one in done {
         match (resent.remove(&one.store), &mut one.result) {
             (Some(Ok(count)), Ok(compared)) => {
-                compared.said.resent = Some(count);
-                compared.exit = compared.said.exit(args, true);
+                compared.exit = compared.said.record_resend(args, count);
             }
             (Some(Err(failure)), result) => *result = Err(failure),
             _ => {}
@@ -201,12 +199,13 @@ fn totals(args: &Reconcile, report: &Report<Compared>) -> String {
         total(&|said| said.report.ledgers.iter().map(count).sum())
     };
     let mut text = format!(
-        "{} committed, {} arrived, {} missing, {} unexpected, {} unknown\n",
+        "{} committed, {} arrived, {} missing, {} unexpected, {} undecided, {} pruned\n",
         total(&|said| said.report.outbox.committed),
         in_ledgers(|ledger| ledger.arrived),
         in_ledgers(|ledger| ledger.missing),
         in_ledgers(|ledger| ledger.unexpected),
         in_ledgers(|ledger| ledger.unknown),
+        total(&|said| said.pruned),
     );
     if args.resend {
         let resent = total(&|said| said.resent.unwrap_or(0));

@@ -6,29 +6,30 @@ mod tests;
 
 use std::path::Path;
 
-use outbox_reconcile::{LedgerReport, Report, Verdict};
+use outbox_reconcile::{LedgerReport, Verdict};
 
-use super::told::time;
-use super::verdict;
+use super::told::{self, time};
+use super::verdict::Found;
 use crate::exit::{Exit, Problem};
 use crate::output::{line, thousands};
 
 const STYLE: &str = include_str!("html/style.css");
 
-/// Counts that make the verdict `failed` when they are above 0.
-const PROBLEMS: [&str; 3] = ["missing", "unexpected", "dead"];
+/// Counts that rule out the verdict `ok` when they are above 0.
+const PROBLEMS: [&str; 4] = ["missing", "unexpected", "dead", "undecided"];
 
 /// Writes the page, replacing an existing file.
-pub(super) fn write(path: &Path, report: &Report, strict: bool) -> Result<(), Problem> {
-    std::fs::write(path, page(report, strict)).map_err(|error| {
+pub(super) fn write(path: &Path, found: Found<'_>) -> Result<(), Problem> {
+    std::fs::write(path, page(found)).map_err(|error| {
         let text = format!("write the report to {}: {error}", path.display());
         Problem::new(Exit::Failed, text)
     })
 }
 
-fn page(report: &Report, strict: bool) -> String {
+fn page(found: Found<'_>) -> String {
+    let report = found.report;
     let title = format!("Reconciliation of {}", escaped(&report.destination));
-    let word = verdict::word(verdict::of(report, strict));
+    let word = found.word();
     let mut page = format!(
         "<!doctype html><html lang=\"en\"><meta charset=\"utf-8\">\
          <meta name=\"viewport\" content=\"width=device-width,initial-scale=1\">\
@@ -41,38 +42,33 @@ fn page(report: &Report, strict: bool) -> String {
         time(report.until),
         time(report.settled_until),
     );
-    page += &banner(report, strict);
-    page += &totals(report);
+    page += &banner(found);
+    page += &totals(found);
     for note in &report.notes {
         page += &format!("<p class=\"note\">Note: {}</p>", escaped(note));
     }
     page += "<h2>Over time</h2>";
     page += &chart::charts(report);
-    page += &counts(report);
+    page += &counts(found);
     page.extend(report.ledgers.iter().map(findings));
     page + "</main></html>\n"
 }
 
 /// The verdict with its numbers, and what to do next.
-fn banner(report: &Report, strict: bool) -> String {
-    let found = verdict::of(report, strict);
-    let (text, numbers) = (
-        verdict::text(report, strict),
-        verdict::numbers(report, strict),
-    );
-    let meaning = text.strip_prefix(&format!("{numbers}; ")).unwrap_or(&text);
+fn banner(found: Found<'_>) -> String {
     format!(
         "<section class=\"verdict {}\"><h2>{}</h2><p>Result: {}.</p></section>",
-        verdict::word(found),
-        headline(report, found),
-        escaped(meaning)
+        found.word(),
+        headline(found),
+        escaped(&found.meaning())
     )
 }
 
-fn headline(report: &Report, found: Verdict) -> String {
+fn headline(found: Found<'_>) -> String {
+    let report = found.report;
     // The slices count a message once, however many ledgers lack it.
     let missing: u64 = report.slices.iter().map(|slice| slice.missing).sum();
-    let word = match found {
+    let word = match found.verdict() {
         Verdict::Well => "OK",
         Verdict::Ill => "Failed",
         Verdict::Unknown => "Unknown",
@@ -82,44 +78,27 @@ fn headline(report: &Report, found: Verdict) -> String {
         thousands(missing),
         thousands(report.outbox.committed)
     );
-    for (name, count) in sums(report) {
-        if count > 0 && ["unexpected", "dead", "unknown", "pending"].contains(&name) {
+    for (name, count) in found.sums() {
+        if count > 0 && !["committed", "arrived", "missing"].contains(&name) {
             text += &format!(", {} {name}", thousands(count));
         }
     }
     text
 }
 
-/// The numbers of the terminal's verdict line.
-fn sums(report: &Report) -> [(&'static str, u64); 7] {
-    let sum = |count: fn(&LedgerReport) -> u64| report.ledgers.iter().map(count).sum::<u64>();
-    [
-        ("committed", report.outbox.committed),
-        ("arrived", sum(|ledger| ledger.arrived)),
-        ("missing", sum(|ledger| ledger.missing)),
-        ("unexpected", sum(|ledger| ledger.unexpected)),
-        ("dead", sum(|ledger| ledger.dead) + report.outbox.dead),
-        ("unknown", sum(|ledger| ledger.unknown)),
-        (
-            "pending",
-            sum(|ledger| ledger.under_way) + report.outbox.waiting,
-        ),
-    ]
-}
-
-fn totals(report: &Report) -> String {
-    let tiles = sums(report).map(|(name, count)| {
+fn totals(found: Found<'_>) -> String {
+    let tiles = found.sums().into_iter().map(|(name, count)| {
         let class = problem_class(name, count);
         format!("<div><dt>{name}<dd{class}>{}</div>", thousands(count))
     });
-    let scope = match report.ledgers.len() {
+    let scope = match found.report.ledgers.len() {
         0 | 1 => String::new(),
         ledgers => format!(
             "<p class=\"muted\">These totals are summed over {ledgers} ledgers, so a message can \
              count once for each.</p>"
         ),
     };
-    format!("<dl>{}</dl>{scope}", tiles.concat())
+    format!("<dl>{}</dl>{scope}", tiles.collect::<String>())
 }
 
 fn problem_class(name: &str, count: u64) -> &'static str {
@@ -130,14 +109,14 @@ fn problem_class(name: &str, count: u64) -> &'static str {
 }
 
 /// What the outbox and each ledger counted.
-fn counts(report: &Report) -> String {
-    let outbox = report.outbox.counts();
-    let ledgers = report.ledgers.iter();
-    let ledgers = ledgers.map(|ledger| counts_row(&ledger.name, &ledger.counts()));
+fn counts(found: Found<'_>) -> String {
+    let outbox = found.outbox_counts();
+    let ledgers = found.report.ledgers.iter();
+    let ledgers = ledgers.map(|ledger| counts_row(&ledger.name, &told::counts(ledger)));
     format!(
         "<h2>Committed</h2>{}<h2>Arrived</h2>{}",
         counts_table(&outbox, [counts_row("outbox", &outbox)]),
-        counts_table(&LedgerReport::default().counts(), ledgers)
+        counts_table(&told::counts(&LedgerReport::default()), ledgers)
     )
 }
 

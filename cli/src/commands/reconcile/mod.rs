@@ -8,7 +8,7 @@ mod verdict;
 use chrono::Utc;
 use outbox_core::Admin;
 use outbox_operations::reconcile::{self, Ledgers};
-use outbox_reconcile::{Missing, Outcome, Plan, Report, Verdict};
+use outbox_reconcile::{Missing, Outcome, Plan, Report, Unseen, Verdict};
 use serde::Serialize;
 
 use super::{admin, ask, hints, resend};
@@ -19,6 +19,7 @@ use crate::input::ids::{IdColumns, Ids};
 use crate::output::Output;
 use crate::store::InboxAddress;
 pub use scheduled::{pairs, scheduled};
+use verdict::Found;
 
 /// Runs the command.
 pub async fn run(
@@ -35,19 +36,11 @@ pub async fn run(
         ask::somebody("resend the missing messages", output)?;
     }
     let admin = admin(settings).await?;
-    let Outcome { report, missing } = compare(args, settings, &*admin, output).await?;
+    let (said, missing) = Said::new(args, compare(args, settings, &*admin, output).await?);
     if let Some(path) = &args.html {
-        html::write(path, &report, args.fail_on_unknown)?;
+        html::write(path, said.found(args))?;
     }
-    finish(
-        args,
-        &*admin,
-        Said::new(args, report, &missing),
-        missing,
-        settings,
-        output,
-    )
-    .await
+    finish(args, &*admin, said, missing, settings, output).await
 }
 
 /// Compares the ledgers that are named.
@@ -77,6 +70,7 @@ pub(super) async fn compare(
         ledgers.others.push((name, Box::new(ids)));
     }
     ledgers.store.clone_from(&settings.store_name);
+    ledgers.full_scan = args.full_scan;
     if uses_broker(args) {
         ledgers.broker = Some(settings);
     }
@@ -104,36 +98,93 @@ pub(super) struct Said {
     pub report: Report,
     /// `ok`, `failed` or `unknown`.
     pub verdict: &'static str,
+    /// Messages that are undecided in some ledger and missing in none.
+    undecided: u64,
+    /// Absent messages that are shown to be pruned, summed over the ledgers.
+    pub pruned: u64,
+    /// Messages that are not due yet.
+    scheduled: u64,
+    /// Seqs of the range that have no message.
+    absent_seqs: u64,
     /// Messages that were asked for again; `null` without --resend.
     pub resent: Option<u64>,
     /// They were only counted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     dry_run: bool,
+    #[serde(skip)]
+    unseen: Unseen,
 }
 
 impl Said {
-    pub fn new(args: &args::Reconcile, report: Report, missing: &Missing) -> Self {
-        Self {
-            verdict: verdict::word(verdict::of(&report, args.fail_on_unknown)),
+    /// Also returns the messages that `--resend` would send.
+    pub fn new(args: &args::Reconcile, outcome: Outcome) -> (Self, Missing) {
+        let unseen = outcome.unseen().clone();
+        let Outcome {
             report,
+            mut missing,
+        } = outcome;
+        if args.undecided {
+            missing.include_undecided();
+        }
+        let mut said = Self {
+            verdict: "",
+            report,
+            undecided: missing.undecided(),
+            pruned: unseen.pruned_in_all(),
+            scheduled: unseen.scheduled,
+            absent_seqs: unseen.absent_seqs,
             resent: args.resend.then_some(missing.count()),
             dry_run: args.resend && args.consent.dry_run,
+            unseen,
+        };
+        said.verdict = said.found(args).word();
+        (said, missing)
+    }
+
+    fn found(&self, args: &args::Reconcile) -> Found<'_> {
+        Found {
+            report: &self.report,
+            unseen: &self.unseen,
+            strict: args.fail_on_unknown,
         }
     }
 
-    /// Returns the verdict with its numbers.
+    /// Returns the verdict with its numbers. It advises no option that was passed.
     pub fn verdict_text(&self, args: &args::Reconcile) -> String {
-        told::verdict(&self.report, args.resend, args.fail_on_unknown)
+        let (found, is_left) = (self.found(args), self.undecided > 0 && !args.undecided);
+        match (args.resend, self.report.verdict()) {
+            (true, Verdict::Ill) if is_left => {
+                format!(
+                    "{}; problems were found. Hint: {}",
+                    found.numbers(),
+                    verdict::UNDECIDED
+                )
+            }
+            (true, Verdict::Ill | Verdict::Unknown) if !is_left => {
+                format!("{}; problems were found", found.numbers())
+            }
+            _ => found.text(),
+        }
     }
 
-    /// Returns the exit status. `is_resent`: the missing messages have been queued.
-    pub fn exit(&self, args: &args::Reconcile, is_resent: bool) -> Exit {
-        let (report, strict) = (&self.report, args.fail_on_unknown);
-        let is_repaired = is_resent && reconcile::resend_repairs(report);
-        match verdict::of(report, strict) {
+    /// Returns the exit status before a resend.
+    pub fn exit(&self, args: &args::Reconcile) -> Exit {
+        match self.found(args).verdict() {
             Verdict::Well => Exit::Ok,
-            Verdict::Ill if is_repaired && !(strict && verdict::unknown(report) > 0) => Exit::Ok,
             Verdict::Ill | Verdict::Unknown => Exit::Failed,
+        }
+    }
+
+    /// Records that `count` messages were queued, and returns the exit status. Retention may have
+    /// deleted some of them since the comparison.
+    pub fn record_resend(&mut self, args: &args::Reconcile, count: u64) -> Exit {
+        let is_repaired = self.resent.replace(count) <= Some(count)
+            && reconcile::resend_repairs(&self.report)
+            && (self.undecided == 0 || args.undecided)
+            && !self.found(args).fails_on_pruned();
+        match is_repaired {
+            true => Exit::Ok,
+            false => Exit::Failed,
         }
     }
 }
@@ -147,16 +198,17 @@ async fn finish(
     output: Output,
 ) -> Result<Exit, Problem> {
     if !output.json {
-        let text = told::report(&said.report, args.resend, args.fail_on_unknown);
+        let text = told::report(said.found(args), &said.verdict_text(args));
         output.emit(&said, |_| hints::usable(&text, settings))?;
     }
-    let sends = args.resend && !args.consent.dry_run && missing.count() > 0;
-    if sends {
+    let mut exit = said.exit(args);
+    if args.resend && !args.consent.dry_run && missing.count() > 0 {
         let destination = &said.report.destination;
         if !args.consent.yes {
             resend::confirm(missing.count(), destination, output)?;
         }
-        said.resent = Some(reconcile::resend(admin, destination, missing, args.rate).await?);
+        let count = reconcile::resend(admin, destination, missing, args.rate).await?;
+        exit = said.record_resend(args, count);
     }
     if output.json || said.resent.is_some() {
         let when = resend::when(admin).await;
@@ -166,6 +218,6 @@ async fn finish(
     Ok(match args.topic {
         // Mistyped it would be well for ever.
         Some(_) if is_empty => Exit::NotFound,
-        _ => said.exit(args, sends),
+        _ => exit,
     })
 }

@@ -4,13 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use outbox_core::{Admin, Reconciled};
+use outbox_core::{Admin, Reconciled, ReconciledRun};
 use outbox_operations::reconcile;
-use outbox_reconcile::Verdict;
 use outbox_relay::{Reconciler, Reconciling};
 use tokio::sync::watch;
 
-use super::{compare, verdict};
+use super::compare;
 use crate::args;
 use crate::config::{ReconcileSettings, Settings};
 use crate::exit::{Exit, Problem};
@@ -48,8 +47,10 @@ pub(super) fn now(
     match wanted.as_slice() {
         [(of, name)] => Ok(args::Reconcile {
             fail_on_unknown: asked.fail_on_unknown || of.fail_on_unknown,
+            full_scan: asked.full_scan || of.full_scan,
             html: asked.html.clone(),
             resend: asked.resend,
+            undecided: asked.undecided,
             rate: asked.rate,
             consent: asked.consent.clone(),
             ..arguments(of, name)
@@ -107,30 +108,53 @@ fn arguments(of: &ReconcileSettings, destination: &str) -> args::Reconcile {
         fail_on_unknown: of.fail_on_unknown,
         late: of.late,
         never_pruned: of.never_pruned,
+        full_scan: of.full_scan,
         html: None,
         resend: false,
+        undecided: false,
         rate: None,
         consent: args::Consent::default(),
         all_stores: args::AllStores::default(),
     }
 }
 
-#[async_trait]
-impl Reconciler for Scheduled {
-    async fn reconcile(&self) -> Result<Reconciled, String> {
+impl Scheduled {
+    /// Returns the totals, and how many messages were pruned.
+    async fn compare(&self) -> Result<(ReconciledRun, u64), Problem> {
+        // That is the normal state of a store that has been idle for its whole retention.
+        if reconcile::is_emptied(&*self.admin).await? {
+            let mut run = ReconciledRun::default();
+            run.found.at = chrono::Utc::now();
+            return Ok((run, 0));
+        }
         // Nobody watches a progress bar here.
         let output = Output { json: true };
         let settings = self.settings.borrow().clone();
-        let outcome = compare(&self.args, &settings, &*self.admin, output).await;
-        let outcome = outcome.map_err(|problem| problem.text)?;
-        let (report, strict) = (&outcome.report, self.args.fail_on_unknown);
-        if verdict::of(report, strict) == Verdict::Unknown {
+        let outcome = compare(&self.args, &settings, &*self.admin, output).await?;
+        Ok((
+            reconcile::totals(&outcome),
+            outcome.unseen().pruned_in_all(),
+        ))
+    }
+}
+
+#[async_trait]
+impl Reconciler for Scheduled {
+    async fn reconcile(&self) -> Result<Reconciled, String> {
+        Ok(self.run().await?.found)
+    }
+
+    async fn run(&self) -> Result<ReconciledRun, String> {
+        let (run, pruned) = self.compare().await.map_err(|problem| problem.text)?;
+        let destination = self.args.destination.as_deref().unwrap_or_default();
+        let recorded = reconcile::record_run(&*self.admin, destination, &run).await;
+        recorded.map_err(|error| error.to_string())?;
+        if self.args.fail_on_unknown && pruned > 0 && run.is_well() {
             return Err(format!(
-                "compare every message: {}",
-                verdict::text(report, strict)
+                "compare every message: {pruned} were pruned before they could be seen. Hint: \
+                 shorten `since`, or unset `fail_on_unknown`"
             ));
         }
-        let found = reconcile::record(&*self.admin, &outcome).await;
-        found.map_err(|error| error.to_string())
+        Ok(run)
     }
 }

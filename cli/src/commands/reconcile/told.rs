@@ -1,23 +1,28 @@
 //! The report for a person at a terminal.
 
 use chrono::{DateTime, SecondsFormat, Utc};
-use outbox_reconcile::{LedgerReport, Report, Verdict};
+use outbox_reconcile::LedgerReport;
 
-use super::{Said, verdict};
+use super::{Found, Said};
 use crate::output::{line, table, thousands};
 
-pub(super) fn report(report: &Report, resends: bool, strict: bool) -> String {
-    let [(_, committed), fates @ ..] = report.outbox.counts();
-    let fates = fates.map(|(name, count)| format!("{} {name}", thousands(count)));
+pub(super) fn report(compared: Found<'_>, verdict: &str) -> String {
+    let (report, fates) = (
+        compared.report,
+        compared.outbox_counts().into_iter().skip(1),
+    );
+    let fates: Vec<_> = fates
+        .map(|(name, count)| format!("{} {name}", thousands(count)))
+        .collect();
     let mut text = format!(
         "destination   {}\ncreated       {} to {}\ncommitted     {}: {}\n\n",
         report.destination,
         time(report.since),
         time(report.until),
-        thousands(committed),
+        thousands(report.outbox.committed),
         fates.join(", "),
     );
-    let names = LedgerReport::default().counts();
+    let names = counts(&LedgerReport::default());
     let names = names.map(|(name, _)| name.to_uppercase());
     let mut table = table(std::iter::once("LEDGER".to_owned()).chain(names));
     for ledger in &report.ledgers {
@@ -34,18 +39,17 @@ pub(super) fn report(report: &Report, resends: bool, strict: bool) -> String {
     );
     let settled = time(report.settled_until);
     text.push_str(&format!(
-        "\nverdict: {} (messages sent after {settled} may still be under way)\n",
-        verdict(report, resends, strict)
+        "\nverdict: {verdict} (messages sent after {settled} may still be under way)\n"
     ));
     text
 }
 
-/// With `resends`, the verdict does not advise `--resend`.
-pub(super) fn verdict(report: &Report, resends: bool, strict: bool) -> String {
-    match resends && report.verdict() == Verdict::Ill {
-        true => format!("{}; problems were found", verdict::numbers(report, strict)),
-        false => verdict::text(report, strict),
-    }
+/// Returns a ledger's counts, with the names of their columns.
+pub(super) fn counts(ledger: &LedgerReport) -> [(&'static str, u64); 8] {
+    ledger.counts().map(|(name, count)| match name {
+        "unknown" => ("undecided", count),
+        _ => (name, count),
+    })
 }
 
 /// What is missing by topic, and some of everything that was found.

@@ -1,123 +1,166 @@
 //! The verdict of a reconciliation, with the numbers that it rests on.
 
-use outbox_reconcile::{LedgerReport, Report, Verdict};
+use outbox_reconcile::{LedgerReport, Report, Unseen, Verdict};
 
 use crate::output::{line, thousands};
 
-/// Returns the verdict. With `strict`, one unknown message is enough for [`Verdict::Unknown`].
-pub(super) fn of(report: &Report, strict: bool) -> Verdict {
-    match report.verdict() {
-        Verdict::Well if strict && unknown(report) > 0 => Verdict::Unknown,
-        verdict => verdict,
+/// A report with all that its verdict depends on.
+#[derive(Clone, Copy)]
+pub(super) struct Found<'a> {
+    pub report: &'a Report,
+    pub unseen: &'a Unseen,
+    /// A pruned message is enough for [`Verdict::Unknown`].
+    pub strict: bool,
+}
+
+impl Found<'_> {
+    pub fn verdict(self) -> Verdict {
+        match self.report.verdict() {
+            Verdict::Well if self.fails_on_pruned() => Verdict::Unknown,
+            verdict => verdict,
+        }
+    }
+
+    pub fn fails_on_pruned(self) -> bool {
+        self.strict && self.unseen.pruned_in_all() > 0
+    }
+
+    /// Returns the name of the verdict in text and JSON.
+    pub fn word(self) -> &'static str {
+        match self.verdict() {
+            Verdict::Well => "ok",
+            Verdict::Ill => "failed",
+            Verdict::Unknown => "unknown",
+        }
+    }
+
+    /// Returns the committed messages, and then what became of them.
+    pub fn outbox_counts(self) -> Vec<(&'static str, u64)> {
+        let (mut counts, scheduled) = (self.report.outbox.counts().to_vec(), self.unseen.scheduled);
+        counts.extend((scheduled > 0).then_some(("scheduled", scheduled)));
+        counts
+    }
+
+    /// Returns the counts, summed over the ledgers.
+    pub fn sums(self) -> Vec<(&'static str, u64)> {
+        let (outbox, pruned) = (self.report.outbox, self.unseen.pruned_in_all());
+        let mut sums = vec![
+            ("committed", outbox.committed),
+            ("arrived", self.sum(|ledger| ledger.arrived)),
+            ("missing", self.sum(|ledger| ledger.missing)),
+            ("unexpected", self.sum(|ledger| ledger.unexpected)),
+            ("dead", self.sum(|ledger| ledger.dead) + outbox.dead),
+            ("undecided", self.sum(|ledger| ledger.unknown)),
+            ("pending", self.pending()),
+        ];
+        sums.extend((pruned > 0).then_some(("pruned", pruned)));
+        sums
+    }
+
+    /// Returns the verdict's name and [`Self::sums`].
+    pub fn numbers(self) -> String {
+        let show = |(name, count)| match (name, self.report.ledgers.len()) {
+            ("arrived", ledgers) if ledgers != 1 => {
+                format!("in {ledgers} ledgers {} {name}", thousands(count))
+            }
+            _ => format!("{} {name}", thousands(count)),
+        };
+        let sums: Vec<_> = self.sums().into_iter().map(show).collect();
+        format!("{}: {}", self.word(), sums.join(", "))
+    }
+
+    /// Returns [`Self::numbers`], followed by [`Self::meaning`].
+    pub fn text(self) -> String {
+        format!("{}; {}", self.numbers(), self.meaning())
+    }
+
+    /// Returns what the numbers mean and what to do.
+    pub fn meaning(self) -> String {
+        let undecided = self
+            .report
+            .ledgers
+            .iter()
+            .filter(|ledger| ledger.unknown > 0);
+        let undecided: Vec<_> = undecided.map(|ledger| line(&ledger.name)).collect();
+        match self.verdict() {
+            Verdict::Well => self.well(),
+            Verdict::Ill => format!("problems were found. Hint: {}", self.cures()),
+            Verdict::Unknown if undecided.is_empty() => format!(
+                "{} were pruned before they could be seen. Hint: pass a later --since",
+                thousands(self.unseen.pruned_in_all())
+            ),
+            Verdict::Unknown => format!(
+                "{} were not found in {}, and nothing shows that they were pruned. Hint: {UNDECIDED}",
+                thousands(self.sum(|ledger| ledger.unknown)),
+                undecided.join(", ")
+            ),
+        }
+    }
+
+    /// Claims no more than was compared.
+    fn well(self) -> String {
+        let (unseen, pending) = (self.unseen, self.pending());
+        let (pruned, absent) = (unseen.pruned_in_all(), unseen.absent_seqs);
+        let limits = [
+            (pruned > 0).then(|| format!("{} were pruned, and not seen", thousands(pruned))),
+            (absent > 0).then(|| format!("{} seq(s) have no message", thousands(absent))),
+            (unseen.is_shortened).then(|| "the outbox no longer has the start of the range".into()),
+        ];
+        let limits: Vec<String> = limits.into_iter().flatten().collect();
+        let claim = match (self.report.outbox.committed, limits.is_empty()) {
+            (0, true) => "nothing was committed, so nothing can be missing".to_owned(),
+            (0, false) => format!("nothing was compared: {}", limits.join("; ")),
+            (_, true) if pending > 0 => "nothing is missing so far".to_owned(),
+            (_, true) => "nothing is missing".to_owned(),
+            (_, false) => format!("no compared message is missing, but {}", limits.join("; ")),
+        };
+        match pending {
+            0 => claim,
+            _ => format!(
+                "{claim}; {} are still to be sent or applied, so compare again later",
+                thousands(pending)
+            ),
+        }
+    }
+
+    /// Returns the number of messages that are still to be sent or applied.
+    fn pending(self) -> u64 {
+        self.sum(|ledger| ledger.under_way) + self.report.outbox.waiting + self.unseen.scheduled
+    }
+
+    fn sum(self, count: fn(&LedgerReport) -> u64) -> u64 {
+        self.report.ledgers.iter().map(count).sum()
+    }
+
+    /// What can be done about each problem.
+    fn cures(self) -> String {
+        let cures = [
+            (
+                self.sum(|ledger| ledger.missing),
+                "repeat the command with --resend to resend the missing messages",
+            ),
+            (
+                self.report.outbox.dead,
+                "`outbox dead groups` shows why messages were not sent",
+            ),
+            (
+                self.sum(|ledger| ledger.dead),
+                "`outbox dead letters --groups --store INBOX` shows why a consumer dead-lettered \
+                 messages",
+            ),
+            (
+                self.sum(|ledger| ledger.unexpected),
+                "unexpected messages were never committed to this outbox, so check whether another \
+                 producer writes to these topics",
+            ),
+            (self.sum(|ledger| ledger.unknown), UNDECIDED),
+        ];
+        let cures = cures.iter().filter(|(count, _)| *count > 0);
+        let cures: Vec<_> = cures.map(|(_, cure)| *cure).collect();
+        cures.join("; ")
     }
 }
 
-/// Returns the name of a verdict in text and JSON.
-pub(super) fn word(verdict: Verdict) -> &'static str {
-    match verdict {
-        Verdict::Well => "ok",
-        Verdict::Ill => "failed",
-        Verdict::Unknown => "unknown",
-    }
-}
-
-/// Returns the number of messages that could not be compared, summed over the ledgers.
-pub(super) fn unknown(report: &Report) -> u64 {
-    in_all(report, |ledger| ledger.unknown)
-}
-
-/// Returns the number of messages that are still to be sent or applied.
-fn pending(report: &Report) -> u64 {
-    in_all(report, |ledger| ledger.under_way) + report.outbox.waiting
-}
-
-/// Returns the verdict's name and the counts, summed over the ledgers.
-pub(super) fn numbers(report: &Report, strict: bool) -> String {
-    let sum = |count| thousands(in_all(report, count));
-    let ledgers = match report.ledgers.len() {
-        1 => String::new(),
-        count => format!("in {count} ledgers "),
-    };
-    format!(
-        "{}: {} committed, {ledgers}{} arrived, {} missing, {} unexpected, {} dead, {} unknown, \
-         {} pending",
-        word(of(report, strict)),
-        thousands(report.outbox.committed),
-        sum(|ledger| ledger.arrived),
-        sum(|ledger| ledger.missing),
-        sum(|ledger| ledger.unexpected),
-        thousands(in_all(report, |ledger| ledger.dead) + report.outbox.dead),
-        sum(|ledger| ledger.unknown),
-        thousands(pending(report)),
-    )
-}
-
-/// Returns [`numbers`], followed by what they mean and what to do.
-pub(super) fn text(report: &Report, strict: bool) -> String {
-    let unknown = unknown(report);
-    let open = pending(report);
-    let meaning = match of(report, strict) {
-        Verdict::Well if report.outbox.committed == 0 => {
-            "nothing was committed, so nothing can be missing".to_owned()
-        }
-        Verdict::Well if unknown == 0 && open > 0 => format!(
-            "nothing is missing so far; {} are still to be sent or applied, so compare again later",
-            thousands(open)
-        ),
-        Verdict::Well if unknown == 0 => "nothing is missing".to_owned(),
-        Verdict::Well => format!(
-            "no comparable message is missing, but a ledger may have pruned {}. Hint: pass \
-             --never-pruned if it never prunes, or --fail-on-unknown to make this a failure",
-            thousands(unknown)
-        ),
-        Verdict::Ill => ill(report),
-        Verdict::Unknown => {
-            let pruned = report.ledgers.iter().filter(|ledger| ledger.unknown > 0);
-            let names: Vec<_> = pruned.map(|ledger| line(&ledger.name)).collect();
-            format!(
-                "{} could not be compared with {}, which may have pruned them. Hint: pass a later \
-                 --since, or --never-pruned if it never prunes",
-                thousands(unknown),
-                names.join(", ")
-            )
-        }
-    };
-    format!("{}; {meaning}", numbers(report, strict))
-}
-
-/// What the ledgers count together.
-fn in_all(report: &Report, count: fn(&LedgerReport) -> u64) -> u64 {
-    report.ledgers.iter().map(count).sum()
-}
-
-/// What is not well, and what can be done about it.
-fn ill(report: &Report) -> String {
-    let cures = [
-        (
-            in_all(report, |ledger| ledger.missing),
-            "repeat the command with --resend to resend the missing messages",
-        ),
-        (
-            report.outbox.dead,
-            "`outbox dead groups` shows why messages were not sent",
-        ),
-        (
-            in_all(report, |ledger| ledger.dead),
-            "`outbox dead letters --groups --store INBOX` shows why a consumer dead-lettered \
-             messages",
-        ),
-        (
-            in_all(report, |ledger| ledger.unexpected),
-            "unexpected messages were never committed to this outbox, so check whether another \
-             producer writes to these topics",
-        ),
-        (
-            in_all(report, |ledger| ledger.unknown),
-            "unknown messages may be missing too, so pass --never-pruned if the ledger never \
-             prunes",
-        ),
-    ];
-    let cures = cures.iter().filter(|(count, _)| *count > 0);
-    let cures: Vec<_> = cures.map(|(_, cure)| *cure).collect();
-    format!("problems were found. Hint: {}", cures.join("; "))
-}
+/// What to do about undecided messages.
+pub(super) const UNDECIDED: &str = "--resend --undecided also resends the undecided messages, which \
+     a consumer applies twice if its inbox has pruned them";

@@ -1,5 +1,5 @@
 use chrono::{DateTime, Utc};
-use outbox_reconcile::{Example, Finding, OutboxReport, Slice, TopicReport};
+use outbox_reconcile::{Example, Finding, OutboxReport, Report, Slice, TopicReport, Unseen};
 
 use super::*;
 
@@ -46,8 +46,20 @@ fn labels<'a>(page: &'a str, chart: &str, axis: &str) -> Vec<&'a str> {
     texts.filter_map(|text| text.rsplit('>').next()).collect()
 }
 
-fn verdict_of(report: &Report, strict: bool) -> String {
-    let page = page(report, strict);
+fn page(report: &Report) -> String {
+    page_with(report, &Unseen::default(), false)
+}
+
+fn page_with(report: &Report, unseen: &Unseen, strict: bool) -> String {
+    super::page(Found {
+        report,
+        unseen,
+        strict,
+    })
+}
+
+fn verdict_of(report: &Report) -> String {
+    let page = page(report);
     between(between(&page, "<section", "</section>"), "<h2>", "</h2>").to_owned()
 }
 
@@ -55,18 +67,27 @@ fn verdict_of(report: &Report, strict: bool) -> String {
 fn verdict_states_its_numbers() {
     let mut report = report();
     let ok = "OK: 0 of 7,000 committed messages missing";
-    assert_eq!(verdict_of(&report, false), ok);
-    assert!(page(&report, false).contains("Result: nothing is missing."));
+    assert_eq!(verdict_of(&report), ok);
+    assert!(page(&report).contains("Result: nothing is missing."));
+
+    let mut unseen = Unseen::default();
+    (unseen.pruned, unseen.absent_seqs) = (vec![4], 3);
+    let partial = page_with(&report, &unseen, false);
+    assert!(partial.contains(&format!("{ok}, 4 pruned")), "{partial}");
+    assert!(partial.contains("but 4 were pruned, and not seen; 3 seq(s) have no message"));
+    assert!(page_with(&report, &unseen, true).contains("<h2>Unknown: "));
 
     report.ledgers[0].unknown = 2;
-    assert_eq!(verdict_of(&report, false), format!("{ok}, 2 unknown"));
-    assert!(verdict_of(&report, true).starts_with("Unknown: "));
+    assert_eq!(
+        verdict_of(&report),
+        "Unknown: 0 of 7,000 committed messages missing, 2 undecided"
+    );
 
     report.outbox.dead = 3;
     report.ledgers[0].unexpected = 5;
     assert_eq!(
-        verdict_of(&report, false),
-        "Failed: 0 of 7,000 committed messages missing, 5 unexpected, 3 dead, 2 unknown"
+        verdict_of(&report),
+        "Failed: 0 of 7,000 committed messages missing, 5 unexpected, 3 dead, 2 undecided"
     );
 }
 
@@ -77,10 +98,10 @@ fn message_that_two_ledgers_lack_counts_once_in_the_verdict() {
     report.ledgers[0].missing = 1_234;
     report.ledgers.push(report.ledgers[0].clone());
     assert_eq!(
-        verdict_of(&report, false),
+        verdict_of(&report),
         "Failed: 1,234 of 7,000 committed messages missing"
     );
-    let page = page(&report, false);
+    let page = page(&report);
     assert!(page.contains("<dt>missing<dd class=\"problem\">2,468"));
     assert!(page.contains("summed over 2 ledgers") && page.contains("--resend"));
 }
@@ -92,16 +113,24 @@ fn totals_equal_the_verdict_line_of_the_terminal() {
     let ledger = &mut report.ledgers[0];
     (ledger.missing, ledger.unexpected, ledger.dead) = (4, 8, 16);
     (ledger.unknown, ledger.under_way) = (32, 64);
-    let totals = sums(&report).map(|(name, count)| format!("{} {name}", thousands(count)));
-    let line = format!("failed: {}", totals.join(", "));
-    assert_eq!(verdict::numbers(&report, false), line);
+    let found = Found {
+        report: &report,
+        unseen: &Unseen::default(),
+        strict: false,
+    };
+    let line = "failed: 7,000 committed, 7,000 arrived, 4 missing, 8 unexpected, 17 dead, \
+                32 undecided, 66 pending";
+    assert_eq!(found.numbers(), line);
+    assert!(
+        page(&report).contains("<dt>undecided<dd class=\"problem\">32</div><div><dt>pending<dd>66")
+    );
 }
 
 #[test]
 fn each_chart_has_its_own_axes() {
     let mut report = report();
     (report.slices[1].missing, report.slices[1].lag_seconds) = (1, 0.7);
-    let page = page(&report, false);
+    let page = page(&report);
     let values = |chart| labels(&page, chart, "values");
     assert_eq!(values("committed"), ["0", "2,000", "4,000", "6,000"]);
     assert_eq!(values("missing"), ["0", "1"]);
@@ -144,9 +173,9 @@ fn time_labels_suit_the_range() {
 #[test]
 fn empty_series_are_not_drawn() {
     let mut report = report();
-    assert_eq!(page(&report, false).matches("<figure").count(), 1);
+    assert_eq!(page(&report).matches("<figure").count(), 1);
     report.slices = vec![Slice::default(); 2];
-    let page = page(&report, false);
+    let page = page(&report);
     assert!(!page.contains("<svg") && page.contains("No messages were committed"));
 }
 
@@ -172,7 +201,7 @@ fn names_stay_text() {
         }],
         ..LedgerReport::default()
     };
-    let page = page(&report, false);
+    let page = page(&report);
     assert!(!page.contains("<script") && !page.contains('\u{1b}'));
     assert_eq!(page.matches("&lt;script&gt;&quot;&amp;").count(), 8);
 }
