@@ -3,6 +3,9 @@
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
+
+use crate::StoreError;
 
 /// What an alert is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -61,7 +64,7 @@ pub struct Alert {
 }
 
 /// What identifies an [`Alert`] besides its kind and destination.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct AlertOrigin {
     /// The store, if it is one of several.
@@ -116,6 +119,76 @@ impl FiringAlert {
         self.cause = cause.map(str::to_owned);
         self
     }
+}
+
+/// An alert that has fired and is not resolved, as the store keeps it after its relay has ended.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct OpenAlert {
+    /// What it is about.
+    pub kind: AlertKind,
+    /// See [`Alert::destination`].
+    pub subject: Option<String>,
+    /// The store and the cause in its notification.
+    pub origin: AlertOrigin,
+    /// The relay that fired it last.
+    pub relay: String,
+    /// When that relay saved it.
+    pub at: DateTime<Utc>,
+}
+
+impl OpenAlert {
+    /// Returns an alert that `relay` saves at the time `at`.
+    pub fn new(
+        (kind, subject): (AlertKind, Option<String>),
+        origin: AlertOrigin,
+        relay: String,
+        at: DateTime<Utc>,
+    ) -> Self {
+        Self {
+            kind,
+            subject,
+            origin,
+            relay,
+            at,
+        }
+    }
+
+    /// Returns its primary key: a hash of its kind, subject and cause.
+    pub fn id(&self) -> i64 {
+        let identity = serde_json::json!([self.kind, self.subject, self.origin.cause]);
+        let hash = Uuid::new_v5(&Uuid::NAMESPACE_OID, identity.to_string().as_bytes());
+        hash.as_u64_pair().0.cast_signed()
+    }
+
+    /// Returns it as JSON in ASCII, which a database of any encoding can store.
+    pub fn encode(&self) -> String {
+        let json = serde_json::json!(self).to_string();
+        let escape = |unit: u16| match u8::try_from(unit) {
+            Ok(byte) if byte.is_ascii() => char::from(byte).to_string(),
+            _ => format!("\\u{unit:04x}"),
+        };
+        json.encode_utf16().map(escape).collect()
+    }
+
+    /// Reverses [`OpenAlert::encode`]. Returns `None` for an alert that only a newer relay knows.
+    pub fn decode(json: &str) -> Option<Self> {
+        serde_json::from_str(json).ok()
+    }
+}
+
+/// Keeps a store's open alerts, so that any relay can resolve them.
+#[async_trait]
+pub trait OpenAlerts: Send + Sync {
+    /// Returns the open alerts, at most 10,000.
+    async fn read_alerts(&self) -> Result<Vec<OpenAlert>, StoreError>;
+
+    /// Adds or replaces `fired`, and deletes `resolved`, by [`OpenAlert::id`]. No id is in both.
+    async fn save_alerts(
+        &self,
+        fired: &[OpenAlert],
+        resolved: &[OpenAlert],
+    ) -> Result<(), StoreError>;
 }
 
 /// Where alerts go: a log, a webhook, a command.
