@@ -1,5 +1,6 @@
 //! How far consumers are: their processes leave it beside the inbox, and whoever watches them reads it.
 
+use chrono::{DateTime, Utc};
 use outbox_core::{ConsumerHealth, ConsumerReport, ConsumerStatus, InboxError};
 use outbox_migrations::in_schema;
 use sqlx::AssertSqlSafe;
@@ -30,6 +31,13 @@ const STANDINGS: &str = "select c.consumer, extract(epoch from clock_timestamp()
       where c.reported_at > c.latest - interval '30 seconds'
       group by c.consumer
       order by least(max(c.reported_at), min(c.waits_since)), c.consumer limit 10000";
+
+/// The same processes count as in [`STANDINGS`].
+const ENQUEUE_TIMES: &str = "select c.consumer, c.waits_since
+       from (select *, max(reported_at) over (partition by consumer) as latest from {schema}.inbox_consumer) c
+      where c.reported_at > c.latest - interval '30 seconds' and c.waits_since is not null
+     union
+     select consumer, min(created_at) from {schema}.inbox_deferred group by consumer";
 
 const HEALTH: &str = "select consumer, max(restarts)::int8, least(sum(lost), 1e18)::int8,
             extract(epoch from clock_timestamp() - max(lost_at))::int8, sum(blocked)::int8
@@ -86,6 +94,13 @@ impl PostgresInbox {
         let rows = rows.map_err(|error| self.denied(error, "select", &["inbox_consumer"]))?;
         let standings = rows.iter().map(standing);
         standings.collect::<sqlx::Result<_>>().map_err(failed)
+    }
+
+    pub(crate) async fn enqueue_times(&self) -> Result<Vec<(String, DateTime<Utc>)>, InboxError> {
+        let query = sqlx::query_as(AssertSqlSafe(in_schema(ENQUEUE_TIMES, self.schema())));
+        let mut tx = self.begin_looking().await?;
+        let rows = query.persistent(false).fetch_all(&mut *tx).await;
+        rows.map_err(failed)
     }
 
     pub(crate) async fn leave_report(

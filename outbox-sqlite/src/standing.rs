@@ -1,5 +1,6 @@
 //! How far consumers are: their processes leave it beside the inbox, and whoever watches them reads it.
 
+use chrono::{DateTime, Utc};
 use outbox_core::{ConsumerReport, ConsumerStatus, Inbox, InboxError};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
@@ -25,6 +26,11 @@ const STANDINGS: &str = "select c.consumer, (?1 - max(c.reported_at)) / 1000.0, 
       group by c.consumer
       order by min(max(c.reported_at), coalesce(min(c.waits_since), ?1)), c.consumer limit 10000";
 
+/// The same processes count as in [`STANDINGS`].
+const ENQUEUE_TIMES: &str = "select distinct c.consumer, c.waits_since
+       from (select *, max(reported_at) over (partition by consumer) as latest from outbox_inbox_consumer) c
+      where c.reported_at > c.latest - 30000 and c.waits_since is not null";
+
 impl SqliteInbox {
     /// How far each consumer is that has said so here, the worst first, at most ten thousand.
     ///
@@ -35,6 +41,13 @@ impl SqliteInbox {
         let rows = rows.fetch_all(self.pool()).await.map_err(failed)?;
         let standings = rows.iter().map(standing);
         standings.collect::<sqlx::Result<_>>().map_err(failed)
+    }
+
+    pub(crate) async fn enqueue_times(&self) -> Result<Vec<(String, DateTime<Utc>)>, InboxError> {
+        let rows = sqlx::query_as(ENQUEUE_TIMES).fetch_all(self.pool()).await;
+        let rows: Vec<(String, i64)> = rows.map_err(failed)?;
+        let time = |(name, millis)| Some((name, DateTime::from_timestamp_millis(millis)?));
+        Ok(rows.into_iter().filter_map(time).collect())
     }
 
     pub(crate) async fn leave_report(

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use chrono::{DateTime, Utc};
 use outbox_core::{ConsumerHealth, ConsumerStatus, InboxAdmin};
 use outbox_operations::verdict::{ObservedInbox, observe_inbox};
 use outbox_relay::{Consumers, Watching};
@@ -77,6 +78,11 @@ impl Consumers for Watched {
     async fn standings(&self) -> Result<Vec<ConsumerStatus>, String> {
         let standings = self.inbox().await?.standings().await;
         standings.map_err(|error| Problem::from(error).text)
+    }
+
+    async fn enqueue_times(&self) -> Result<Vec<(String, DateTime<Utc>)>, String> {
+        let times = self.inbox().await?.unapplied_enqueue_times().await;
+        times.map_err(|error| Problem::from(error).text)
     }
 
     async fn health(&self) -> Result<Vec<ConsumerHealth>, String> {

@@ -1,11 +1,14 @@
 //! Which inboxes the jobs of a store read: its own, and those that the options list.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use outbox_core::{ConsumerHealth, ConsumerStatus, InboxAdmin};
-use outbox_operations::verdict::{ObservedInbox, observe_inbox};
+use chrono::{DateTime, Utc};
+use outbox_core::{Admin, ConsumerHealth, ConsumerStatus, InboxAdmin};
+use outbox_operations::verdict::{ObservedInbox, count_from_sending, has_lag, observe_inbox};
+use tokio::time::Instant;
 
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
@@ -27,6 +30,15 @@ pub(crate) fn watched(relay: &StoreRelay, scope: &Scope) -> Vec<Watching> {
     }
     if !scope.is_one_of_many {
         all.extend_from_slice(listed);
+    }
+    if let Some(admin) = relay.store.admin_port() {
+        for watching in &mut all {
+            watching.consumers = Arc::new(SinceSent {
+                inbox: watching.consumers.clone(),
+                admin: admin.clone(),
+                first_seen: Mutex::default(),
+            });
+        }
     }
     all
 }
@@ -63,6 +75,11 @@ impl Consumers for OwnInbox {
             .map_err(|error| (self.adapt_text)(&error.to_string()))
     }
 
+    async fn enqueue_times(&self) -> Result<Vec<(String, DateTime<Utc>)>, String> {
+        let times = self.inbox.unapplied_enqueue_times().await;
+        times.map_err(|error| (self.adapt_text)(&error.to_string()))
+    }
+
     async fn health(&self) -> Result<Vec<ConsumerHealth>, String> {
         self.inbox
             .consumer_health()
@@ -72,5 +89,50 @@ impl Consumers for OwnInbox {
 
     async fn observe(&self, timeout: Duration) -> ObservedInbox {
         observe_inbox("of the store", async { Ok(self.inbox.clone()) }, timeout).await
+    }
+}
+
+/// An inbox whose lag counts from when the store sent a message.
+struct SinceSent {
+    inbox: Arc<dyn Consumers>,
+    admin: Arc<dyn Admin>,
+    /// Since when each consumer has reported each enqueue time.
+    first_seen: Mutex<BTreeMap<(String, DateTime<Utc>), Instant>>,
+}
+
+#[async_trait]
+impl Consumers for SinceSent {
+    async fn standings(&self) -> Result<Vec<ConsumerStatus>, String> {
+        let mut standings = self.inbox.standings().await?;
+        let mut times = Vec::new();
+        if has_lag(&standings) {
+            // A login may lack the privileges for this and still read the lag.
+            times = self.inbox.enqueue_times().await.unwrap_or_default();
+            count_from_sending(&*self.admin, &mut standings, &times).await;
+        }
+        let mut first_seen = (self.first_seen.lock()).unwrap_or_else(PoisonError::into_inner);
+        let since = |time| {
+            let since = first_seen.get(&time).copied().unwrap_or_else(Instant::now);
+            (time, since)
+        };
+        *first_seen = times.into_iter().map(since).collect();
+        // The store cannot tell apart messages with one enqueue time, and may keep sending others.
+        for status in &mut standings {
+            let name = &status.consumer;
+            let own =
+                (name.clone(), DateTime::<Utc>::MIN_UTC)..=(name.clone(), DateTime::<Utc>::MAX_UTC);
+            let waits = first_seen.range(own).map(|(_, at)| at.elapsed().as_secs());
+            let longest = waits.max().filter(|seconds| *seconds > 0);
+            status.behind_seconds = status.behind_seconds.max(longest);
+        }
+        Ok(standings)
+    }
+
+    async fn health(&self) -> Result<Vec<ConsumerHealth>, String> {
+        self.inbox.health().await
+    }
+
+    async fn observe(&self, timeout: Duration) -> ObservedInbox {
+        self.inbox.observe(timeout).await
     }
 }
