@@ -183,7 +183,10 @@ impl Sequencer {
             }
             let mut left = head.unsequenced.clone();
             left.take(&batch.rows);
-            if checks_gaps {
+            // The gaps in a backlog are old when they are found, but mostly those of rollbacks.
+            let old = (head.now - GAP_GRACE).timestamp_micros();
+            let is_new_and_old = |gap: &Gap| gap.0 > head.unsequenced.high && gap.2 <= old;
+            if checks_gaps || left.gaps.iter().any(is_new_and_old) {
                 let started = Instant::now();
                 state.tail = close_gaps(&mut db, &mut left, head.now).await?;
                 // A transaction with many open rows makes the check slow.

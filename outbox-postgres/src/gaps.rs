@@ -54,6 +54,8 @@ struct Gap {
     exact: bool,
     /// Nobody who holds the lock on the log could have taken one of the seqs: it closes with the next page.
     released: bool,
+    /// Its age when the lock table last showed a transaction that could have taken one of the seqs.
+    held_for: Duration,
 }
 
 impl Gap {
@@ -64,6 +66,7 @@ impl Gap {
         self.fence = self.fence.zip(next.fence).map(|(a, b)| a.max(b));
         self.opened = self.opened.min(next.opened);
         self.released &= next.released;
+        self.held_for = self.held_for.max(next.held_for);
     }
 }
 
@@ -119,6 +122,7 @@ impl Gaps {
             opened,
             exact,
             released: false,
+            held_for: Duration::ZERO,
         };
         self.open.insert(lo, gap);
         self.changed = true;
@@ -162,6 +166,14 @@ impl Gaps {
         let oldest = self.open.values().map(|gap| gap.opened).min();
         let age = oldest.map_or(Duration::ZERO, |opened| now.saturating_sub(opened));
         (self.open.len() as u64, age)
+    }
+
+    /// Like [`Gaps::count_and_age`], with the age for which a transaction is known to have held a
+    /// gap. The gap of a rollback grows older too while a slow broker delays the next page.
+    pub(crate) fn count_and_held_age(&self, now: Duration) -> (u64, Duration) {
+        let (count, age) = self.count_and_age(now);
+        let held = self.open.values().map(|gap| gap.held_for);
+        (count, held.fold(age.min(LOCK_RULE_AGE), Duration::max))
     }
 
     /// Whether it is time to look again: often while gaps are young, rarely once all are old.
@@ -255,6 +267,12 @@ impl Gaps {
                 (Some(oldest), Some(fence)) => fence <= oldest,
                 (Some(_), None) => false,
             };
+            if !gap.released && gap.fence.is_some() {
+                gap.held_for = self
+                    .locks_read_at
+                    .unwrap_or_default()
+                    .saturating_sub(gap.opened);
+            }
         }
     }
 

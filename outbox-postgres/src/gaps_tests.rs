@@ -155,3 +155,15 @@ fn distance_between_ranges_does_not_depend_on_their_seqs() {
         assert_eq!(join(ranges, 2), [(at, at + 90), (at + 110, at + 110)]);
     }
 }
+
+#[test]
+fn only_a_gap_that_a_transaction_holds_grows_old() {
+    let minute = Duration::from_secs(60);
+    let mut gaps = Gaps::default();
+    gaps.discover(&[(5, 5)], Duration::ZERO);
+    gaps.stored(100);
+    assert_eq!(gaps.count_and_held_age(minute), (1, LOCK_RULE_AGE));
+    assert!(gaps.wants_locks(minute));
+    gaps.locks_read(Some(99));
+    assert_eq!(gaps.count_and_held_age(minute * 2), (1, minute));
+}

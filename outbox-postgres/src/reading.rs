@@ -191,9 +191,9 @@ impl Reading {
         self.position
     }
 
-    /// How many gaps are open, and the age of the oldest.
+    /// How many gaps are open, and the longest that a transaction is known to have held one.
     pub(crate) fn gaps(&self, now: Duration) -> (u64, Duration) {
-        self.gaps.count_and_age(now)
+        self.gaps.count_and_held_age(now)
     }
 
     /// Whether anything at or below the position may still come, or is on its way.
