@@ -38,31 +38,37 @@ impl ConsumerHealth {
     /// Describes each problem with its hint, the most urgent first. A text completes
     /// "consumer NAME …".
     pub fn problems(&self) -> Vec<String> {
+        let problems = self.problems_by_cause().into_iter();
+        problems.map(|(_, text)| text).collect()
+    }
+
+    /// Returns each of the [problems](Self::problems) after the cause of its alert.
+    pub fn problems_by_cause(&self) -> Vec<(&'static str, String)> {
         let count = |count: u64, noun: &str| match count {
             1 => format!("1 {noun}"),
             _ => format!("{count} {noun}s"),
         };
         let mut problems = Vec::new();
         if self.is_restarting() {
-            problems.push(format!(
+            problems.push(("restarting", format!(
                 "has crashed {} times in a row without progress. Hint: check its log output and \
                  its memory limit",
                 self.restarts
-            ));
+            )));
         }
         if self.blocked_keys > 0 {
-            problems.push(format!(
+            problems.push(("blocked", format!(
                 "has {} blocked by a dead letter. Hint: run `outbox dead letters`, then redrive or \
                  forget the letter",
                 count(self.blocked_keys, "key")
-            ));
+            )));
         }
         if self.lost > 0 {
-            problems.push(format!(
+            problems.push(("lost", format!(
                 "missed {} that the broker deleted unread. Hint: run `outbox reconcile --inbox URL \
                  --resend`, and raise the topic's retention",
                 count(self.lost, "record")
-            ));
+            )));
         }
         problems
     }

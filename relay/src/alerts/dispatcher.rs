@@ -116,7 +116,7 @@ impl Dispatcher {
         let Some(store) = self.store.as_ref().filter(|_| notices.iter().any(doubtful)) else {
             return notices;
         };
-        let look = bounded_by(limits::ALERT_LOOK_MAX, "measure", store.backlogs());
+        let look = bounded_by(limits::ALERT_LOOK_MAX, "measure", store.tallies());
         let backlogs = look.await.unwrap_or_default();
         notices.retain_mut(|event| {
             let mut known = backlogs.iter();
@@ -129,8 +129,9 @@ impl Dispatcher {
         notices
     }
 
-    fn hand_out(&self, mut notices: Vec<Event>) {
-        notices.extend(self.groups.still_firing(&notices));
+    fn hand_out(&mut self, mut notices: Vec<Event>) {
+        let others = self.groups.still_firing(&notices);
+        notices.extend(others.into_iter().inspect(|event| self.crowd.name(event)));
         for event in notices {
             let origin = AlertOrigin::new(event.store.as_deref(), event.cause.as_deref());
             let alert = event.into_alert(self.clock.now());

@@ -31,6 +31,8 @@ pub(crate) struct Event {
     pub waited: bool,
     /// Another relay tells how it goes on: nothing is said.
     pub left: bool,
+    /// It resolves what another relay has fired.
+    pub is_inherited: bool,
 }
 
 impl Event {
@@ -130,6 +132,17 @@ impl Groups {
             self.groups.remove(&key);
             return;
         }
+        if event.is_inherited {
+            // Many stores can share the alert, and each of them resolves it.
+            let is_known = self.groups.get(&key).is_some_and(|group| {
+                let is_firing = group.said == AlertState::Firing || group.waiting.is_some();
+                is_firing || now.saturating_sub(group.said_at) < self.interval
+            });
+            if !is_known {
+                self.begin(key, event, now);
+            }
+            return;
+        }
         let Some(group) = self.groups.get_mut(&key) else {
             if event.state == AlertState::Firing {
                 self.begin(key, event, now);
@@ -168,14 +181,15 @@ impl Groups {
         if self.groups.len() >= groups_max {
             let silent = self.groups.iter().filter(|(_, g)| g.waiting.is_none());
             let oldest = silent
-                .min_by_key(|(_, g)| g.said_at)
+                .min_by_key(|(_, g)| (g.said == AlertState::Firing, g.said_at))
                 .map(|(k, _)| k.clone());
             oldest.and_then(|k| self.groups.remove(&k));
         }
+        let is_lasting = lasts(event.kind) && event.state == AlertState::Firing;
         let group = Group {
             said_at: now,
             said: event.state,
-            lasting: lasts(event.kind).then(|| (event.clone(), now)),
+            lasting: is_lasting.then(|| (event.clone(), now)),
             waiting: None,
             heard_at: now,
         };
@@ -265,6 +279,7 @@ mod tests {
             text: format!("{count}"),
             waited: false,
             left: false,
+            is_inherited: false,
         }
     }
 

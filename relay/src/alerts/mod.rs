@@ -8,20 +8,25 @@ mod command;
 mod crowd;
 mod delivery;
 mod dispatcher;
+mod firing;
 mod group;
+mod handover;
+pub(crate) mod losses;
 mod outages;
 mod webhook;
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, DefaultHasher};
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use outbox_core::{Alert, AlertKind, AlertOrigin, AlertState, FiringAlert};
 use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 
 pub use command::CommandSink;
 pub(crate) use dispatcher::Dispatcher;
+pub(crate) use firing::{Cause, Change, Identity, StoreName};
+use firing::{Entry, Firing, Open};
 use group::{Event, Key};
 use outages::BrokerOutages;
 pub use webhook::{InvalidWebhook, WebhookFormat, WebhookSink};
@@ -30,9 +35,6 @@ use crate::monitoring::telemetry;
 
 /// Begins the subject of a check's alert. No destination's name can.
 pub(crate) const SUBJECT_PREFIX: &str = "check:";
-
-/// Firing alerts that a relay reports to the store.
-const REPORTED_MAX: usize = 50;
 
 /// A map that iterates in the same order in every run. Only operators choose its keys.
 type RepeatableMap<K, V> = HashMap<K, V, BuildHasherDefault<DefaultHasher>>;
@@ -49,12 +51,6 @@ pub(crate) struct Alerts {
     store: Option<(Arc<str>, Arc<Alerts>)>,
 }
 
-/// Tells apart the alerts of one kind and destination.
-type Cause = Option<Arc<str>>;
-
-/// An alert of one store: its kind, destination and cause.
-type Identity = (AlertKind, Option<String>, Cause);
-
 /// What has happened since the dispatcher looked last: one sum for each kind and destination.
 #[derive(Default)]
 struct Counts {
@@ -69,35 +65,17 @@ impl Counts {
     }
 }
 
-/// What fires now, so that "still so" and "still not so" cost nothing.
-#[derive(Default)]
-struct Firing {
-    count: AtomicUsize,
-    /// With the text that each began with.
-    set: Mutex<RepeatableMap<Identity, String>>,
-}
-
-impl Firing {
-    fn lock(&self) -> MutexGuard<'_, RepeatableMap<Identity, String>> {
-        self.set.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
 impl Alerts {
     /// Returns a handle for the alerts that have `cause`: a short stable word or name.
     pub(crate) fn about(&self, cause: &str) -> Self {
         self.with_cause(Some(cause.into()))
     }
 
-    fn with_cause(&self, cause: Cause) -> Self {
+    pub(crate) fn with_cause(&self, cause: Cause) -> Self {
         Self {
             cause,
             ..self.clone()
         }
-    }
-
-    fn identity(&self, kind: AlertKind, destination: Option<&str>) -> Identity {
-        (kind, destination.map(str::to_owned), self.cause.clone())
     }
 
     /// Returns the alerts of one of many stores.
@@ -109,63 +87,6 @@ impl Alerts {
         }
     }
 
-    /// Fires the outage of a destination's broker. Many stores share one such alert, which ends
-    /// with the outage of the last of them.
-    pub(crate) fn fire_for_broker(&self, destination: &str, text: impl FnOnce() -> String) {
-        let Some((store, process)) = &self.store else {
-            return self.fire(AlertKind::Outage, Some(destination), text);
-        };
-        let outage = (destination.to_owned(), self.cause.clone());
-        self.outages.add(outage, store);
-        let process = process.with_cause(self.cause.clone());
-        process.fire(AlertKind::Outage, Some(destination), text);
-    }
-
-    /// Returns the alerts of the process, if this store was the last to wait for a broker.
-    fn ends_for_broker(&self, kind: AlertKind, destination: Option<&str>) -> Option<Self> {
-        let (store, process) = self.store.as_ref().filter(|_| kind == AlertKind::Outage)?;
-        let outage = (destination?.to_owned(), self.cause.clone());
-        let was_last = self.outages.remove(&outage, store);
-        was_last.then(|| process.with_cause(outage.1))
-    }
-
-    /// Returns the outages of brokers that this store waits for, if it is one of many.
-    fn broker_outages(&self) -> Vec<Identity> {
-        let outages = (self.store.iter()).flat_map(|(store, _)| self.outages.of(store));
-        let identity = |(destination, cause)| (AlertKind::Outage, Some(destination), cause);
-        outages.map(identity).collect()
-    }
-
-    /// Returns every alert of this store that is firing, alone or for its broker.
-    fn all(&self) -> Vec<Identity> {
-        let mut all = self.broker_outages();
-        all.extend(self.firing.lock().keys().cloned());
-        all
-    }
-
-    /// Returns whether an alert of this store is firing, alone or for its broker.
-    pub(crate) fn is_any_firing(&self) -> bool {
-        !self.all().is_empty()
-    }
-
-    /// Takes this store out of the outages of brokers.
-    pub(crate) fn leave_brokers(&self) {
-        for (kind, destination, _) in self.broker_outages() {
-            self.leave(kind, destination.as_deref());
-        }
-    }
-
-    /// Ends every alert of this store: resolves it with `text`, or leaves it to another relay.
-    pub(crate) fn end_all(&self, text: Option<&str>) {
-        for (kind, subject, cause) in self.all() {
-            let alerts = self.with_cause(cause);
-            match text {
-                Some(text) => alerts.resolve(kind, subject.as_deref(), || text.to_owned()),
-                None => alerts.leave_one(kind, subject.as_deref()),
-            }
-        }
-    }
-
     /// A state began. Said once until it is resolved.
     pub(crate) fn fire(
         &self,
@@ -173,27 +94,76 @@ impl Alerts {
         destination: Option<&str>,
         text: impl FnOnce() -> String,
     ) {
-        let key = self.identity(kind, destination);
-        if self.firing.lock().contains_key(&key) {
-            return;
-        }
-        let text = text();
-        let mut set = self.firing.lock();
-        // Without room in the queue, it is said when it is next looked at.
-        if !set.contains_key(&key) && self.send(kind, AlertState::Firing, destination, text.clone())
-        {
-            set.insert(key, text);
-            self.firing.count.store(set.len(), Ordering::Relaxed);
+        let id = self.identity(kind, destination);
+        if !self.firing.lock().own.contains_key(&id) {
+            self.fire_unless(id, text(), |_, _| true);
         }
     }
 
     /// Like [`Alerts::fire`], and again whenever the text changes.
     pub(crate) fn fire_changed(&self, kind: AlertKind, destination: Option<&str>, text: String) {
-        let key = self.identity(kind, destination);
-        self.firing
-            .lock()
-            .retain(|k, old| *k != key || *old == text);
-        self.fire(kind, destination, || text);
+        let id = self.identity(kind, destination);
+        self.fire_unless(id, text, |old, new| old == new);
+    }
+
+    /// Like [`Alerts::fire`], and again whenever more than the numbers in the text change.
+    pub(crate) fn fire_reworded(&self, kind: AlertKind, destination: Option<&str>, text: String) {
+        let id = self.identity(kind, destination);
+        self.fire_unless(id, text, has_same_words);
+    }
+
+    /// Fires even if it is firing.
+    pub(crate) fn fire_again(&self, kind: AlertKind, destination: Option<&str>, text: String) {
+        self.fire_unless(self.identity(kind, destination), text, |_, _| false);
+    }
+
+    fn fire_unless(&self, id: Identity, text: String, is_same: fn(&str, &str) -> bool) {
+        self.firing.change(|open| {
+            if (open.own.get(&id)).is_some_and(|old| is_same(&old.text, &text)) {
+                return;
+            }
+            // Without room in the queue, it is said when it is next looked at.
+            if self.send(self.event(&id, AlertState::Firing, text.clone())) {
+                let counted_at = None;
+                self.begin(open, id, Entry { text, counted_at });
+            }
+        });
+    }
+
+    fn begin(&self, open: &mut Open, id: Identity, entry: Entry) {
+        open.inherited.remove(&id);
+        if open.own.insert(id.clone(), entry).is_none() {
+            open.unsaved.insert(id, Change::Fired(self.store_name()));
+        }
+    }
+
+    /// Something happened `count` times; `text` is about the last of them. The job `open_alerts`
+    /// resolves it.
+    pub(crate) fn count(&self, kind: AlertKind, destination: &str, count: u64, text: String) {
+        let id = self.identity(kind, Some(destination));
+        let event = self.event(&id, AlertState::Firing, String::new());
+        let mut sums = (self.counts.sums.lock()).unwrap_or_else(PoisonError::into_inner);
+        let sum = (sums.entry(event.key())).or_insert(Event { count: 0, ..event });
+        sum.count = sum.count.saturating_add(count);
+        sum.text.clone_from(&text);
+        drop(sums);
+        self.counts.added.notify_one();
+        let counted_at = Some(Instant::now());
+        (self.firing).change(|open| self.begin(open, id, Entry { text, counted_at }));
+    }
+
+    /// Fires the outage of a destination's broker. Many stores share one such alert, which ends
+    /// with the outage of the last of them.
+    pub(crate) fn fire_for_broker(&self, destination: &str, text: impl FnOnce() -> String) {
+        let (kind, subject) = (AlertKind::Outage, Some(destination));
+        let Some((store, process)) = &self.store else {
+            return self.fire(kind, subject, text);
+        };
+        let id = self.identity(kind, subject);
+        if self.outages.add(id.clone(), store) {
+            (self.firing).change(|open| drop(open.unsaved.insert(id, Change::Fired(None))));
+        }
+        (process.with_cause(self.cause.clone())).fire(kind, subject, text);
     }
 
     /// A state ended, if it had begun.
@@ -203,115 +173,149 @@ impl Alerts {
         destination: Option<&str>,
         text: impl Fn() -> String,
     ) {
-        if let Some(process) = self.ends_for_broker(kind, destination) {
-            process.resolve_own(kind, destination, &text);
+        if !self.firing.is_empty() || (self.store.is_some() && kind == AlertKind::Outage) {
+            self.end(&self.identity(kind, destination), Some(&text));
         }
-        self.resolve_own(kind, destination, &text);
     }
 
-    fn resolve_own(&self, kind: AlertKind, destination: Option<&str>, text: &dyn Fn() -> String) {
-        self.end(kind, destination, || {
-            self.send(kind, AlertState::Resolved, destination, text())
-        });
-    }
-
-    /// Leaves an alert to another relay, if it had begun. A handle without a cause leaves all causes.
-    pub(crate) fn leave(&self, kind: AlertKind, destination: Option<&str>) {
-        for (of, subject, cause) in self.all() {
-            let is_meant = self.cause.is_none() || self.cause == cause;
-            if is_meant && (of, subject.as_deref()) == (kind, destination) {
-                self.with_cause(cause).leave_one(kind, destination);
+    /// Resolves the alerts for which `text` returns one, whatever the cause of this handle.
+    pub(crate) fn resolve_where(&self, text: impl Fn(&Identity) -> Option<String>) {
+        for id in self.all() {
+            if let Some(text) = text(&id) {
+                self.end(&id, Some(&|| text.clone()));
             }
         }
     }
 
-    fn leave_one(&self, kind: AlertKind, destination: Option<&str>) {
-        if let Some(process) = self.ends_for_broker(kind, destination) {
-            process.resolve_own(kind, destination, &|| {
-                let name = destination.unwrap_or_default();
-                format!("destination {name:?}: no store of this relay waits for the broker")
-            });
+    /// Leaves alerts to another relay, which resolves them or fires them again.
+    pub(crate) fn leave_where(&self, is_left: impl Fn(&Identity) -> bool) {
+        for id in self.all().into_iter().filter(is_left) {
+            self.end(&id, None);
         }
-        self.end(kind, destination, || {
-            let event = Event {
-                left: true,
-                ..self.event(kind, AlertState::Resolved, destination, String::new())
+    }
+
+    /// Takes this store out of the outages of brokers.
+    pub(crate) fn leave_brokers(&self) {
+        for id in self.broker_outages() {
+            self.end(&id, None);
+        }
+    }
+
+    /// Ends every alert of this store: resolves it with `text`, or leaves it to another relay.
+    pub(crate) fn end_all(&self, text: Option<&str>) {
+        match text {
+            Some(text) => self.resolve_where(|_| Some(text.to_owned())),
+            None => self.leave_where(|_| true),
+        }
+    }
+
+    /// Resolves an alert with `text`, or leaves it. Without room in the queue, it stays.
+    fn end(&self, id: &Identity, text: Option<&dyn Fn() -> String>) {
+        if let Some((store, process)) = &self.store
+            && let Some(was_last) = self.outages.remove(id, store)
+        {
+            let name = id.subject.as_deref().unwrap_or_default();
+            let left =
+                || format!("destination {name:?}: no store of this relay waits for the broker");
+            if was_last {
+                process.end(id, Some(text.unwrap_or(&left)));
+            }
+            if was_last || text.is_some() {
+                (self.firing)
+                    .change(|open| drop(open.unsaved.insert(id.clone(), Change::Resolved)));
+            }
+        }
+        let inherited = self.firing.lock().inherited.get(id).cloned();
+        if let Some((store, text)) = inherited.zip(text) {
+            return self.resolve_inherited(id.clone(), store, text());
+        }
+        self.firing.change(|open| {
+            open.inherited.remove(id);
+            let event = || Event {
+                left: text.is_none(),
+                ..self.event(
+                    id,
+                    AlertState::Resolved,
+                    text.map_or_else(String::new, |t| t()),
+                )
             };
-            self.events.try_send(event).is_ok()
+            if open.own.contains_key(id) && self.send(event()) {
+                open.own.remove(id);
+                (open.unsaved).extend(text.map(|_| (id.clone(), Change::Resolved)));
+            }
         });
     }
 
-    /// Returns the firing alerts for the store. Those of checks are left out: a reader runs the
-    /// checks itself, and would otherwise see a problem after it was fixed.
+    /// Returns whether this relay has fired the alert, and not ended it.
+    pub(crate) fn is_firing(&self, kind: AlertKind, destination: Option<&str>) -> bool {
+        let id = self.identity(kind, destination);
+        self.firing.lock().own.contains_key(&id)
+    }
+
+    /// Returns whether an alert of this store is open.
+    pub(crate) fn is_any_open(&self) -> bool {
+        !self.firing.is_empty() || !self.broker_outages().is_empty()
+    }
+
+    /// Returns whether a state of this store is firing, alone or for its broker.
+    pub(crate) fn is_any_firing(&self) -> bool {
+        let waits = !self.broker_outages().is_empty();
+        let open = self.firing.lock();
+        waits || open.own.values().any(|entry| entry.counted_at.is_none())
+    }
+
+    /// Returns the firing alerts that a relay reports beside its heartbeat.
     pub(crate) fn firing(&self) -> Vec<FiringAlert> {
-        let set = self.firing.lock();
-        let is_check = |subject: &String| subject.starts_with(SUBJECT_PREFIX);
-        let own = set
-            .iter()
-            .filter(|((_, subject, _), _)| !subject.as_ref().is_some_and(is_check));
-        own.take(REPORTED_MAX)
-            .map(|((kind, subject, cause), text)| {
-                FiringAlert::new(*kind, subject.clone(), text.clone()).with_cause(cause.as_deref())
-            })
-            .collect()
+        self.firing.reported()
     }
 
-    /// Something happened `count` times; `text` is about the last of them.
-    pub(crate) fn count(&self, kind: AlertKind, destination: &str, count: u64, text: String) {
-        let mut sums = self
-            .counts
-            .sums
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner);
-        let event = self.event(kind, AlertState::Firing, Some(destination), String::new());
-        let sum = (sums.entry(event.key())).or_insert(Event { count: 0, ..event });
-        sum.count = sum.count.saturating_add(count);
-        sum.text = text;
-        drop(sums);
-        self.counts.added.notify_one();
+    /// Returns the outages of brokers that this store waits for, if it is one of many.
+    fn broker_outages(&self) -> Vec<Identity> {
+        let store = self.store.as_ref();
+        store.map_or_else(Vec::new, |(store, _)| self.outages.of(store))
     }
 
-    fn event(
-        &self,
-        kind: AlertKind,
-        state: AlertState,
-        destination: Option<&str>,
-        text: String,
-    ) -> Event {
-        Event {
-            store: self.store.as_ref().map(|(name, _)| name.clone()),
+    fn all(&self) -> Vec<Identity> {
+        let mut all = self.broker_outages();
+        let open = self.firing.lock();
+        all.extend(open.own.keys().chain(open.inherited.keys()).cloned());
+        all
+    }
+
+    fn identity(&self, kind: AlertKind, destination: Option<&str>) -> Identity {
+        Identity {
+            kind,
+            subject: destination.map(str::to_owned),
             cause: self.cause.clone(),
-            ..event(kind, state, destination, text)
         }
     }
 
-    /// Ends a firing alert, unless `announce` finds no room in the queue.
-    fn end(&self, kind: AlertKind, destination: Option<&str>, announce: impl FnOnce() -> bool) {
-        if self.firing.count.load(Ordering::Relaxed) == 0 {
-            return;
-        }
-        let (key, mut set) = (self.identity(kind, destination), self.firing.lock());
-        if set.contains_key(&key) && announce() {
-            set.remove(&key);
-            self.firing.count.store(set.len(), Ordering::Relaxed);
+    fn store_name(&self) -> StoreName {
+        self.store.as_ref().map(|(name, _)| name.clone())
+    }
+
+    fn event(&self, id: &Identity, state: AlertState, text: String) -> Event {
+        Event {
+            store: self.store_name(),
+            cause: id.cause.clone(),
+            ..event(id.kind, state, id.subject.as_deref(), text)
         }
     }
 
     /// Answers whether there was room for it.
-    fn send(
-        &self,
-        kind: AlertKind,
-        state: AlertState,
-        destination: Option<&str>,
-        text: String,
-    ) -> bool {
-        let event = self.event(kind, state, destination, text);
+    fn send(&self, event: Event) -> bool {
         let taken = self.events.try_send(event).is_ok();
         if !taken {
             metrics::counter!(telemetry::ALERTS_DROPPED).increment(1);
         }
         taken
     }
+}
+
+/// Returns whether two texts differ at most in words that have a digit.
+pub(crate) fn has_same_words(one: &str, other: &str) -> bool {
+    let is_word = |word: &&str| !word.bytes().any(|byte| byte.is_ascii_digit());
+    (one.split(' ').filter(is_word)).eq(other.split(' ').filter(is_word))
 }
 
 /// Something that is so, or happened once.
@@ -326,6 +330,7 @@ fn event(kind: AlertKind, state: AlertState, destination: Option<&str>, text: St
         text,
         waited: false,
         left: false,
+        is_inherited: false,
     }
 }
 
@@ -363,7 +368,7 @@ fn to_json(alert: &Alert, origin: &AlertOrigin) -> serde_json::Result<Vec<u8>> {
 }
 
 /// The word serde writes for a plain enum.
-fn word(value: impl serde::Serialize) -> String {
+pub(crate) fn word(value: impl serde::Serialize) -> String {
     match serde_json::to_value(value) {
         Ok(serde_json::Value::String(word)) => word,
         _ => String::new(),
@@ -371,56 +376,4 @@ fn word(value: impl serde::Serialize) -> String {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::limits;
-
-    /// Room for one, and the other end.
-    fn narrow() -> (Alerts, mpsc::Receiver<Event>) {
-        let (events, inbox) = mpsc::channel(1);
-        let alerts = Alerts {
-            events,
-            counts: Arc::default(),
-            firing: Arc::default(),
-            outages: Arc::default(),
-            cause: None,
-            store: None,
-        };
-        (alerts, inbox)
-    }
-
-    #[test]
-    fn a_state_that_found_no_room_is_said_when_it_is_next_looked_at() {
-        let (alerts, mut inbox) = narrow();
-        let outage = || alerts.fire(AlertKind::Outage, Some("d"), || "it began".to_owned());
-        let recovery = || alerts.resolve(AlertKind::Outage, Some("d"), || "it ended".to_owned());
-        let mut said = || inbox.try_recv().ok().map(|event| event.text);
-        let other = |name| alerts.fire(AlertKind::Lag, Some(name), || "other".to_owned());
-        other("a");
-        outage();
-        assert_eq!(said().as_deref(), Some("other"));
-        outage();
-        assert_eq!(said().as_deref(), Some("it began"));
-        other("b");
-        recovery();
-        assert_eq!(said().as_deref(), Some("other"));
-        recovery();
-        assert_eq!(said().as_deref(), Some("it ended"));
-        recovery();
-        assert_eq!(said(), None);
-    }
-
-    #[test]
-    fn however_many_happen_at_once_all_are_counted_and_states_keep_their_room() {
-        let (alerts, mut inbox) = narrow();
-        for number in 1..=limits::ALERT_QUEUE * 3 {
-            alerts.count(AlertKind::Dead, "d", 1, format!("number {number}"));
-        }
-        alerts.fire(AlertKind::Outage, Some("d"), || "it began".to_owned());
-        assert!(inbox.try_recv().is_ok());
-        let counted = alerts.counts.take();
-        assert_eq!(counted.len(), 1);
-        assert_eq!(counted[0].count, limits::ALERT_QUEUE as u64 * 3);
-        assert_eq!(counted[0].text, "number 3072");
-    }
-}
+mod tests;

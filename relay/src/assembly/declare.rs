@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use outbox_core::{Admin, Broker, Destination, StoreError};
+use outbox_core::{Admin, Broker, Counting, Destination, StoreError};
 use outbox_operations::difference::{Configuration, Configured, renamed};
 
 use crate::brokers::set::Brokers;
@@ -86,7 +86,12 @@ fn changes(wanted: &Destination, stored: &[Destination]) -> Option<Vec<String>> 
 
 /// Returns the names of the live relays, except `instance`.
 async fn other_relays(admin: &dyn Admin, instance: &str) -> Result<Vec<String>, StoreError> {
-    let relays = admin.status().await?.relays.into_iter();
+    let relays = admin
+        .reading(Counting::Bounded)
+        .await?
+        .status
+        .relays
+        .into_iter();
     let others = relays.filter(|r| r.alive && r.instance != instance);
     Ok(others.map(|r| r.instance).collect())
 }

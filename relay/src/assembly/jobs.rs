@@ -4,7 +4,7 @@
 //! now and then, run [`Rounds`]. Every match on [`Job`] is exhaustive, so a new job does not compile
 //! until each mode has decided on it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use outbox_core::StoreError;
@@ -14,10 +14,11 @@ use tokio_util::sync::CancellationToken;
 use crate::jobs::checks::Checker;
 use crate::jobs::consumers::Watcher;
 use crate::jobs::maintenance::Housekeeper;
+use crate::jobs::open_alerts::AlertKeeper;
 use crate::jobs::quiet::Quiet;
 use crate::jobs::reconciling::Auditor;
 use crate::jobs::timers::Timers;
-use crate::jobs::{history, inboxes, survey, verdict};
+use crate::jobs::{history, inboxes, verdict};
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
 use crate::options::RelayOptions;
@@ -32,6 +33,7 @@ pub(crate) enum Job {
     Reconciliation,
     Consumers,
     Checks,
+    /// Also the alerts that follow from the backlog, and those of other relays.
     BacklogGauges,
     History,
     Timers,
@@ -62,8 +64,8 @@ impl Job {
         match self {
             Self::Timers => Some(Stage::Before),
             Self::Maintenance => Some(Stage::Beside),
-            Self::Consumers | Self::Checks => Some(Stage::After),
-            Self::Reconciliation | Self::BacklogGauges | Self::History | Self::WakeUps => None,
+            Self::Consumers | Self::Checks | Self::BacklogGauges => Some(Stage::After),
+            Self::Reconciliation | Self::History | Self::WakeUps => None,
         }
     }
 
@@ -105,7 +107,7 @@ impl Job {
                 }
             }
             Self::BacklogGauges => {
-                services.spawn(survey::survey(store, scope.clone(), quiet, stop))
+                services.spawn(AlertKeeper::new(scope).run(relay.clone(), quiet, stop))
             }
             Self::History => {
                 if let Some(recorder) = history::Recorder::new(relay) {
@@ -131,8 +133,7 @@ pub(crate) struct Rounds {
     pub keeper: Option<Housekeeper>,
     pub checker: Checker,
     watcher: Watcher,
-    /// The destinations whose backlog gauges this relay has set.
-    gauged: BTreeSet<String>,
+    pub alerts: AlertKeeper,
     scope: Scope,
     finished_at: BTreeMap<Job, Instant>,
 }
@@ -143,7 +144,7 @@ impl Rounds {
             keeper: Housekeeper::new(options, max_bytes, scope),
             checker: Checker::new(scope),
             watcher: Watcher::new(scope),
-            gauged: BTreeSet::new(),
+            alerts: AlertKeeper::new(scope),
             scope: scope.clone(),
             finished_at: BTreeMap::new(),
         }
@@ -158,8 +159,11 @@ impl Rounds {
 
     /// Runs one round of `job`. Only timers return an error: the others log or alert.
     ///
-    /// Dropping the future rolls maintenance or timers back. The other jobs only read.
+    /// Dropping the future rolls maintenance or timers back. The other jobs write only alerts.
     pub async fn run(&mut self, job: Job, relay: &StoreRelay) -> Result<(), StoreError> {
+        if matches!(job, Job::Maintenance | Job::Consumers | Job::Checks) {
+            self.alerts.prepare(relay).await;
+        }
         let (store, scope) = (&*relay.store, &self.scope);
         match job {
             Job::Maintenance => {
@@ -173,11 +177,12 @@ impl Rounds {
                     self.checker.round(&*checks).await;
                 }
             }
-            Job::BacklogGauges => survey::look(store, scope, &mut self.gauged).await,
+            Job::BacklogGauges => self.alerts.round(relay).await,
             Job::Timers => Timers::new(relay).drain().await?,
             // These need a store that stays open: for a schedule, a rate and a listener.
             Job::Reconciliation | Job::History | Job::WakeUps => {}
         }
+        self.alerts.save(relay).await;
         self.finished_at.insert(job, Instant::now());
         Ok(())
     }

@@ -60,6 +60,7 @@ impl Process {
                 gauges: Gauges::default(),
                 budget: Arc::new(Budget::new(options.page)),
                 histories: Histories::default(),
+                losses: Default::default(),
                 is_one_of_many: false,
             },
             listeners,

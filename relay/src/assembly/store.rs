@@ -13,7 +13,6 @@ use crate::error::RelayError;
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
 use crate::leadership::supervisor::Supervisor;
-use crate::monitoring::health::Health;
 use crate::monitoring::situation::Situation;
 use crate::monitoring::telemetry;
 use crate::runtime::services::Services;
@@ -37,7 +36,7 @@ impl OnlyStore {
         // Dropping the wait is like a crash: the next start repeats the guards.
         tokio::select! {
             biased;
-            checked = self.wait_for_store(&scope.health, Duration::MAX) => checked?,
+            checked = self.wait_for_store(scope, None) => checked?,
             () = shutdown.cancelled() => return Ok(()),
         }
         let mut services = Services::default();
@@ -58,8 +57,7 @@ impl OnlyStore {
         stop: &CancellationToken,
     ) -> Result<Drained, RelayError> {
         let began = Instant::now();
-        let checked =
-            stop.run_until_cancelled(self.wait_for_store(&scope.health, once::OUTAGE_MAX));
+        let checked = stop.run_until_cancelled(self.wait_for_store(scope, Some(once::OUTAGE_MAX)));
         let late = || StoreError::Outage("no response before the run had to end".into());
         checked.await.ok_or_else(late)??;
 
@@ -77,7 +75,9 @@ impl OnlyStore {
         if let Some(error) = ended.error {
             return Err(error.into());
         }
-        Ok(once::conclude(relay, &ended.situation, began, &mut rounds, stop).await)
+        let drained = once::conclude(relay, &ended.situation, began, &mut rounds, stop).await;
+        rounds.alerts.finish(relay, stop).await;
+        Ok(drained)
     }
 
     /// Checks the store within `timeout`, and runs the guards unless it has passed them.
@@ -91,19 +91,28 @@ impl OnlyStore {
         Ok(())
     }
 
-    /// Waits up to `limit` for a store that is unavailable.
-    async fn wait_for_store(&mut self, health: &Health, limit: Duration) -> Result<(), RelayError> {
+    /// Waits up to `limit` for a store that is unavailable. Without a limit it alerts, because
+    /// the relay before a restart could not save its own alert.
+    async fn wait_for_store(
+        &mut self,
+        scope: &Scope,
+        limit: Option<Duration>,
+    ) -> Result<(), RelayError> {
         let (began, mut failures) = (Instant::now(), 0_u32);
         let options = self.relay.options.clone();
         loop {
-            health.turned(options.clock.boot());
+            scope.health.turned(options.clock.boot());
             let timeout = options.stall_timeout() * (1 << failures.min(5));
             let error = match self.enter(timeout.min(limits::STORE_CALL_MAX)).await {
                 Err(RelayError::Store(error)) => error,
                 entered => return entered,
             };
-            if error.class() == Class::Permanent || began.elapsed() >= limit {
+            let waited = began.elapsed();
+            if error.class() == Class::Permanent || limit.is_some_and(|limit| waited >= limit) {
                 return Err(error.into());
+            }
+            if limit.is_none() && waited >= options.alerts.outage_after {
+                scope.alert_store_outage(&error);
             }
             failures += 1;
             tracing::warn!(

@@ -2,13 +2,14 @@
 //!
 //! One relay does so for all: a consumer's database need not hear from each of them.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use outbox_core::{AlertKind, ConsumerHealth, ConsumerStatus};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use crate::alerts::Alerts;
+use crate::alerts::{Alerts, Identity};
 use crate::jobs::quiet::Quiet;
 use crate::leadership::scope::Scope;
 use crate::monitoring::health::Health;
@@ -16,13 +17,16 @@ use crate::monitoring::telemetry;
 use crate::options::Watching;
 use crate::{limits, logger};
 
-/// Lost records are alerted for this long. The alert must end, or it would hide the next problem.
+/// Lost records are alerted for this long.
 const LOSS_ALERT_SECONDS: u64 = 3_600;
+
+/// The cause of the one alert for the consumers that have none of their own.
+const OTHERS: &str = "others";
 
 /// Watches the consumers of all inboxes.
 pub(crate) struct Watcher {
-    /// The consumers of the last round.
-    known: BTreeSet<String>,
+    /// The consumers whose gauges are set.
+    shown: BTreeSet<String>,
     /// Consumers of which an alert tells by name.
     named: BTreeSet<String>,
     alerts: Alerts,
@@ -44,18 +48,16 @@ struct Inbox {
 /// What one inbox says of a consumer.
 struct Seen {
     status: ConsumerStatus,
-    /// Its lag or another problem requires an alert.
-    late: bool,
-    /// Its problems besides its lag.
-    troubles: Vec<String>,
-    /// Why it was not asked, if it was not.
-    problem: Option<String>,
+    /// The text of each alert that it requires, by cause.
+    problems: BTreeMap<&'static str, String>,
+    /// Its inbox has not responded, so none of its alerts may resolve.
+    is_stale: bool,
 }
 
 impl Watcher {
     pub(crate) fn new(scope: &Scope) -> Self {
         Self {
-            known: BTreeSet::new(),
+            shown: BTreeSet::new(),
             named: BTreeSet::new(),
             alerts: scope.alerts.clone(),
             health: scope.health.clone(),
@@ -95,91 +97,107 @@ impl Watcher {
     /// stores may have the same name.
     pub(crate) async fn round(&mut self, watching: Vec<Watching>) {
         let mut inboxes: Vec<_> = watching.into_iter().map(Inbox::new).collect();
-        let (found, unknown) = read(&mut inboxes).await;
-        // An inbox that has failed lists no consumer, which must not resolve their alerts.
-        if self.known.is_empty() || inboxes.iter().all(|inbox| inbox.problem.is_none()) {
-            self.tell(&found, unknown, true);
-        }
+        let found = read(&mut inboxes).await;
+        self.tell(&found, &inboxes);
     }
 
     async fn look(&mut self, inboxes: &mut [Inbox]) {
-        let (found, unknown) = match self.health.speaks() {
-            true => read(inboxes).await,
-            false => Default::default(),
-        };
-        for gone in self.known.iter().filter(|name| !found.contains_key(*name)) {
+        let mut found = BTreeMap::new();
+        if self.health.speaks() {
+            found = read(inboxes).await;
+            self.tell(&found, inboxes);
+        } else {
+            self.named.clear();
+            self.alerts.leave_where(is_watchers);
+        }
+        for gone in self.shown.iter().filter(|name| !found.contains_key(*name)) {
             show(&ConsumerStatus {
                 waiting: Some(0),
                 ..ConsumerStatus::new(gone.clone(), 0.0, None)
             });
         }
-        self.tell(&found, unknown, self.health.speaks());
+        self.shown = found.keys().cloned().collect();
         let found = found.into_values().map(|seen| seen.status);
         self.health.consumers(found.inspect(show).collect());
     }
 
-    /// Alerts on what was found. Without `speaks`, it leaves its alerts to another relay.
-    fn tell(&mut self, found: &BTreeMap<String, Seen>, mut unknown: Option<String>, speaks: bool) {
-        let shown = std::mem::replace(&mut self.known, found.keys().cloned().collect());
-        let (kind, alerts) = (AlertKind::Unapplied, &self.alerts);
+    /// Resolves the alerts that no longer apply, and then fires those that do.
+    fn tell(&mut self, found: &BTreeMap<String, Seen>, inboxes: &[Inbox]) {
+        let is_troubled = |seen: &Seen| !seen.problems.is_empty();
+        (self.named).retain(|name| found.get(name).is_some_and(is_troubled));
         let mut others = 0;
-        for (name, seen) in found {
-            let is_named = self.named.contains(name);
-            if !seen.late {
-                self.named.remove(name);
-                let over = || format!("consumer {name:?} has caught up");
-                alerts.resolve(kind, Some(name), over);
-            } else if is_named || self.named.len() < limits::UNAPPLIED_NAMED_MAX {
+        for (name, _) in found.iter().filter(|(_, seen)| is_troubled(seen)) {
+            if self.named.len() < limits::UNAPPLIED_NAMED_MAX {
                 self.named.insert(name.clone());
-                alerts.fire(kind, Some(name), || seen.text());
-            } else {
-                others += 1;
             }
+            others += usize::from(!self.named.contains(name));
         }
-        for gone in shown.iter().filter(|name| !found.contains_key(*name)) {
-            self.named.remove(gone);
-            match speaks {
-                true => alerts.resolve(kind, Some(gone), || {
-                    format!("consumer {gone:?} is no longer listed in any inbox")
-                }),
-                false => alerts.leave(kind, Some(gone)),
+        let is_complete = inboxes.iter().all(|inbox| inbox.problem.is_none());
+        let inboxes = || (1..).map(|number| format!("inbox_{number}")).zip(inboxes);
+        self.alerts.resolve_where(|id| match &id.subject {
+            _ if !is_watchers(id) => None,
+            Some(name) => match found.get(name) {
+                Some(seen) => seen.end_of(id.cause()),
+                None => is_complete
+                    .then(|| format!("consumer {name:?} is no longer listed in any inbox")),
+            },
+            None if id.cause() == OTHERS => (others == 0 && is_complete)
+                .then(|| "few enough consumers are lagging for individual alerts".to_owned()),
+            None => {
+                let fails =
+                    inboxes().any(|(cause, of)| cause == id.cause() && of.problem.is_some());
+                (!fails).then(|| "the progress of an inbox's consumers is known again".to_owned())
+            }
+        });
+        let kind = AlertKind::Unapplied;
+        for (name, seen) in found.iter().filter(|(name, _)| self.named.contains(*name)) {
+            for (cause, text) in &seen.problems {
+                let (alerts, name) = (self.alerts.about(cause), Some(name.as_str()));
+                match *cause {
+                    // Its text has only the number of records, so it changes with each new loss.
+                    "lost" => alerts.fire_changed(kind, name, text.clone()),
+                    _ => alerts.fire(kind, name, || text.clone()),
+                }
             }
         }
         if others > 0 {
-            let text = || format!("{others} more consumers are lagging. Hint: run `outbox status`");
-            unknown.get_or_insert_with(text);
+            self.alerts.about(OTHERS).fire(kind, None, || {
+                format!("{others} more consumers are lagging. Hint: run `outbox status`")
+            });
         }
-        match unknown {
-            Some(text) => alerts.fire(kind, None, || text),
-            None if speaks => alerts.resolve(kind, None, || {
-                "the progress of all consumers is known again, or few enough are lagging for \
-                 individual alerts"
-                    .to_owned()
-            }),
-            None => alerts.leave(kind, None),
+        for (cause, inbox) in inboxes() {
+            if let Some(text) = inbox.unknown() {
+                self.alerts.about(&cause).fire(kind, None, || text);
+            }
         }
     }
 }
 
-/// Returns each consumer as its worst inbox shows it, and why an inbox has long been unknown.
-async fn read(inboxes: &mut [Inbox]) -> (BTreeMap<String, Seen>, Option<String>) {
-    let mut found: BTreeMap<String, Seen> = BTreeMap::new();
-    let mut unknown = None;
+fn is_watchers(id: &Identity) -> bool {
+    id.kind == AlertKind::Unapplied && id.check().is_none()
+}
+
+/// Returns each consumer as its worst inbox shows it, with the problems that any inbox shows.
+async fn read(inboxes: &mut [Inbox]) -> BTreeMap<String, Seen> {
+    let mut all = Vec::new();
     for inbox in inboxes {
         inbox.ask().await;
-        unknown = unknown.or_else(|| inbox.unknown());
-        for seen in inbox.seen() {
-            let rank = |seen: &Seen| (seen.late, seen.status.unapplied_seconds());
-            let name = &seen.status.consumer;
-            if found
-                .get(name)
-                .is_none_or(|known| rank(known) < rank(&seen))
-            {
-                found.insert(name.clone(), seen);
+        all.extend(inbox.seen());
+    }
+    all.sort_by_key(|seen| Reverse(seen.status.unapplied_seconds()));
+    let mut found: BTreeMap<String, Seen> = BTreeMap::new();
+    for seen in all {
+        match found.get_mut(&seen.status.consumer) {
+            Some(worst) => {
+                worst.is_stale |= seen.is_stale;
+                for (cause, text) in seen.problems {
+                    worst.problems.entry(cause).or_insert(text);
+                }
             }
+            None => drop(found.insert(seen.status.consumer.clone(), seen)),
         }
     }
-    (found, unknown)
+    found
 }
 
 impl Inbox {
@@ -266,47 +284,71 @@ impl Inbox {
         let all = self.standings.iter().cloned().chain(unreported);
         all.map(move |mut status| {
             let health = self.troubled.iter().find(|h| h.consumer == status.consumer);
-            let troubles = health.map(ConsumerHealth::problems).unwrap_or_default();
+            let name = status.consumer.clone();
+            let troubles = health
+                .into_iter()
+                .flat_map(ConsumerHealth::problems_by_cause);
+            let troubles =
+                troubles.map(|(cause, text)| (cause, format!("consumer {name:?} {text}")));
+            let mut problems: BTreeMap<_, _> = troubles.collect();
             if self.problem.is_some() {
                 status.silent_seconds = Some(status.silent_seconds.unwrap_or(0) + since);
             }
-            let after = self.watching.unapplied_after.as_secs().max(1);
+            if status.unapplied_seconds() >= self.watching.unapplied_after.as_secs().max(1) {
+                problems.extend([lateness(&status, self.problem.as_deref())]);
+            }
             Seen {
-                late: status.unapplied_seconds() >= after || !troubles.is_empty(),
-                troubles,
-                problem: self.problem.clone(),
                 status,
+                problems,
+                is_stale: self.problem.is_some(),
             }
         })
     }
 }
 
 impl Seen {
-    fn text(&self) -> String {
+    /// Returns the text that resolves the alert with `cause`, if it no longer applies.
+    fn end_of(&self, cause: &str) -> Option<String> {
         let name = &self.status.consumer;
-        match (&self.problem, self.status.silent_seconds) {
-            (None, _) if !self.troubles.is_empty() => {
-                format!("consumer {name:?} {}", self.troubles.join(". It also "))
-            }
-            (Some(problem), silent) => format!(
+        match self.problems.is_empty() {
+            _ if self.is_stale || self.problems.contains_key(cause) => None,
+            true => Some(format!("consumer {name:?} has caught up")),
+            false => Some(format!(
+                "consumer {name:?} no longer has this problem ({cause}), but has another"
+            )),
+        }
+    }
+}
+
+/// Returns the cause and the text of a late consumer's alert. `problem` is that of its inbox.
+fn lateness(status: &ConsumerStatus, problem: Option<&str>) -> (&'static str, String) {
+    let name = &status.consumer;
+    match (problem, status.silent_seconds) {
+        (Some(problem), silent) => (
+            "unknown",
+            format!(
                 "the progress of consumer {name:?} has been unknown for {}: failed to {problem}",
                 told(silent.unwrap_or(0))
             ),
-            (None, Some(silent)) => format!(
+        ),
+        (None, Some(silent)) => (
+            "silent",
+            format!(
                 "consumer {name:?} has not reported for {}: it is not running, or cannot reach \
                  its inbox. Messages sent since then are waiting for it",
                 told(silent)
             ),
-            (None, None) => format!(
+        ),
+        (None, None) => (
+            "behind",
+            format!(
                 "consumer {name:?} has not applied a message that was sent {} ago; {} messages \
                  are waiting. Hint: check the consumer's log output, and run `outbox dead \
                  letters` to see its dead letters",
-                told(self.status.behind_seconds.unwrap_or(0)),
-                self.status
-                    .waiting
-                    .map_or_else(|| "some".to_owned(), |waiting| waiting.to_string())
+                told(status.behind_seconds.unwrap_or(0)),
+                (status.waiting).map_or_else(|| "some".to_owned(), |waiting| waiting.to_string())
             ),
-        }
+        ),
     }
 }
 

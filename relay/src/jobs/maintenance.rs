@@ -140,13 +140,12 @@ impl Housekeeper {
         self.failures = self.failures.saturating_add(1);
         let store_is_up = self.scope.health.hears(clock.boot(), self.options.interval);
         if error.class() != Class::Outage || (self.failures > 1 && store_is_up) {
-            self.scope.alerts.fire(AlertKind::Stopped, None, || {
-                format!(
-                    "maintenance is failing: failed to {}. Delivery continues, but the store \
+            let text = format!(
+                "maintenance is failing: failed to {}. Delivery continues, but the store \
                      grows until maintenance succeeds. Hint: run `outbox doctor`",
-                    cut(&error.to_string())
-                )
-            });
+                cut(&error.to_string())
+            );
+            (self.scope.alerts).fire_reworded(AlertKind::Stopped, None, text);
         }
     }
 

@@ -9,14 +9,15 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::join_all;
-use outbox_core::{Admin, AlertKind, Finding};
+use outbox_core::{Admin, AlertKind, Counting, Finding};
 use outbox_operations::disk;
-use outbox_operations::verdict::{Check, State, judge, observe, unread};
+use outbox_operations::verdict::{Check, State, judge, observe_reading, unread};
 
+use super::checks::{Examiner, Round};
 use super::inboxes;
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
-use crate::options::{CheckResult, Checks, TextAdapter, Watching};
+use crate::options::{TextAdapter, Watching};
 
 /// How long an inbox may take to respond.
 const INBOX_TIMEOUT: Duration = Duration::from_secs(10);
@@ -33,9 +34,9 @@ const ALERTED_ELSEWHERE: [&str; 7] = [
 ];
 
 /// Returns the caller's checks, or else the built-in ones if the store has an operator's port.
-pub(crate) fn checks(relay: &StoreRelay, scope: &Scope) -> Option<Arc<dyn Checks>> {
+pub(crate) fn checks(relay: &StoreRelay, scope: &Scope) -> Option<Arc<dyn Examiner>> {
     if let Some(checks) = &relay.checks {
-        return Some(checks.clone());
+        return Some(Arc::new(checks.clone()));
     }
     let retention = relay.options.maintenance.as_ref().map(|of| of.retention);
     Some(Arc::new(Doctor {
@@ -55,57 +56,83 @@ struct Doctor {
 }
 
 #[async_trait]
-impl Checks for Doctor {
-    async fn run(&self) -> BTreeMap<String, CheckResult> {
-        let examined = self.examine().await;
-        let status = self.admin.status().await.map_err(|error| error.to_string());
+impl Examiner for Doctor {
+    async fn examine(&self) -> Round {
+        let examined = self.findings().await;
+        let reading = self.admin.reading(Counting::Bounded).await;
+        let reading = reading.map_err(|error| error.to_string());
         let inboxes = self.inboxes.iter();
         let inboxes = join_all(inboxes.map(|inbox| inbox.consumers.observe(INBOX_TIMEOUT))).await;
-        let verdict = judge(&observe(&*self.admin, status, inboxes).await, &examined);
+        let mut letters = BTreeMap::<String, u64>::new();
+        for failures in inboxes.iter().flat_map(|inbox| &inbox.failures) {
+            *letters.entry(failures.consumer.clone()).or_default() += failures.dead_letters;
+        }
+        let observed = observe_reading(&*self.admin, reading, inboxes).await;
+        let verdict = judge(&observed, &examined);
         // The store's outage has its own alert.
         let is_down = verdict.problems().any(|c| c.finding.check == "status");
-        let worst_last = verdict.checks.iter().rev();
-        worst_last
-            .map(|check| (check.finding.check.clone(), self.result(check, is_down)))
-            .collect()
+        let mut round = Round::default();
+        round.is_blind = is_down;
+        for check in &verdict.checks {
+            let (name, Finding { text, cure, .. }) = (&*check.finding.check, &check.finding);
+            round.set_level(name, level(check.state));
+            if let Some(kind) = kind(check, is_down) {
+                let text = (self.adapt_text)(&format!("{text}. Hint: {cure}"));
+                let letters = check.consumer.as_ref().and_then(|name| letters.get(name));
+                round.add(
+                    (name, kind, cause(check)),
+                    text,
+                    letters.copied().unwrap_or(1),
+                );
+            }
+        }
+        round
     }
 }
 
 impl Doctor {
-    async fn examine(&self) -> Vec<Finding> {
+    async fn findings(&self) -> Vec<Finding> {
         let mut findings = self.admin.doctor().await.unwrap_or_else(|error| {
             let hint = "check the store's server and login";
             vec![unread("store", &error.to_string(), hint)]
         });
         if let Some((retention, max_bytes)) = self.size_limit {
-            findings.extend(disk::forecast(&*self.admin, retention, Some(max_bytes)).await);
+            findings.extend(disk::size_limit(&*self.admin, retention, max_bytes).await);
         }
         findings
     }
+}
 
-    fn result(&self, check: &Check, is_down: bool) -> CheckResult {
-        let Finding {
-            check: name,
-            text,
-            cure,
-            ..
-        } = &check.finding;
-        let kind = match (name.as_str(), check.state) {
-            (_, State::Ok) => None,
-            ("consumers", State::Unknown) if !is_down => Some(AlertKind::Unapplied),
-            (name, _) if ALERTED_ELSEWHERE.contains(&name) => None,
-            ("dead_letters", _) => Some(AlertKind::Unapplied),
-            ("disk", State::Warning) | (_, State::Error) => Some(AlertKind::Stopped),
-            (_, State::Unknown) if !is_down => Some(AlertKind::Stopped),
-            _ => None,
-        };
-        let level = match check.state {
-            State::Ok => 0,
-            State::Warning => 1,
-            State::Error => 3,
-            _ => 2,
-        };
-        let alert = kind.map(|kind| (kind, (self.adapt_text)(&format!("{text}. Hint: {cure}"))));
-        CheckResult { level, alert }
+/// Returns the kind of a finding's alert, if it requires one.
+fn kind(check: &Check, is_down: bool) -> Option<AlertKind> {
+    match (check.finding.check.as_str(), check.state) {
+        (_, State::Ok) => None,
+        ("consumers", State::Unknown) if !is_down => Some(AlertKind::Unapplied),
+        (name, _) if ALERTED_ELSEWHERE.contains(&name) => None,
+        ("dead_letters", _) => Some(AlertKind::Unapplied),
+        ("disk", State::Warning) | (_, State::Error) => Some(AlertKind::Stopped),
+        (_, State::Unknown) if !is_down => Some(AlertKind::Stopped),
+        _ => None,
+    }
+}
+
+/// Returns what tells a finding from the others of its check. An error needs nothing else.
+fn cause(check: &Check) -> Option<&str> {
+    let named = check.consumer.as_deref().or(check.destination.as_deref());
+    let table = check.finding.text.strip_prefix("capture of ");
+    let table = table.and_then(|text| Some(text.split_once(": ")?.0));
+    named.or(table).or(match check.state {
+        State::Warning => Some("warning"),
+        State::Unknown => Some("unknown"),
+        _ => None,
+    })
+}
+
+fn level(state: State) -> u8 {
+    match state {
+        State::Ok => 0,
+        State::Warning => 1,
+        State::Error => 3,
+        _ => 2,
     }
 }

@@ -14,6 +14,9 @@ use crate::leadership::scope::routine;
 use crate::runtime::timeout::bounded_by;
 use crate::{limits, logger};
 
+/// The cause of the `losses` alert for a destination whose log directory was replaced.
+pub(crate) const REPLACED_LOG: &str = "replaced_log";
+
 /// What is told of a destination by the relay that leads it.
 pub(crate) const TOLD_BY_LEADS: [AlertKind; 5] = [
     AlertKind::Outage,
@@ -171,7 +174,7 @@ impl Leader {
             Err(StoreError::Refused { problem, cure }) => {
                 let text = || format!("consumers may miss messages: {problem}. Hint: {cure}");
                 let name = Some(&*context.name);
-                context.alerts.fire(AlertKind::Losses, name, text);
+                (context.alerts.about(REPLACED_LOG)).fire(AlertKind::Losses, name, text);
                 Ok(())
             }
             Err(error) => {

@@ -8,9 +8,9 @@
 mod balance;
 mod beat;
 mod board;
-mod lead;
+pub(crate) mod lead;
 mod report;
 pub(crate) mod scope;
 pub(crate) mod store_relay;
 pub(crate) mod supervisor;
-mod undeclared;
+pub(crate) mod undeclared;

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use outbox_core::{AlertKind, StoreError};
+
 use crate::alerts::Alerts;
+use crate::alerts::losses::BrokerLosses;
 use crate::delivery::context::Histories;
 use crate::delivery::context::budget::Budget;
 use crate::monitoring::gauges::Gauges;
@@ -16,11 +19,22 @@ pub(crate) struct Scope {
     pub gauges: Gauges,
     pub budget: Arc<Budget>,
     pub histories: Histories,
+    pub losses: BrokerLosses,
     /// The store is one of many. This relay then leads all of its destinations, for short periods.
     pub is_one_of_many: bool,
 }
 
 impl Scope {
+    /// Fires the alert that the next heartbeat resolves.
+    pub fn alert_store_outage(&self, error: &StoreError) {
+        self.alerts.fire(AlertKind::Outage, None, || {
+            format!(
+                "the store is unavailable: failed to {error}. No messages are sent until it \
+                 recovers"
+            )
+        });
+    }
+
     /// Returns the scope of one of many stores.
     pub fn for_store(&self, name: &Arc<str>) -> Self {
         Self {
@@ -29,6 +43,7 @@ impl Scope {
             gauges: Gauges::private(),
             budget: self.budget.clone(),
             histories: Histories::default(),
+            losses: BrokerLosses::default(),
             is_one_of_many: true,
         }
     }

@@ -10,6 +10,7 @@ use crate::options::{Checks, RelayOptions, StoreOptions};
 use crate::runtime::bell::Bell;
 use crate::runtime::clock::StoreClock;
 
+#[derive(Clone)]
 pub(crate) struct StoreRelay {
     pub store: Arc<dyn Store>,
     pub brokers: BrokerSet,

@@ -264,12 +264,7 @@ impl<'a> Supervisor<'a> {
         // For one of many stores, the visits decide whether the store or its server has failed.
         let lasts = self.beaten_at.elapsed() >= self.relay.options.alerts.outage_after;
         if lasts && !self.scope.is_one_of_many {
-            self.scope.alerts.fire(AlertKind::Outage, None, || {
-                format!(
-                    "the store is unavailable: failed to {error}. No messages are sent until it \
-                     recovers"
-                )
-            });
+            self.scope.alert_store_outage(error);
         }
     }
 

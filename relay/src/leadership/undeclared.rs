@@ -8,6 +8,9 @@ use outbox_core::{AlertKind, Board};
 use crate::alerts::Alerts;
 use crate::brokers::set::Brokers;
 
+/// The cause of the alert.
+pub(crate) const UNDECLARED: &str = "undeclared";
+
 /// Each missing destination, with the time of the boot clock since which it is missing.
 #[derive(Default)]
 pub(crate) struct Undeclared(BTreeMap<String, Duration>);
@@ -20,6 +23,7 @@ impl Undeclared {
         (now, grace): (Duration, Duration),
         alerts: &Alerts,
     ) {
+        let alerts = alerts.about(UNDECLARED);
         let mut missing: BTreeMap<_, _> = brokers.keys().map(|name| (name, now)).collect();
         for lease in &board.leases {
             missing.remove(&lease.destination);
@@ -40,9 +44,5 @@ impl Undeclared {
                 )
             });
         }
-    }
-
-    pub fn contains(&self, destination: &str) -> bool {
-        self.0.contains_key(destination)
     }
 }

@@ -29,12 +29,10 @@ pub(super) async fn watch(
             Ok(found) => {
                 shown = shown.into_keys().map(|name| nothing(&name)).collect();
                 shown.extend(found.into_iter().map(|u| (u.client.clone(), u)));
-                for undecided in shown.values() {
-                    show(undecided);
-                    match health.speaks() {
-                        true => tell(&options, &alerts, undecided),
-                        false => alerts.leave(AlertKind::Undecided, Some(&undecided.client)),
-                    }
+                shown.values().for_each(show);
+                match health.speaks() {
+                    true => tell(&options, &alerts, &shown),
+                    false => alerts.leave_where(|id| id.kind == AlertKind::Undecided),
                 }
             }
             Err(error) => tracing::debug!(%error, "failed to count undecided messages"),
@@ -60,7 +58,27 @@ fn show(undecided: &Undecided) {
     gauge(telemetry::UNDECIDED_AGE, undecided.oldest_seconds);
 }
 
-fn tell(options: &PreparedOptions, alerts: &Alerts, undecided: &Undecided) {
+fn tell(options: &PreparedOptions, alerts: &Alerts, all: &BTreeMap<String, Undecided>) {
+    let problems: BTreeMap<_, _> = (all.iter())
+        .filter_map(|(client, undecided)| Some((client, problem(options, undecided)?)))
+        .collect();
+    alerts.resolve_where(|id| {
+        let client = (id.subject.as_ref()).filter(|_| id.kind == AlertKind::Undecided)?;
+        match problems.get(client) {
+            Some((cause, _)) if *cause == id.cause() => None,
+            Some(_) => Some(format!("client {client:?} now has another problem")),
+            None => Some(format!(
+                "client {client:?} no longer has overdue prepared messages"
+            )),
+        }
+    });
+    for (client, (cause, text)) in problems {
+        (alerts.about(cause)).fire(AlertKind::Undecided, Some(client.as_str()), || text);
+    }
+}
+
+/// Returns the cause and the text of a client's alert.
+fn problem(options: &PreparedOptions, undecided: &Undecided) -> Option<(&'static str, String)> {
     let Undecided {
         client,
         count,
@@ -68,27 +86,26 @@ fn tell(options: &PreparedOptions, alerts: &Alerts, undecided: &Undecided) {
         oldest_seconds: age,
         last_answer,
     } = undecided;
-    let (kind, of) = (AlertKind::Undecided, Some(client.as_str()));
     let is_known = options.clients.iter().any(|c| c.name() == client);
     match (is_known, count, overdue) {
-        (false, 1.., _) => alerts.fire(kind, of, || {
+        (false, 1.., _) => Some((
+            "unconfigured",
             format!(
                 "{count} prepared message(s) of client {client:?} are undecided, and the relay \
                  cannot check them because the client is no longer configured. Hint: restore the \
                  client's configuration until they are decided"
-            )
-        }),
-        (true, _, 1..) => alerts.fire(kind, of, || {
+            ),
+        )),
+        (true, _, 1..) => Some((
+            "overdue",
             format!(
                 "{overdue} prepared message(s) of client {client:?} are still undecided, the \
                  oldest for {age:.0} s: the check URL has not reported an outcome ({}). No \
                  messages are lost, and the relay keeps checking. Hint: fix the check URL, or \
                  commit or roll back the messages manually",
                 last_answer.as_deref().unwrap_or("no response")
-            )
-        }),
-        _ => alerts.resolve(kind, of, || {
-            format!("client {client:?} no longer has overdue prepared messages")
-        }),
+            ),
+        )),
+        _ => None,
     }
 }

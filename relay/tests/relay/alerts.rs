@@ -122,6 +122,39 @@ async fn messages_that_were_resent_meanwhile_are_not_told_as_dead() {
     relay.stop().await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn dead_alert_resolves_when_no_dead_message_is_left() {
+    let bed = Bed::new(ScriptedBroker::plain());
+    bed.broker.script(|_| Fate::Permanent);
+    bed.enqueue("first");
+    bed.enqueue("second");
+    let relay = bed.start("a");
+    for (seq, ends) in [(1, 0), (2, 1)] {
+        pass(AN_INTERVAL).await;
+        bed.store.request("d", RequestAction::Discard, &[seq]);
+        pass(AN_INTERVAL).await;
+        assert_eq!(resolved(&bed, AlertKind::Dead), ends);
+    }
+    relay.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn pause_resolves_the_outage_and_the_lag_of_a_destination() {
+    let bed = Bed::new(ScriptedBroker::plain());
+    bed.broker.state().outage = true;
+    bed.enqueue("k");
+    let relay = bed.start("a");
+    pass(Duration::from_secs(330)).await;
+    bed.store.pause("d", true);
+    pass(AN_INTERVAL).await;
+    for kind in [AlertKind::Outage, AlertKind::Lag] {
+        assert_eq!(bed.notices(kind), [1, 1], "{kind:?}");
+        let end = &bed.alerts.of(kind, AlertState::Resolved)[0];
+        assert_eq!(end.text, "destination \"d\" is paused");
+    }
+    relay.stop().await;
+}
+
 /// Has missed so many messages, and counts how often it was asked.
 #[derive(Default)]
 pub struct Ledgers {
@@ -232,14 +265,23 @@ async fn restarts_and_recent_losses_of_a_consumer_are_alerted() {
     pass(AN_INTERVAL).await;
     let told = firing(&bed, AlertKind::Unapplied);
     assert_eq!(told[0].destination.as_deref(), Some("billing"));
-    for words in ["crashed 5 times", "missed 6 records"] {
-        assert!(told[0].text.contains(words), "{}", told[0].text);
-    }
+    let has_told = |words| {
+        let told = firing(&bed, AlertKind::Unapplied);
+        told.iter().any(|alert| alert.text.contains(words))
+    };
+    assert_eq!(told.len(), 2, "{told:?}");
+    assert!(has_told("crashed 5 times") && has_told("missed 6 records"));
 
-    (health.restarts, health.lost_seconds) = (0, Some(7_200));
+    (health.lost, health.blocked_keys) = (9, 1);
+    *inbox.0.lock().expect("unpoisoned") = vec![health.clone()];
+    pass(AN_INTERVAL).await;
+    assert!(has_told("missed 9 records") && has_told("1 key blocked"));
+
+    (health.restarts, health.blocked_keys) = (0, 0);
+    health.lost_seconds = Some(7_200);
     *inbox.0.lock().expect("unpoisoned") = vec![health];
     pass(AN_INTERVAL).await;
-    assert_eq!(resolved(&bed, AlertKind::Unapplied), 1);
+    assert_eq!(resolved(&bed, AlertKind::Unapplied), 3);
     relay.stop().await;
 }
 

@@ -1,5 +1,6 @@
 //! The guards and jobs of `docs/reference/modes.md`, in every mode of the library.
 
+mod alerts;
 mod scene;
 
 use std::sync::Arc;

@@ -10,7 +10,8 @@ use anyhow::{Context, Result, ensure};
 use async_trait::async_trait;
 use outbox_broker_adapters::connect;
 use outbox_core::{
-    Admin, Alert, AlertSink, Broker, Destination, Message, Start, StoreError, Visit, Visitable,
+    Admin, Alert, AlertOrigin, AlertSink, Broker, Destination, Message, Start, StoreError, Visit,
+    Visitable,
 };
 use outbox_relay::{
     MultiStoreOptions, MultiStoreRelay, OpenedStore, Relay, RelayOptions, SharedBroker,
@@ -33,7 +34,7 @@ pub enum Mode {
     ManyStoresOnce,
 }
 
-/// The texts of alerts, and of the errors that runs have returned.
+/// The alerts, each as `State Kind subject cause` and as its text, and the errors that runs have returned.
 #[derive(Default)]
 struct Reports(Mutex<String>);
 
@@ -56,6 +57,18 @@ impl AlertSink for Reports {
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn Error + Send + Sync>> {
         self.add(&alert.text);
         Ok(())
+    }
+
+    async fn send_from(
+        &self,
+        origin: &AlertOrigin,
+        alert: &Alert,
+    ) -> Result<(), Box<dyn Error + Send + Sync>> {
+        let (state, kind) = (alert.state, alert.kind);
+        let subject = alert.destination.as_deref().unwrap_or("-");
+        let cause = origin.cause.as_deref().unwrap_or("-");
+        self.add(&format!("{state:?} {kind:?} {subject} {cause}"));
+        self.send(alert).await
     }
 }
 

@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use outbox_core::{AlertKind, FiringAlert, Maintenance, Message, RelayReport};
+use chrono::{SubsecRound, TimeDelta, Utc};
+use outbox_core::{
+    AlertKind, AlertOrigin, ConsumerStatus, FiringAlert, Maintenance, Message, OpenAlert,
+    RelayReport,
+};
+use outbox_operations::verdict::count_from_sending;
 
 use super::Fixture;
 use super::stage::*;
@@ -53,6 +58,45 @@ pub async fn alerts_are_read_only_while_their_relay_lives(f: &dyn Fixture) {
     assert_eq!(report(3_600.0, &firing[..]).await, firing);
     store.leave("first").await.expect("leave");
     assert_eq!(admin.alerts().await.expect("alerts"), []);
+}
+
+/// An alert is replaced or deleted by its kind, subject and cause, whichever relay saved it.
+pub async fn open_alerts_outlive_their_relay(f: &dyn Fixture) {
+    let (first, (_, second)) = (f.admin(), f.another_process().await);
+    let first = first.open_alerts().expect("it keeps alerts");
+    let second = second.open_alerts().expect("it keeps alerts");
+    let at = Utc::now();
+    let alert = |cause, relay: &str| {
+        let subject = (AlertKind::Outage, Some("d".to_owned()));
+        OpenAlert::new(subject, AlertOrigin::new(None, cause), relay.to_owned(), at)
+    };
+    let held = Some("held:'bücher' \\ 📚");
+    let fired = [alert(None, "first"), alert(held, "first")];
+    first.save_alerts(&fired, &[]).await.expect("save");
+    assert_eq!(second.read_alerts().await.expect("read").len(), 2);
+    let (fired, resolved) = ([alert(held, "second")], [alert(None, "second")]);
+    second.save_alerts(&fired, &resolved).await.expect("save");
+    assert_eq!(first.read_alerts().await.expect("read"), fired);
+}
+
+/// A consumer reports an enqueue time, to the microsecond or to the millisecond.
+pub async fn consumer_lag_counts_from_when_a_message_was_due(f: &dyn Fixture) {
+    let reminder = Message::bytes("t", "").deliver_after(Utc::now() + TimeDelta::minutes(50));
+    f.enqueue(vec![reminder]).await.expect("enqueue");
+    let admin = f.admin();
+    let found = admin.inspect().expect("it can").messages(&[1], 0).await;
+    let enqueued = found.expect("read")[0].detail.created_at;
+    let unknown = enqueued - TimeDelta::seconds(1);
+    for (time, minutes) in [
+        (enqueued, 10),
+        (enqueued.trunc_subsecs(3), 10),
+        (unknown, 60),
+    ] {
+        let name = "mail".to_owned();
+        let mut standings = [ConsumerStatus::new(name.clone(), 0.0, Some(3_600.0))];
+        count_from_sending(&*admin, &mut standings, &[(name, time)]).await;
+        assert_eq!((standings[0].unapplied_seconds() + 30) / 60, minutes);
+    }
 }
 
 /// The forecast and the size limit depend on it.

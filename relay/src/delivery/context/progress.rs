@@ -35,6 +35,8 @@ pub(crate) struct History {
     slow: Option<(Instant, Duration)>,
     /// How often the lease was given up.
     handovers: u32,
+    /// The store measures what waits, so the job `open_alerts` fires the `lag` alert.
+    pub is_lag_surveyed: bool,
     /// What the last lead knew about messages that wait for the broker.
     pub suspended: Option<Suspended>,
 }
@@ -106,6 +108,12 @@ impl Context {
             self.progress.history().slow = Some((Instant::now(), took));
         }
         result
+    }
+
+    /// Returns the threshold of the `lag` alert, if this lead must judge by what it has read.
+    pub(crate) fn own_lag_limit(&self) -> Option<Duration> {
+        let limit = self.options.alerts.lag_after;
+        limit.filter(|_| !self.progress.history().is_lag_surveyed)
     }
 
     /// Returns whether sessions have failed for so long that another relay should try.

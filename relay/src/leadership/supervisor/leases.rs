@@ -14,13 +14,17 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
 
 use super::Supervisor;
+use crate::alerts::Identity;
 use crate::delivery::context::lease::Deadline;
 use crate::delivery::context::{Context, Progress};
 use crate::leadership::balance::{View, balance};
 use crate::leadership::lead::{Claims, LeadEnd, Leader, TOLD_BY_LEADS};
+use crate::leadership::undeclared::UNDECLARED;
 use crate::monitoring::telemetry::Meters;
 use crate::runtime::timeout::bounded_by;
 use crate::{limits, logger};
+
+const PAUSED: &str = "is paused";
 
 /// A destination this relay leads, or is about to.
 pub(super) struct Led {
@@ -65,23 +69,34 @@ impl Supervisor<'_> {
         }
     }
 
-    /// Drops the alerts of destinations that this relay no longer leads. Their leader reports them.
+    /// Ends the alerts of destinations that this relay no longer leads. It resolves those that no
+    /// other relay will.
     pub(super) fn fall_silent(&mut self, board: &Board, now: Duration) {
-        let ours = |lease: &&LeaseRow| !lease.paused && !self.observer.runs_elsewhere(lease, now);
-        let ours = board.leases.iter().filter(ours);
-        let ours: BTreeSet<&String> = ours.map(|lease| &lease.destination).collect();
-        for name in &self.served {
-            let is_ours = ours.contains(name) && self.brokers.contains_key(name);
-            if !is_ours && !self.led.contains_key(name) {
-                for kind in TOLD_BY_LEADS {
-                    if kind != AlertKind::Stopped || !self.undeclared.contains(name) {
-                        self.scope.alerts.leave(kind, Some(name));
-                    }
-                }
-                self.scope.health.clear(name);
-                self.scope.histories.lock().remove(name);
-            }
+        let rows: HashMap<_, _> = board.leases.iter().map(|l| (&l.destination, l)).collect();
+        let mut reasons = HashMap::new();
+        for name in (self.served.iter()).filter(|name| !self.led.contains_key(*name)) {
+            let reason = match rows.get(name) {
+                None => Some("was removed"),
+                Some(row) if row.paused => Some(PAUSED),
+                Some(row) if self.observer.runs_elsewhere(row, now) => None,
+                Some(_) if self.brokers.contains_key(name) => continue,
+                Some(_) => Some("is no longer in this relay's configuration"),
+            };
+            reasons.insert(name, reason);
+            self.scope.health.clear(name);
+            self.scope.histories.lock().remove(name);
         }
+        let reason = |id: &Identity| {
+            let is_of_lead = TOLD_BY_LEADS.contains(&id.kind) && id.cause() != UNDECLARED;
+            let name = id.subject.as_ref().filter(|_| is_of_lead)?;
+            reasons.get(name).copied()
+        };
+        self.scope.alerts.resolve_where(|id| {
+            // A pause brings no message back. The next lead resolves that alert.
+            let reason = reason(id)?.filter(|r| (id.kind, *r) != (AlertKind::Losses, PAUSED))?;
+            Some(format!("destination {:?} {reason}", id.subject.as_ref()?))
+        });
+        self.scope.alerts.leave_where(|id| reason(id).is_some());
     }
 
     pub(super) fn rebalance(&mut self, sent: Duration, board: &Board, now: Duration) {
@@ -168,6 +183,12 @@ impl Supervisor<'_> {
             meters: Meters::new(&name, &self.scope.gauges),
             health: self.scope.health.clone(),
             alerts: self.scope.alerts.clone(),
+            losses: self.scope.losses.of(
+                &name,
+                &self.scope.alerts,
+                self.relay.store.admin_port(),
+                self.scope.is_one_of_many,
+            ),
             progress: self
                 .scope
                 .histories
@@ -178,6 +199,7 @@ impl Supervisor<'_> {
             is_one_of_many: self.scope.is_one_of_many,
             began: Instant::now(),
         });
+        context.progress.history().is_lag_surveyed = self.relay.store.admin_port().is_some();
         let led = Led {
             deadline: context.deadline.clone(),
             stop,

@@ -1,0 +1,72 @@
+//! How alerts pass from one relay to the next. The job `open_alerts` does the reading and writing.
+
+use outbox_core::AlertState;
+use tokio::time::Instant;
+
+use super::firing::{Change, Identity, StoreName};
+use super::group::Event;
+use super::{Alerts, event};
+
+impl Alerts {
+    /// Resolves when there may be something to save. Cancel-safe.
+    pub(crate) async fn changed(&self) {
+        self.firing.has_unsaved.notified().await;
+    }
+
+    /// Returns what the store does not know yet.
+    pub(crate) fn unsaved(&self) -> Vec<(Identity, Change)> {
+        Vec::from_iter(self.firing.lock().unsaved.clone())
+    }
+
+    /// Records that the store knows of `saved`.
+    pub(crate) fn saved(&self, saved: Vec<(Identity, Change)>) {
+        let mut open = self.firing.lock();
+        for (id, change) in saved {
+            if open.unsaved.get(&id) == Some(&change) {
+                open.unsaved.remove(&id);
+            }
+        }
+        if !open.unsaved.is_empty() {
+            self.firing.has_unsaved.notify_one();
+        }
+    }
+
+    /// Returns whether this relay knows more of an alert than the store does.
+    pub(crate) fn knows(&self, id: &Identity) -> bool {
+        let is_shared = self.broker_outages().contains(id);
+        let open = self.firing.lock();
+        is_shared || open.own.contains_key(id) || open.unsaved.contains_key(id)
+    }
+
+    /// Replaces the alerts of other relays that [`Alerts::resolve`] resolves like this relay's own.
+    pub(crate) fn inherit(&self, alerts: Vec<(Identity, StoreName)>) {
+        self.firing.change(|open| {
+            open.inherited = alerts.into_iter().collect();
+            open.inherited.retain(|id, _| !open.own.contains_key(id));
+        });
+    }
+
+    /// Resolves an alert of another relay, unless this one has fired it since.
+    pub(crate) fn resolve_inherited(&self, id: Identity, store: StoreName, text: String) {
+        self.firing.change(|open| {
+            let event = Event {
+                store,
+                cause: id.cause.clone(),
+                is_inherited: true,
+                ..event(id.kind, AlertState::Resolved, id.subject.as_deref(), text)
+            };
+            if !open.own.contains_key(&id) && self.send(event) {
+                open.inherited.remove(&id);
+                open.unsaved.insert(id, Change::Resolved);
+            }
+        });
+    }
+
+    /// Returns this relay's alerts that count events, each with the time of its last one.
+    pub(crate) fn counted(&self) -> Vec<(Identity, Instant)> {
+        let open = self.firing.lock();
+        let own = open.own.iter();
+        own.filter_map(|(id, entry)| Some((id.clone(), entry.counted_at?)))
+            .collect()
+    }
+}
