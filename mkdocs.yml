@@ -61,6 +61,7 @@ nav:
       - operations/README.md
       - operations/dashboard.md
       - operations/monitoring.md
+      - operations/alerts.md
       - operations/runbooks.md
       - operations/troubleshooting.md
       - operations/doctor.md
