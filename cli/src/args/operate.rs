@@ -179,15 +179,21 @@ pub struct Reconcile {
     /// Assume that the ledgers were never pruned, so every absent message is missing
     #[arg(long)]
     pub never_pruned: bool,
-    /// Exit with status 1 if any message is unknown, because a ledger may have pruned it
+    /// Also exit with status 1 if a ledger has pruned a message, so that it was not seen
     #[arg(long)]
     pub fail_on_unknown: bool,
+    /// Read the whole broker and inbox, and not only the time range
+    #[arg(long)]
+    pub full_scan: bool,
     /// Also write the report to this file as a self-contained HTML page
     #[arg(long, value_name = "FILE")]
     pub html: Option<PathBuf>,
     /// Resend the missing messages
     #[arg(long)]
     pub resend: bool,
+    /// With --resend: also resend the undecided messages, which a consumer may apply twice
+    #[arg(long, requires = "resend")]
+    pub undecided: bool,
     /// With --resend: maximum messages per second [default: unlimited; new messages have priority]
     #[arg(long, requires = "resend", value_name = "MESSAGES", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     pub rate: Option<u32>,
