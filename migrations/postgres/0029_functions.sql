@@ -798,6 +798,17 @@ begin
     perform {schema}.note_decision('recover', 'missing partition ' || m.name, 0) from {schema}.missing_partitions() m;
     delete from {schema}.unread_partition;
     perform {schema}.note_partitions();
+    -- A view stays with a table that is renamed, and goes with one that is dropped.
+    if exists (
+        select from unnest('{message,kept,destination,route,delivery,parked_key,request}'::text[]) t (name)
+         where not exists (select from pg_rewrite r
+                             join pg_depend d on d.classid = 'pg_rewrite'::regclass and d.objid = r.oid
+                            where r.ev_class = to_regclass('{schema_in_text}.message_status')
+                              and d.refobjid = to_regclass('{schema_in_text}.' || t.name)))
+    then
+        perform {schema}.define_message_status();
+        perform {schema}.give(r.role, r.statement) from {schema}.rights r where r.statement like '%.message_status to %';
+    end if;
 end
 $$;
 
@@ -888,7 +899,6 @@ begin
                            and not exists (select from {schema_in_text}.message m where m.id = o.id)
                          order by o.seq', former);
     end if;
-    perform {schema}.define_message_status();
     perform {schema}.give_rights();
 end
 $$;
@@ -976,18 +986,26 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
+    old_rows tid[];
     deleted bigint;
 begin
     perform {schema}.check_consumer(consumer);
     if (older_than > interval '0' and max_rows > 0) is not true then
         perform {schema}.refuse('older_than and max_rows must be greater than zero');
     end if;
-    delete from {schema}.inbox
-     where ctid = any (array(
-           select i.ctid from {schema}.inbox i
-            where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
-            order by i.accepted_at limit max_rows
-              for update skip locked));
+    -- The order makes the planner use the index. Without one, it would sort every old id in each call.
+    if exists (select from pg_index x
+                where x.indexrelid = to_regclass('{schema_in_text}.inbox_accepted_idx') and x.indisvalid)
+    then
+        old_rows := array(select i.ctid from {schema}.inbox i
+                           where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+                           order by i.accepted_at limit max_rows for update skip locked);
+    else
+        old_rows := array(select i.ctid from {schema}.inbox i
+                           where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+                           limit max_rows for update skip locked);
+    end if;
+    delete from {schema}.inbox where ctid = any (old_rows);
     get diagnostics deleted = row_count;
     return deleted;
 end

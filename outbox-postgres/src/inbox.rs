@@ -76,9 +76,18 @@ const DEAD_LETTER: &str = r#"insert into {schema}.inbox_dead (consumer, message_
          content_type = excluded.content_type, headers = excluded.headers,
          attempts = excluded.attempts, error = excluded.error, dead_at = clock_timestamp()"#;
 
-const PRUNE: &str = "delete from {schema}.inbox where ctid = any (array(
-         select ctid from {schema}.inbox
-          where accepted_at < clock_timestamp() - $1 * interval '1 second' limit $2))";
+/// It goes through the consumers, because the index on `accepted_at` starts with their names.
+const PRUNE: &str = "with recursive consumers (name) as (
+         select min(consumer) from {schema}.inbox
+         union all
+         select (select min(consumer) from {schema}.inbox where consumer > c.name)
+           from consumers c where c.name is not null)
+     delete from {schema}.inbox where ctid = any (array(
+         select i.ctid from consumers c cross join lateral (
+                select ctid from {schema}.inbox
+                 where consumer = c.name and accepted_at < statement_timestamp() - $1 * interval '1 second'
+                offset 0) i
+          where c.name is not null limit $2))";
 
 /// Whether the inbox's tables are current, and whether an older version's exist.
 const HAS_TABLES: &str = "select count(*) = 4,
@@ -329,7 +338,6 @@ impl PostgresInbox {
 
     /// Forgets ids that were accepted longer ago than `age`, in small steps, and the dead letters of these messages, which
     /// were applied since; answers how many ids.
-    /// It reads the whole table: once a day is enough.
     ///
     /// A message that is delivered again after that is applied again, so `age` must be longer
     /// than whatever can deliver again: the broker's retention, and resends by operators.

@@ -49,7 +49,7 @@ const MAY_USE: &str = "select bool_and(pg_catalog.has_table_privilege($1, privil
 const PRUNE_TABLE: &str = "with deleted as (
          delete from {schema}.inbox where ctid = any (array(
              select ctid from {schema}.inbox
-              where consumer = $1 and accepted_at < clock_timestamp() - $2 * interval '1 second'
+              where consumer = $1 and accepted_at < statement_timestamp() - $2 * interval '1 second'
               limit $3))
          returning 1)
      select count(*) from deleted";

@@ -83,6 +83,8 @@ impl SqliteInbox {
             let rebuilt = sqlx::raw_sql(outbox_migrations::SQLITE_INBOX_LETTERS);
             rebuilt.execute(&mut *tx).await.map_err(failed)?;
         }
+        let index = sqlx::raw_sql(outbox_migrations::SQLITE_INBOX_INDEX);
+        index.execute(&mut *tx).await.map_err(failed)?;
         tx.commit().await.map_err(failed)
     }
 }

@@ -2,7 +2,7 @@
 
 -- Deletes the delivery records whose message is gone, because they block their keys. Restores the
 -- routes of each destination's topics, and the rows that a new store starts with. It ends the report of
--- missing partitions.
+-- missing partitions, and binds the view message_status to the tables that have their names now.
 create function {schema}.repair_records() returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -37,6 +37,17 @@ begin
     perform {schema}.note_decision('recover', 'missing partition ' || m.name, 0) from {schema}.missing_partitions() m;
     delete from {schema}.unread_partition;
     perform {schema}.note_partitions();
+    -- A view stays with a table that is renamed, and goes with one that is dropped.
+    if exists (
+        select from unnest('{message,kept,destination,route,delivery,parked_key,request}'::text[]) t (name)
+         where not exists (select from pg_rewrite r
+                             join pg_depend d on d.classid = 'pg_rewrite'::regclass and d.objid = r.oid
+                            where r.ev_class = to_regclass('{schema_in_text}.message_status')
+                              and d.refobjid = to_regclass('{schema_in_text}.' || t.name)))
+    then
+        perform {schema}.define_message_status();
+        perform {schema}.give(r.role, r.statement) from {schema}.rights r where r.statement like '%.message_status to %';
+    end if;
 end
 $$;
 
@@ -131,7 +142,6 @@ begin
                            and not exists (select from {schema_in_text}.message m where m.id = o.id)
                          order by o.seq', former);
     end if;
-    perform {schema}.define_message_status();
     perform {schema}.give_rights();
 end
 $$;

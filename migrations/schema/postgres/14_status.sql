@@ -1,6 +1,6 @@
 -- The view message_status (docs/reference/sql.md).
 
--- Creates the view. relink calls it again, because a view stays with a table that is renamed.
+-- Creates the view. repair_records calls it again after a table was replaced.
 --
 -- Its branches are the messages with a delivery record, those that may still wait without one, and
 -- the sent ones. The last are nearly all, and a query for waiting messages skips that branch.

@@ -226,18 +226,26 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
+    old_rows tid[];
     deleted bigint;
 begin
     perform {schema}.check_consumer(consumer);
     if (older_than > interval '0' and max_rows > 0) is not true then
         perform {schema}.refuse('older_than and max_rows must be greater than zero');
     end if;
-    delete from {schema}.inbox
-     where ctid = any (array(
-           select i.ctid from {schema}.inbox i
-            where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
-            order by i.accepted_at limit max_rows
-              for update skip locked));
+    -- The order makes the planner use the index. Without one, it would sort every old id in each call.
+    if exists (select from pg_index x
+                where x.indexrelid = to_regclass('{schema_in_text}.inbox_accepted_idx') and x.indisvalid)
+    then
+        old_rows := array(select i.ctid from {schema}.inbox i
+                           where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+                           order by i.accepted_at limit max_rows for update skip locked);
+    else
+        old_rows := array(select i.ctid from {schema}.inbox i
+                           where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+                           limit max_rows for update skip locked);
+    end if;
+    delete from {schema}.inbox where ctid = any (old_rows);
     get diagnostics deleted = row_count;
     return deleted;
 end

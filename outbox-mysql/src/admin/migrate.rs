@@ -46,12 +46,7 @@ async fn migrate(db: &mut Db) -> Result<u32, StoreError> {
         true => version(db).await?,
         false => check_names_are_free(&tables).map(|()| 0)?,
     };
-    let needed = mysql()
-        .iter()
-        .map(|m| [m.creates("table"), m.creates("view")]);
-    let mut needed = needed.flatten().flatten();
-    let has_tables = needed.all(|needed| tables.iter().any(|table| table == needed));
-    if found < MYSQL_VERSION || !has_tables || !is_complete(db).await? {
+    if found < MYSQL_VERSION || !has_tables(&tables) || !is_complete(db).await? {
         let mut statements = MYSQL_SETUP.map(Sql::fixed).to_vec();
         for migration in mysql() {
             statements.extend(migration.statements().into_iter().map(Sql::trusted));
@@ -67,6 +62,16 @@ async fn migrate(db: &mut Db) -> Result<u32, StoreError> {
         }
     }
     Ok(u32::try_from(found.max(MYSQL_VERSION)).unwrap_or(u32::MAX))
+}
+
+/// Returns whether `found` has every table and view of the schema.
+fn has_tables(found: &[String]) -> bool {
+    let needed = mysql()
+        .iter()
+        .flat_map(|m| [m.creates("table"), m.creates("view")]);
+    needed
+        .flatten()
+        .all(|name| found.iter().any(|table| table == name))
 }
 
 /// `CREATE TABLE IF NOT EXISTS` would silently accept an application's own table.

@@ -14,7 +14,8 @@ use crate::store::SqliteStore;
 const CONTEXT: &str = "repair the store";
 
 const DEFINITION: &str = "SELECT sql, \
-     (SELECT group_concat(name) FROM pragma_table_info('outbox_message')) \
+     (SELECT group_concat(name) FROM pragma_table_info('outbox_message')), \
+     (SELECT sql FROM sqlite_schema WHERE name = 'outbox_message_status') \
      FROM sqlite_schema WHERE name = 'outbox_message'";
 
 /// A destination without a cursor restarts from the oldest message: a duplicate is better than a
@@ -48,9 +49,13 @@ pub(super) async fn repair(
     store: &SqliteStore,
     tx: &mut SqliteConnection,
 ) -> Result<(), StoreError> {
+    let (create, columns, view) = definition().await.map_err(|e| failed(CONTEXT, e))?;
     if !is_intact(tx).await? {
-        rebuild(tx).await?;
+        rebuild(tx, &create, &columns).await?;
     }
+    // The view follows a table that is renamed, and some rebuilds must drop it first.
+    let replace = format!("DROP VIEW IF EXISTS outbox_message_status; {view}");
+    run(tx, replace).await?;
     recovery::repair(store, tx, None).await?;
     let cursors = sqlx::query(CURSORS).bind(now()).execute(&mut *tx).await;
     cursors.map_err(|e| failed(CONTEXT, e))?;
@@ -63,8 +68,7 @@ pub(super) async fn repair(
 }
 
 /// Creates the message table as the migrations do. Rows without a seq get one after all others.
-async fn rebuild(tx: &mut SqliteConnection) -> Result<(), StoreError> {
-    let (create, columns) = definition().await.map_err(|e| failed(CONTEXT, e))?;
+async fn rebuild(tx: &mut SqliteConnection, create: &str, columns: &str) -> Result<(), StoreError> {
     let used = Survey::read(tx).await?.used;
     let copy =
         format!("INSERT INTO outbox_message ({columns}) SELECT {columns} FROM outbox_rebuilt");
@@ -77,8 +81,8 @@ async fn rebuild(tx: &mut SqliteConnection) -> Result<(), StoreError> {
     run(tx, sql).await
 }
 
-/// Returns the statement that creates the message table, and its columns.
-async fn definition() -> sqlx::Result<(String, String)> {
+/// Returns the statement that creates the message table, its columns, and the view's statement.
+async fn definition() -> sqlx::Result<(String, String, String)> {
     let mut model = SqliteConnection::connect("sqlite::memory:").await?;
     for script in outbox_migrations::sqlite() {
         sqlx::raw_sql(script.sql).execute(&mut model).await?;

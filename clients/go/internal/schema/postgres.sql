@@ -190,7 +190,7 @@ begin
            '26:966fe80a0b0e70f05324d79b639440b54e7509c884ff82c101ae563d6f3ef8aeafcb573193e053008ff99fe929ea051a',
            '27:728aa6f7bee96789648ecc982f896e613f40c986cb96b1575a436ed83d570a0f595dc9382dcc2668545b1053e444e2f8',
            '28:757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed',
-           '29:fa24301c1a1d4e5de72ba535a095d2412476543a832f5f27eaa328f90146fe2825d7e28d715e709de9925066f90d98ed',
+           '29:3e6851be20bbe2cc9ab8f408529df6cc2f0d46f8dc5bbcb826d708f4056fefbb864819f509b807cbd6ded4dae09f8adb',
            '2:304b7fd947b8691b0b26c401efc64c312682f9e9410c874c4d8a6dedb78283b481302cf34bc0d5ef9569378bdd725b6c',
            '3:afe80b9c577ca0945de79d79eaf53ca65dc11fce6de9b2325b75c8d2b5e6784400cc19d314ae6763e927ff79fb8a5064',
            '4:83953d7fbe5d9635f74d9e35f033b57458e72bb18ffc2074a234be483219b6ebb94b375363fa1885296e70111ff67571',
@@ -3157,7 +3157,7 @@ $$;
 
 -- Deletes the delivery records whose message is gone, because they block their keys. Restores the
 -- routes of each destination's topics, and the rows that a new store starts with. It ends the report of
--- missing partitions.
+-- missing partitions, and binds the view message_status to the tables that have their names now.
 create function "outbox".repair_records() returns void
 language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
@@ -3192,6 +3192,17 @@ begin
     perform "outbox".note_decision('recover', 'missing partition ' || m.name, 0) from "outbox".missing_partitions() m;
     delete from "outbox".unread_partition;
     perform "outbox".note_partitions();
+    -- A view stays with a table that is renamed, and goes with one that is dropped.
+    if exists (
+        select from unnest('{message,kept,destination,route,delivery,parked_key,request}'::text[]) t (name)
+         where not exists (select from pg_rewrite r
+                             join pg_depend d on d.classid = 'pg_rewrite'::regclass and d.objid = r.oid
+                            where r.ev_class = to_regclass('"outbox".message_status')
+                              and d.refobjid = to_regclass('"outbox".' || t.name)))
+    then
+        perform "outbox".define_message_status();
+        perform "outbox".give(r.role, r.statement) from "outbox".rights r where r.statement like '%.message_status to %';
+    end if;
 end
 $$;
 
@@ -3286,7 +3297,6 @@ begin
                            and not exists (select from "outbox".message m where m.id = o.id)
                          order by o.seq', former);
     end if;
-    perform "outbox".define_message_status();
     perform "outbox".give_rights();
 end
 $$;
@@ -3400,7 +3410,7 @@ $$;
 
 -- The view message_status (docs/reference/sql.md).
 
--- Creates the view. relink calls it again, because a view stays with a table that is renamed.
+-- Creates the view. repair_records calls it again after a table was replaced.
 --
 -- Its branches are the messages with a delivery record, those that may still wait without one, and
 -- the sent ones. The last are nearly all, and a query for waiting messages skips that branch.
@@ -4553,18 +4563,26 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
+    old_rows tid[];
     deleted bigint;
 begin
     perform "outbox".check_consumer(consumer);
     if (older_than > interval '0' and max_rows > 0) is not true then
         perform "outbox".refuse('older_than and max_rows must be greater than zero');
     end if;
-    delete from "outbox".inbox
-     where ctid = any (array(
-           select i.ctid from "outbox".inbox i
-            where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
-            order by i.accepted_at limit max_rows
-              for update skip locked));
+    -- The order makes the planner use the index. Without one, it would sort every old id in each call.
+    if exists (select from pg_index x
+                where x.indexrelid = to_regclass('"outbox".inbox_accepted_idx') and x.indisvalid)
+    then
+        old_rows := array(select i.ctid from "outbox".inbox i
+                           where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+                           order by i.accepted_at limit max_rows for update skip locked);
+    else
+        old_rows := array(select i.ctid from "outbox".inbox i
+                           where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+                           limit max_rows for update skip locked);
+    end if;
+    delete from "outbox".inbox where ctid = any (old_rows);
     get diagnostics deleted = row_count;
     return deleted;
 end
@@ -6112,7 +6130,7 @@ insert into "outbox"._additive_migrations (version, description, success, checks
 values (28, 'consumers', true, decode('757d907ed052748ed1638f78f0ffa6e2f4c5eb462317026a926a3ddd651a71e4acdbd3b52d667fcf10f5fc9e7a0043ed', 'hex'), 0);
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (29, 'changes', true, decode('fa24301c1a1d4e5de72ba535a095d2412476543a832f5f27eaa328f90146fe2825d7e28d715e709de9925066f90d98ed', 'hex'), 0);
+values (29, 'changes', true, decode('3e6851be20bbe2cc9ab8f408529df6cc2f0d46f8dc5bbcb826d708f4056fefbb864819f509b807cbd6ded4dae09f8adb', 'hex'), 0);
 $outbox_step$),
 (1, $outbox_step$
 -- The outbox is a log; destinations are cursors over it; exceptions are rows.
@@ -14605,6 +14623,17 @@ begin
     perform "outbox".note_decision('recover', 'missing partition ' || m.name, 0) from "outbox".missing_partitions() m;
     delete from "outbox".unread_partition;
     perform "outbox".note_partitions();
+    -- A view stays with a table that is renamed, and goes with one that is dropped.
+    if exists (
+        select from unnest('{message,kept,destination,route,delivery,parked_key,request}'::text[]) t (name)
+         where not exists (select from pg_rewrite r
+                             join pg_depend d on d.classid = 'pg_rewrite'::regclass and d.objid = r.oid
+                            where r.ev_class = to_regclass('"outbox".message_status')
+                              and d.refobjid = to_regclass('"outbox".' || t.name)))
+    then
+        perform "outbox".define_message_status();
+        perform "outbox".give(r.role, r.statement) from "outbox".rights r where r.statement like '%.message_status to %';
+    end if;
 end
 $$;
 
@@ -14695,7 +14724,6 @@ begin
                            and not exists (select from "outbox".message m where m.id = o.id)
                          order by o.seq', former);
     end if;
-    perform "outbox".define_message_status();
     perform "outbox".give_rights();
 end
 $$;
@@ -14783,18 +14811,26 @@ language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 declare
+    old_rows tid[];
     deleted bigint;
 begin
     perform "outbox".check_consumer(consumer);
     if (older_than > interval '0' and max_rows > 0) is not true then
         perform "outbox".refuse('older_than and max_rows must be greater than zero');
     end if;
-    delete from "outbox".inbox
-     where ctid = any (array(
-           select i.ctid from "outbox".inbox i
-            where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
-            order by i.accepted_at limit max_rows
-              for update skip locked));
+    -- The order makes the planner use the index. Without one, it would sort every old id in each call.
+    if exists (select from pg_index x
+                where x.indexrelid = to_regclass('"outbox".inbox_accepted_idx') and x.indisvalid)
+    then
+        old_rows := array(select i.ctid from "outbox".inbox i
+                           where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+                           order by i.accepted_at limit max_rows for update skip locked);
+    else
+        old_rows := array(select i.ctid from "outbox".inbox i
+                           where i.consumer = prune_inbox.consumer and i.accepted_at < now() - older_than
+                           limit max_rows for update skip locked);
+    end if;
+    delete from "outbox".inbox where ctid = any (old_rows);
     get diagnostics deleted = row_count;
     return deleted;
 end
@@ -14908,7 +14944,7 @@ end
 $$;
 
 insert into "outbox"._additive_migrations (version, description, success, checksum, execution_time)
-values (29, 'changes', true, decode('fa24301c1a1d4e5de72ba535a095d2412476543a832f5f27eaa328f90146fe2825d7e28d715e709de9925066f90d98ed', 'hex'), 0);
+values (29, 'changes', true, decode('3e6851be20bbe2cc9ab8f408529df6cc2f0d46f8dc5bbcb826d708f4056fefbb864819f509b807cbd6ded4dae09f8adb', 'hex'), 0);
 $outbox_step$)
     ) s(version, statements)
      where case installed when 0 then s.version = 0 else s.version > installed end order by s.version
