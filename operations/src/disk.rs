@@ -1,8 +1,8 @@
-//! Forecasts the disk use of the messages.
+//! Forecasts the disk use of the messages, and names what holds retention back.
 
 use std::time::Duration;
 
-use outbox_core::store_rules::finding;
+use outbox_core::store_rules::{HoldCause, RetentionHold, finding};
 use outbox_core::{Admin, DiskUse, Finding, Severity};
 
 use crate::text::{bytes, duration};
@@ -13,19 +13,96 @@ const CHECK: &str = "disk";
 /// Maintenance deletes in steps, so a store is slightly above its limit most of the time.
 const OVER_LIMIT: f64 = 1.25;
 
-/// Reports the size now and at the end of `retention`, and a size above `max_bytes`. `None` if the
-/// store cannot measure it.
+/// Retention may be late by an eighth, and by at least this.
+const MARGIN_MIN: Duration = Duration::from_secs(3_600);
+
+/// Holds that a finding names.
+const HOLDS_NAMED: usize = 5;
+
+/// Reports the size now and at the end of `retention`, a size above `max_bytes`, and what keeps
+/// messages longer than `retention`. `None` if the store cannot measure it.
 pub async fn forecast(
     admin: &dyn Admin,
     retention: Duration,
     max_bytes: Option<u64>,
 ) -> Option<Finding> {
-    match admin.disk_use().await {
-        Ok(disk) => Some(judge(&disk?, retention, max_bytes)),
-        Err(error) => {
-            let hint = "check the store's server and login";
-            Some(unread(CHECK, &error.to_string(), hint))
-        }
+    let judged = |disk: DiskUse| with_holds(judge(&disk, retention, max_bytes), &disk, retention);
+    measure(admin)
+        .await
+        .map_or_else(Some, |disk| disk.map(judged))
+}
+
+/// Like [`forecast`], but only a size above `max_bytes` is a problem.
+pub async fn size_limit(admin: &dyn Admin, retention: Duration, max_bytes: u64) -> Option<Finding> {
+    let judged = |disk: DiskUse| match judge(&disk, retention, Some(max_bytes)) {
+        size if size.severity == Severity::Ok => size,
+        size => with_holds(size, &disk, retention),
+    };
+    measure(admin)
+        .await
+        .map_or_else(Some, |disk| disk.map(judged))
+}
+
+async fn measure(admin: &dyn Admin) -> Result<Option<DiskUse>, Finding> {
+    let hint = "check the store's server and login";
+    let disk = admin.disk_use().await;
+    disk.map_err(|error| unread(CHECK, &error.to_string(), hint))
+}
+
+/// Adds the holds that are older than the retention. One that is beyond its margin is a warning.
+fn with_holds(mut size: Finding, disk: &DiskUse, retention: Duration) -> Finding {
+    let retention = retention.max(disk.retention_min);
+    let mut holds: Vec<_> = disk.holds.iter().filter(|h| h.age > retention).collect();
+    holds.sort_by_key(|hold| std::cmp::Reverse(hold.age));
+    let Some(oldest) = holds.first() else {
+        return size;
+    };
+    let mut texts: Vec<_> = holds.iter().map(|hold| describe(hold).0).collect();
+    if texts.len() > HOLDS_NAMED {
+        texts.truncate(HOLDS_NAMED);
+        texts.push(format!("and {} more", holds.len() - HOLDS_NAMED));
+    }
+    size.text += &format!(". Kept beyond the retention: {}", texts.join("; "));
+    let is_late = oldest.age - retention > MARGIN_MIN.max(retention / 8);
+    if is_late && size.severity == Severity::Ok {
+        (size.severity, size.cure) = (Severity::Warning, describe(oldest).1);
+    }
+    size
+}
+
+/// Returns a hold's text and hint.
+fn describe(hold: &RetentionHold) -> (String, String) {
+    let (name, age) = (&hold.destination, duration(hold.age.as_secs_f64()));
+    let remove = format!("If it is no longer needed, run `outbox destination remove {name}`");
+    match hold.cause {
+        HoldCause::NoDestination => (
+            format!("all messages of the last {age}, because no destination is declared"),
+            "start a relay with a destination".to_owned(),
+        ),
+        HoldCause::Paused => (
+            format!("all messages of the last {age}, because destination {name:?} is paused"),
+            format!("run `outbox destination resume {name}`. {remove}"),
+        ),
+        HoldCause::Gap => (
+            format!("all messages of the last {age}, because destination {name:?} has an open gap"),
+            format!(
+                "end the transaction that `gaps_stuck` names, and keep a relay running for {name:?}"
+            ),
+        ),
+        HoldCause::BlockedKey => (
+            format!("the messages of a key that destination {name:?} has blocked for {age}"),
+            format!(
+                "run `outbox dead list -d {name}`, then `outbox dead resend`, `discard` or `unblock`"
+            ),
+        ),
+        _ => (
+            format!(
+                "all messages of the last {age}, because destination {name:?} has not read them"
+            ),
+            format!(
+                "run a relay that has {name:?} in its configuration, and see `outbox status`. {remove}"
+            ),
+        ),
     }
 }
 
@@ -76,5 +153,29 @@ mod tests {
         let found = judge(&disk, WEEK, Some(12 * GIB));
         assert!(found.text.ends_with("for about 3.0 d"), "{found:?}");
         assert_eq!(judge(&disk, WEEK, Some(GIB)).severity, Severity::Warning);
+    }
+
+    #[test]
+    fn hold_is_named_after_the_retention_and_a_warning_after_its_margin() {
+        let found = |cause, hours: f64| {
+            let mut disk = DiskUse::default();
+            disk.holds = vec![RetentionHold::new("d".to_owned(), cause, hours * 3_600.0)];
+            with_holds(judge(&disk, WEEK, None), &disk, WEEK)
+        };
+        assert!(!found("paused", 168.0).text.contains("Kept"));
+        let within = found("paused", 189.0);
+        assert!(within.text.ends_with("\"d\" is paused"), "{within:?}");
+        assert_eq!(within.severity, Severity::Ok);
+        for (cause, hint) in [
+            ("none", "start a relay"),
+            ("paused", "destination resume d"),
+            ("unread", "destination remove d"),
+            ("gap", "gaps_stuck"),
+            ("key", "dead list -d d"),
+        ] {
+            let late = found(cause, 190.0);
+            assert_eq!(late.severity, Severity::Warning);
+            assert!(late.cure.contains(hint), "{late:?}");
+        }
     }
 }

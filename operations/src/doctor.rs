@@ -92,9 +92,9 @@ async fn known(admin: &dyn Admin, configured: &Configuration) -> Option<Vec<Stri
     if configured.from_file {
         return None;
     }
-    // What keeps the status from being read is among the findings already.
-    let status = admin.status().await.ok()?;
-    let names: Vec<String> = status.destinations.into_iter().map(|d| d.name).collect();
+    // What keeps the store from being read is among the findings already.
+    let declared = admin.declared().await.ok()?;
+    let names: Vec<String> = declared.into_iter().map(|d| d.name).collect();
     (!names.is_empty()).then_some(names)
 }
 

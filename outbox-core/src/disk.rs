@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::Maintenance;
+use crate::store_rules::RetentionHold;
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -21,6 +22,8 @@ pub struct DiskUse {
     pub retention_min: Duration,
     /// Some messages matched no destination, and no operator has resent or forgotten them.
     pub has_unrouted: bool,
+    /// What keeps retention from deleting messages, whatever their age.
+    pub holds: Vec<RetentionHold>,
 }
 
 /// A range of seqs whose messages leave the store at about the same time.

@@ -12,9 +12,10 @@
 //! | Settle | [`error_text`], [`is_attempt`] |
 //! | Notice deleted blockers and markers | [`HeldKeys`] |
 //! | Show a message | [`message_status`] |
-//! | Doctor | [`dead_finding`], [`unrouted_finding`], [`destinations_finding`], [`unknown_finding`] |
+//! | Doctor | [`dead_finding`], [`unrouted_finding`], [`destinations_finding`], [`protection_finding`], [`unknown_finding`] |
 //! | Keep a relay's report | [`StoredReport`] |
-//! | Estimate disk use | [`slice_starts`], [`sampled_slice`] |
+//! | Estimate disk use | [`slice_starts`], [`sampled_slice`], [`RetentionHold`] |
+//! | Delete old rows | [`RetentionWalk`] |
 //! | Any call that names a destination | [`check_exists`] |
 //! | Declare | [`check_destination`], [`Declaration`] |
 //! | Rename, remove | [`check_rename`], [`check_not_led`] |
@@ -36,16 +37,18 @@ mod message;
 mod page;
 mod report;
 mod request;
+mod retention;
 mod route;
 mod timer;
 
 pub use declare::{Declaration, check_destination};
 pub use delivery::{blocked_keys, error_text, is_attempt, message_status};
 pub use destination::{check_exists, check_log, check_not_led, check_rename};
-pub use disk::{disk_use, sampled_slice, slice_starts};
+pub use disk::{HoldCause, RetentionHold, disk_use, sampled_slice, slice_starts};
 pub use exceptions::{exception_limit, exception_page};
 pub use findings::{
-    dead_finding, destinations_finding, finding, unknown_finding, unrouted_finding,
+    dead_finding, destinations_finding, finding, protection_finding, unknown_finding,
+    unrouted_finding,
 };
 pub use held::HeldKeys;
 pub use import::{import_conflict, import_position};
@@ -53,5 +56,6 @@ pub use message::{DEFAULT_CONTENT_TYPE, Interner, MessageRow};
 pub use page::PageFill;
 pub use report::StoredReport;
 pub use request::{RequestPlan, selected};
+pub use retention::RetentionWalk;
 pub use route::Route;
 pub use timer::{Recurrence, recur, timers_finding};

@@ -3,9 +3,12 @@
 //! The server's own statistics lag behind deletions, so a size limit that followed them would
 //! delete too much.
 
-use outbox_core::store_rules::{disk_use, sampled_slice, slice_starts};
-use outbox_core::{DiskUse, StoreError};
+use outbox_core::store_rules::{RetentionHold, disk_use, sampled_slice, slice_starts};
+use outbox_core::{DiskUse, Seq, StoreError};
 
+use crate::head::Head;
+use crate::pool::Db;
+use crate::runs;
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 
@@ -50,5 +53,34 @@ pub(crate) async fn measure(store: &MySqlStore) -> Result<DiskUse, StoreError> {
     let mut disk = disk_use(slices);
     let unrouted = sql!("select exists (select 1 from outbox_unrouted)");
     disk.has_unrouted = db.one(unrouted).await?;
+    disk.holds = holds(&mut db).await?;
     Ok(disk)
+}
+
+/// Returns what keeps messages from being deleted.
+async fn holds(db: &mut Db) -> Result<Vec<RetentionHold>, StoreError> {
+    let head = Head::read(db).await?;
+    let starts = sql!(
+        "select d.name, if(d.paused, 'paused', 'unread'), coalesce(p.cursor_seq, 0) + 1 \
+           from outbox_destination d left join outbox_progress p on p.destination = d.name \
+         union all \
+         select destination, 'key', min(from_seq) from outbox_parked_key group by destination \
+         union all \
+         select '', 'none', 1 from dual where not exists (select 1 from outbox_destination)"
+    );
+    // Without a relay, messages get no seq.
+    let unsequenced = sql!(
+        "select {AGE} from outbox_message where n > {high} order by n limit 1",
+        AGE,
+        high = head.unsequenced.high
+    );
+    let unsequenced: Option<f64> = db.optional(unsequenced).await?;
+    let mut holds = Vec::new();
+    for (name, cause, from) in db.all::<(String, String, Seq)>(starts).await? {
+        let first = runs::first(db, from, sql!("true")).await?;
+        let age = first.map(|(_, at)| (head.now - at).as_seconds_f64());
+        let hold = |age| RetentionHold::new(name, &cause, age);
+        holds.extend(age.or(unsequenced).map(hold));
+    }
+    Ok(holds)
 }

@@ -4,7 +4,7 @@ use chrono::TimeDelta;
 use outbox_core::store_rules::{
     dead_finding, destinations_finding, finding, timers_finding, unknown_finding, unrouted_finding,
 };
-use outbox_core::{Finding, Severity, StoreError, delivery_findings};
+use outbox_core::{Finding, Severity, StoreError};
 
 use crate::admin::operate::served;
 use crate::admin::{migrate, status};
@@ -18,12 +18,15 @@ use crate::row::get;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 use crate::sweep::Window;
-use crate::{replication, runs, timers};
+use crate::{protect, replication, runs, timers};
 
 const CONTEXT: &str = "examine the store";
 
 /// A transaction that has enqueued, and is open for longer than this, is reported.
 const OPEN_WRITER_AGE: TimeDelta = TimeDelta::minutes(10);
+
+/// How many of the first and of the last delivery records are checked for their message.
+const RECORDS_CHECKED: u32 = 5_000;
 
 /// Returns every finding, the good ones too.
 pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreError> {
@@ -66,11 +69,10 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
     let mut db = store.read(CONTEXT).await?;
     findings.push(replication::failover_risk(&mut db, &variables, replicas).await?);
     let survey = integrity::survey(&mut db).await?;
-    let counts = sql!(
-        "select (select count(*) from outbox_delivery where state = 'dead'), \
-                (select coalesce(sum(messages), 0) from outbox_unrouted)"
-    );
-    let (dead, unrouted) = db.one(counts).await?;
+    let reading = status::bounded(&mut db).await?;
+    let dead = reading.tallies.iter().map(|tally| tally.dead).sum();
+    let unrouted = sql!("select coalesce(sum(messages), 0) from outbox_unrouted");
+    let unrouted = db.one(unrouted).await?;
     findings.push(identity(
         &Identity::read(&mut db, store.pool().place()).await?,
     ));
@@ -79,10 +81,11 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
     findings.push(open_writers(&survey.head));
     findings.push(engines(&mut db).await?);
     findings.push(orphans(&mut db).await?);
+    findings.push(protect::examine(&mut db).await?);
     findings.extend([dead_finding(dead), unrouted_finding(unrouted)]);
     findings.push(timers_finding(&timers::summary(&mut db).await?));
     findings.push(destinations_finding(&served(&mut db).await?));
-    findings.extend(delivery_findings(&status::status(&mut db).await?));
+    findings.extend(reading.findings());
     Ok(findings)
 }
 
@@ -242,8 +245,14 @@ async fn engines(db: &mut Db) -> Result<Finding, StoreError> {
 
 async fn orphans(db: &mut Db) -> Result<Finding, StoreError> {
     let query = sql!(
-        "select (select count(*) from outbox_delivery) \
-                - (select count(*) from outbox_delivery d {message})",
+        "with checked as ( \
+             (select seq, destination from outbox_delivery force index (seq) \
+               order by seq, destination limit {RECORDS_CHECKED}) \
+             union \
+             (select seq, destination from outbox_delivery force index (seq) \
+               order by seq desc, destination desc limit {RECORDS_CHECKED})) \
+         select (select count(*) from checked) - (select count(*) from checked d {message})",
+        RECORDS_CHECKED,
         message = runs::at("d.seq")
     );
     let count: i64 = db.one(query).await?;
@@ -252,7 +261,7 @@ async fn orphans(db: &mut Db) -> Result<Finding, StoreError> {
     let bad = (count > 0).then(|| (Severity::Error, cure.to_owned()));
     Ok(finding(
         "orphans",
-        &format!("{count} delivery records refer to missing messages"),
+        &format!("{count} delivery records refer to missing messages, of those checked"),
         bad,
     ))
 }

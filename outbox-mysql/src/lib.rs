@@ -61,6 +61,7 @@ mod disk;
 mod doctor;
 mod maintain;
 mod prepared;
+mod protect;
 mod report;
 
 mod inbox;

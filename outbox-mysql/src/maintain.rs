@@ -3,6 +3,7 @@
 use std::time::Instant;
 
 use chrono::{DateTime, TimeDelta, Utc};
+use outbox_core::store_rules::RetentionWalk;
 use outbox_core::{Maintained, Maintenance, Seq, StoreError};
 
 use crate::limits::{RETENTION_CHUNK, RETENTION_ROUND, STATEMENT_ROWS};
@@ -97,55 +98,81 @@ async fn retain(
     deadline: Instant,
     done: &mut Maintained,
 ) -> Result<(), StoreError> {
-    let mut from: Seq = 1;
-    loop {
+    let start = sql!(
+        "select retention_front, retention_again, \
+                (select coalesce(min(coalesce(p.cursor_seq, 0)), 0) from outbox_destination d \
+                   left join outbox_progress p on p.destination = d.name) \
+           from outbox_store where one = 1"
+    );
+    let (front, again, passed) = store.db(CONTEXT).await?.one(start).await?;
+    let mut walk = RetentionWalk::new((front, again), passed);
+    while let Some(range) = walk.range() {
         // A connection for each chunk, so that delivery gets its turn in a small pool.
         let mut db = store.db(CONTEXT).await?;
-        let passed: Option<Seq> = db
-            .one(sql!(
-                "select min(coalesce(p.cursor_seq, 0)) from outbox_destination d \
-                   left join outbox_progress p on p.destination = d.name"
-            ))
-            .await?;
-        let chunk = sql!(
-            "select min(seq), max(seq), min(created_at) < {before}, min(replaced) from ( \
-                 select {SEQ} as seq, m.created_at, \
-                        if(m.created_at > r.sequenced_at, m.n, null) as replaced \
-                   from {messages} {IN_ORDER} \
-                  limit {RETENTION_CHUNK}) chunk",
-            before,
-            SEQ,
-            messages = runs::between(from, passed.unwrap_or(0)),
-            IN_ORDER,
-            RETENTION_CHUNK
-        );
-        let chunk: (Option<Seq>, Option<Seq>, _, Option<i64>) = db.one(chunk).await?;
-        if let Some(first) = chunk.3 {
-            // It only looks delivered, because it has the number of an earlier message.
-            done.more = true;
-            return recovery::release_replaced(&mut db, first).await;
+        let is_examined = examine(&mut db, &mut walk, range, before, done).await?;
+        if !is_examined || Instant::now() >= deadline {
+            break;
         }
-        let (Some(first), Some(last), Some(true), _) = chunk else {
-            return Ok(());
-        };
-        // `outbox_prune` examines 10,000 seqs at most.
-        let last = last.min(first + 9_999);
-        let prune = sql!(
-            "call outbox_prune({first}, {last}, {before})",
-            first,
-            last,
-            before
-        );
-        match db.one::<Option<u64>>(prune).await? {
-            Some(deleted) => done.partitions_emptied += u32::from(deleted > 0),
-            None => done.put_off += 1,
-        }
-        if done.put_off > 0 || Instant::now() >= deadline {
-            done.more = true;
-            return Ok(());
-        }
-        from = last + 1;
     }
+    done.more |= walk.range().is_some();
+    if let Some((front, again)) = walk.moved() {
+        let update = sql!(
+            "update outbox_store set retention_front = {front}, retention_again = {again} \
+              where one = 1",
+            front,
+            again
+        );
+        store.db(CONTEXT).await?.run(update).await?;
+    }
+    Ok(())
+}
+
+/// Deletes in the first chunk of a range. Returns `false` if that is left to the next round.
+async fn examine(
+    db: &mut Db,
+    walk: &mut RetentionWalk,
+    (from, to): (Seq, Seq),
+    before: DateTime<Utc>,
+    done: &mut Maintained,
+) -> Result<bool, StoreError> {
+    let chunk = sql!(
+        "select min(seq), max(seq), min(created_at) < {before}, min(replaced) from ( \
+             select {SEQ} as seq, m.created_at, \
+                    if(m.created_at > r.sequenced_at, m.n, null) as replaced \
+               from {messages} {IN_ORDER} \
+              limit {RETENTION_CHUNK}) chunk",
+        before,
+        SEQ,
+        messages = runs::between(from, to),
+        IN_ORDER,
+        RETENTION_CHUNK
+    );
+    let chunk: (Option<Seq>, Option<Seq>, _, Option<i64>) = db.one(chunk).await?;
+    if let Some(first) = chunk.3 {
+        // It only looks delivered, because it has the number of an earlier message.
+        return recovery::release_replaced(db, first).await.map(|()| false);
+    }
+    let (Some(first), Some(last), Some(true), _) = chunk else {
+        walk.examined(chunk.1, false, false);
+        return Ok(true);
+    };
+    // `outbox_prune` examines 10,000 seqs at most.
+    let last = last.min(first + 9_999);
+    // The trigger of `outbox protect` would check each row a second time.
+    let prune = sql!(
+        "set @outbox_discard_unsent = 1; call outbox_prune({first}, {last}, {before}); \
+         set @outbox_discard_unsent = null",
+        first,
+        last,
+        before
+    );
+    let Some(deleted) = db.one::<Option<u64>>(prune).await? else {
+        done.put_off += 1;
+        return Ok(false);
+    };
+    done.partitions_emptied += u32::from(deleted > 0);
+    walk.examined(Some(last), true, deleted > 0);
+    Ok(true)
 }
 
 /// Deletes old lock rows of strict keys, except those that a writer holds. A key's next message

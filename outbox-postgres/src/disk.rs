@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
+use outbox_core::store_rules::RetentionHold;
 use outbox_core::{DiskSlice, DiskUse, StoreError};
 use sqlx::Row;
 
 use crate::admin::Desk;
 use crate::error::OrStoreError;
-use crate::sql::{DISK_FIXED, DISK_SLICES};
+use crate::sql::{DISK_FIXED, DISK_HOLDS, DISK_SLICES};
 
 const CONTEXT: &str = "measure the disk use";
 
@@ -24,6 +25,10 @@ pub(crate) async fn measure(desk: &Desk<'_>) -> Result<DiskUse, StoreError> {
         disk.fixed_bytes = row.try_get::<i64, _>(0)?.unsigned_abs();
         disk.retention_min = Duration::try_from_secs_f64(row.try_get(1)?).unwrap_or_default();
         disk.has_unrouted = row.try_get(2)?;
+        for row in desk.query(DISK_HOLDS).fetch_all(&mut *tx).await? {
+            let hold = RetentionHold::new(row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
+            disk.holds.push(hold);
+        }
         Ok::<_, sqlx::Error>(disk)
     };
     let disk = read.await.or_store(CONTEXT)?;

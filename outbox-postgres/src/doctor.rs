@@ -15,9 +15,10 @@ mod rights;
 mod server;
 mod standbys;
 mod tampering;
+mod unsent;
 
 use outbox_core::store_rules::timers_finding;
-use outbox_core::{Finding, Severity, StoreError, delivery_findings};
+use outbox_core::{Finding, Severity, StoreError};
 
 use crate::admin::{Desk, status, version};
 use crate::role::{READER, Takes};
@@ -52,6 +53,7 @@ pub(crate) async fn doctor(desk: &Desk<'_>) -> Result<Vec<Finding>, StoreError> 
     findings.extend(environment::environment(desk, &mut tx).await?);
     findings.push(log::sequence(desk, &mut tx).await?);
     findings.extend(log::partitions(desk, &mut tx).await?);
+    findings.extend(unsent::unsent(desk, &mut tx).await?);
     findings.push(log::default_partition(desk, &mut tx).await?);
     findings.push(data::horizon(desk, &mut tx).await?);
     findings.push(data::dead_tuples(desk, &mut tx).await?);
@@ -65,7 +67,7 @@ pub(crate) async fn doctor(desk: &Desk<'_>) -> Result<Vec<Finding>, StoreError> 
     findings.push(destinations::destinations(desk, &mut tx).await?);
     findings.push(data::progress(desk, &mut tx).await?);
     findings.push(tampering::records(desk, &mut tx).await?);
-    findings.extend(delivery_findings(&status::read(desk, &mut tx).await?));
+    findings.extend(status::bounded(desk, &mut tx).await?.findings());
     Ok(findings)
 }
 

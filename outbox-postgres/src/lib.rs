@@ -18,6 +18,7 @@
 //! - `prepared`: messages that are enqueued once a service elsewhere has committed.
 //! - `timers`, `dedup`: named timers and enqueue once. `in_transaction` makes a service's calls.
 //! - `payload_limit`: the store's limit for payloads. `erase`: removes a subject's data.
+//! - `protect`: the triggers that reject a deletion of unsent messages.
 //! - [`capture`]: a trigger that copies the inserts of an existing outbox table.
 //! - `sql`: every statement, one file each.
 //! - [`PostgresInbox`]: the consumer's side.
@@ -60,6 +61,7 @@ mod payload_limit;
 mod pool;
 mod pooler;
 mod prepared;
+mod protect;
 mod reading;
 #[cfg(test)]
 mod reading_simulation;

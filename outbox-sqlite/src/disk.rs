@@ -1,6 +1,6 @@
 //! Estimates the disk use of the messages from samples. The file also holds the service's tables.
 
-use outbox_core::store_rules::{disk_use, sampled_slice, slice_starts};
+use outbox_core::store_rules::{RetentionHold, disk_use, sampled_slice, slice_starts};
 use outbox_core::{DiskUse, StoreError};
 use sqlx::SqliteConnection;
 
@@ -25,6 +25,18 @@ const NEWEST: &str = "SELECT (?1 - created_at) / 1e6 FROM outbox_message \
 
 const UNROUTED: &str = "SELECT EXISTS (SELECT 1 FROM outbox_unrouted)";
 
+/// What keeps messages from being deleted: a destination, the cause, and the oldest message's age.
+const HOLDS: &str = "SELECT name, cause, (?1 - m.created_at) / 1e6 FROM ( \
+         SELECT d.name, iif(d.paused, 'paused', 'unread') AS cause, \
+                coalesce(p.cursor, 0) + 1 AS from_seq \
+           FROM outbox_destination d LEFT JOIN outbox_progress p ON p.destination = d.name \
+         UNION ALL \
+         SELECT destination, 'key', min(from_seq) FROM outbox_parked_key GROUP BY destination \
+         UNION ALL \
+         SELECT '', 'none', 0 WHERE NOT EXISTS (SELECT 1 FROM outbox_destination)) h \
+     CROSS JOIN outbox_message m \
+        ON m.seq = (SELECT min(seq) FROM outbox_message WHERE seq >= h.from_seq)";
+
 pub(crate) async fn measure(store: &SqliteStore) -> Result<DiskUse, StoreError> {
     let disk = read(&mut *store.read().await?).await;
     disk.map_err(|e| failed("estimate the disk use", e))
@@ -46,6 +58,9 @@ async fn read(tx: &mut SqliteConnection) -> sqlx::Result<DiskUse> {
         slices.extend(sampled_slice((start, end), &sample, is_all, newest));
     }
     let mut disk = disk_use(slices);
+    let holds = sqlx::query_as(HOLDS).bind(now).fetch_all(&mut *tx).await?;
+    let hold = |(name, cause, age): (String, String, f64)| RetentionHold::new(name, &cause, age);
+    disk.holds = holds.into_iter().map(hold).collect();
     disk.has_unrouted = sqlx::query_scalar(UNROUTED).fetch_one(tx).await?;
     Ok(disk)
 }

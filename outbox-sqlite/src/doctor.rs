@@ -1,9 +1,10 @@
 //! What is known to hurt, looked for.
 
 use outbox_core::store_rules::{
-    dead_finding, destinations_finding, finding, timers_finding, unrouted_finding,
+    dead_finding, destinations_finding, finding, protection_finding, timers_finding,
+    unrouted_finding,
 };
-use outbox_core::{Finding, Seq, Severity, StoreError, delivery_findings};
+use outbox_core::{Finding, Seq, Severity, StoreError};
 use sqlx::SqliteConnection;
 
 use crate::admin::operate::served;
@@ -15,12 +16,15 @@ use crate::opening::RESTORED;
 use crate::recovery::Survey;
 use crate::row::get;
 use crate::store::{Home, SqliteStore};
-use crate::{fitness, library, timers};
+use crate::{fitness, library, protect, timers};
 
 const CONTEXT: &str = "examine the store";
 
-/// Delivery rows whose message is gone: somebody deleted from the log by hand.
-const ORPHANS: &str = "SELECT count(*) FROM outbox_delivery d \
+/// Delivery records whose message is gone, among the first and the last 5,000.
+const ORPHANS: &str = "SELECT count(*) FROM ( \
+         SELECT * FROM (SELECT seq, destination FROM outbox_delivery ORDER BY seq LIMIT 5000) \
+         UNION \
+         SELECT * FROM (SELECT seq, destination FROM outbox_delivery ORDER BY seq DESC LIMIT 5000)) d \
      WHERE NOT EXISTS (SELECT 1 FROM outbox_message m WHERE m.seq = d.seq)";
 
 /// The worst trigger on a table that delivery needs, its table, and whether it can drop a row.
@@ -28,12 +32,11 @@ const TRIGGER: &str = "SELECT name, tbl_name, sql LIKE '%raise%ignore%' \
          OR sql LIKE '%begin%delete%outbox%' OR sql LIKE '%begin%update%outbox%' \
      FROM sqlite_schema WHERE type = 'trigger' AND lower(tbl_name) IN ('outbox_message', \
          'outbox_delivery', 'outbox_parked_key', 'outbox_progress', 'outbox_route') \
+       AND name <> 'outbox_keep_unsent' \
      ORDER BY 3 DESC, 1 LIMIT 1";
 
 const LEFT_CURSOR: &str = "SELECT destination FROM outbox_progress \
      WHERE destination NOT IN (SELECT name FROM outbox_destination)";
-
-const DEAD: &str = "SELECT count(*) FROM outbox_delivery WHERE state = 'dead'";
 
 const UNROUTED: &str = "SELECT coalesce(sum(count), 0) FROM outbox_unrouted";
 
@@ -54,6 +57,7 @@ pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreEr
         }
         Err(e) => return Err(e),
     };
+    let reading = status::bounded(&mut tx).await?;
     let mut findings = vec![
         schema,
         sqlite(&library::version(&mut tx).await?),
@@ -63,12 +67,13 @@ pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreEr
         sequence(&mut tx, handed_out).await?,
         wal(wal_bytes(store)),
         orphans(count(&mut tx, ORPHANS).await?),
-        dead_finding(count(&mut tx, DEAD).await?),
+        protection_finding(protect::is_protected(&mut tx).await?),
+        dead_finding(reading.tallies.iter().map(|tally| tally.dead).sum()),
         unrouted_finding(count(&mut tx, UNROUTED).await?),
         timers_finding(&timers::summary(&mut tx).await?),
         destinations_finding(&served(&mut tx).await?),
     ];
-    findings.extend(delivery_findings(&status::status(&mut tx).await?));
+    findings.extend(reading.findings());
     Ok(findings)
 }
 
@@ -125,7 +130,7 @@ fn wal(bytes: u64) -> Finding {
 }
 
 fn orphans(count: u64) -> Finding {
-    let text = format!("delivery records whose message is gone: {count}");
+    let text = format!("delivery records whose message is gone: {count} of those checked");
     let bad = (count > 0).then(|| {
         let cure = "restore the messages from a backup. Otherwise run `outbox adopt`, which \
              deletes these records and frees their keys";

@@ -62,7 +62,9 @@ mod backlog;
 mod disk;
 mod doctor;
 mod maintain;
+mod protect;
 mod report;
+mod retain;
 
 mod applied;
 mod dead_letters;

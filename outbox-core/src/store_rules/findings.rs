@@ -44,6 +44,18 @@ pub fn unrouted_finding(count: u64) -> Finding {
     finding("unrouted", &text, bad)
 }
 
+/// Reports whether `outbox protect` guards the unsent messages. That is optional, so the check passes.
+pub fn protection_finding(is_protected: bool) -> Finding {
+    let text = match is_protected {
+        true => "the database rejects a clean-up that would delete unsent messages",
+        false => {
+            "a clean-up job could delete unsent messages. To have the database reject that, run \
+             `outbox protect` once all relays are newer than 1.0"
+        }
+    };
+    finding("protection", text, None)
+}
+
 /// Relays hand a destination over within seconds.
 const IDLE_SECONDS_MAX: f64 = 60.0;
 

@@ -29,6 +29,9 @@ const DEAD_TUPLES_MAX: i64 = 100_000;
 /// How many of the newest settled messages are checked for having been skipped.
 const SKIPPED_DEPTH: i64 = 20_000;
 
+/// How many of each destination's dead messages are checked for blocking a key.
+const DEAD_CHECKED: i64 = 10_000;
+
 /// Somebody who keeps dead rows from being vacuumed.
 #[derive(Clone, Debug)]
 struct Holder {
@@ -173,12 +176,18 @@ pub(super) async fn gaps(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Findi
 pub(super) async fn keys(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Finding, StoreError> {
     let row = desk
         .query(DOCTOR_KEYS)
+        .bind(DEAD_CHECKED)
         .fetch_one(tx)
         .await
         .or_store(CONTEXT)?;
     let keys: i64 = row.try_get(0).or_store(CONTEXT)?;
+    let is_capped: bool = row.try_get(3).or_store(CONTEXT)?;
     if keys == 0 {
-        return Ok(ok("keys_blocked", "no keys are blocked by dead messages"));
+        let text = match is_capped {
+            true => "no keys are blocked by the oldest dead messages; the others were not read",
+            false => "no keys are blocked by dead messages",
+        };
+        return Ok(ok("keys_blocked", text));
     }
     let seconds: f64 = row.try_get(1).or_store(CONTEXT)?;
     let first: Option<String> = row.try_get(2).or_store(CONTEXT)?;
@@ -186,7 +195,8 @@ pub(super) async fn keys(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Findi
         Severity::Warning,
         "keys_blocked",
         format!(
-            "dead messages block {}, the longest for {}; the first is {}",
+            "dead messages block {}{}, the longest for {}; the first is {}",
+            if is_capped { "at least " } else { "" },
             count(keys, "key"),
             duration(seconds),
             first.unwrap_or_default(),

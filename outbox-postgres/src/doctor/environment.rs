@@ -61,7 +61,8 @@ fn publications(desk: &Desk<'_>, names: &[String]) -> Finding {
     });
     let cure = format!(
         "if a PostgreSQL server subscribes to it, run `{alter}`. Then, on each existing subscriber, \
-         run `truncate {}.message` (and truncate the other published partitioned tables) and \
+         run `set outbox.discard_unsent = on; truncate {}.message` (and truncate the other \
+         published partitioned tables) and \
          `alter subscription NAME refresh publication`, which copies them again",
         desk.quoted()
     );

@@ -1,6 +1,7 @@
 -- Caller: doctor. Locks: none. Index: none, catalogs.
 -- Among the tables that delivery needs: the unlogged ones; the rules and triggers that can replace or drop a
--- row; and the other triggers. Each comes with the statement that undoes it.
+-- row; and the other triggers, except those of `outbox protect`.
+-- Each comes with the statement that undoes it.
 with needed as (
     select c.oid, c.oid::regclass as name, c.relpersistence,
            c.relname in ('destination', 'route', 'lease', 'request') as has_triggers
@@ -21,4 +22,5 @@ select case when t.tgtype & 66 <> 0 then 'rewrites' else 'trigger' end,
        format('trigger %I on %s', t.tgname, n.name), format('drop trigger %I on %s', t.tgname, n.name)
   from needed n join pg_trigger t on t.tgrelid = n.oid
  where not n.has_triggers and not t.tgisinternal and t.tgparentid = 0 and t.tgenabled <> 'D'
+   and not (t.tgqual is null and t.tgfoid = '{schema_in_text}.keep_unsent()'::regprocedure)
  order by 1, 2
