@@ -19,6 +19,8 @@ const ACTIONS = {
   forget: ["error", "Discard for consumer"],
   erase: ["error", "Erase"],
   payload_limit: ["none", "Set payload limit"],
+  protect: ["ok", "Protect unsent messages"],
+  unprotect: ["warning", "End protection"],
   release_dedup: ["none", "Free dedup key"],
   declare: ["none", "Configure"],
 };

@@ -99,11 +99,26 @@ async fn set_up(
     if report.ready {
         let open = store.open(IfMissing::Create).await?;
         open.store.check().await?;
+        // A store with destinations may have older relays, which reject the triggers.
+        let is_new = open.admin.declared().await?.is_empty();
         declare(plan, &*open.admin, args.force, &mut report.warnings).await?;
+        if is_new {
+            protect(&*open.admin, report).await;
+        }
     }
     report.file = Some(plan.write()?);
     report.warnings.extend(plan.overridden());
     Ok(())
+}
+
+/// The store works without the guard, so a failure is a warning.
+async fn protect(admin: &dyn Admin, report: &mut Report) {
+    match admin.set_protected(true).await {
+        Ok(_) => report.protected = true,
+        Err(error) => report.warnings.push(format!(
+            "a clean-up job could delete unsent messages, because `outbox protect` failed to {error}"
+        )),
+    }
 }
 
 async fn check_brokers(settings: &Settings) -> Result<(), Problem> {

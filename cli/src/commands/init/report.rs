@@ -21,6 +21,8 @@ pub struct Report {
     store: String,
     /// `None` if this login did not migrate the schema.
     pub schema_version: Option<u32>,
+    /// Whether this run has protected the unsent messages, as `outbox protect` does.
+    pub protected: bool,
     /// The connected login, if it needs no roles.
     pub owner: Option<String>,
     pub grants: Vec<Grant>,
@@ -57,6 +59,7 @@ impl Report {
             ready: false,
             store: crate::send::store_name(&plan.settings.store),
             schema_version: None,
+            protected: false,
             owner: None,
             grants: Vec::new(),
             superuser_script: None,
@@ -108,6 +111,9 @@ pub fn human(report: &Report) -> String {
         (None, None) => "missing or hidden, and this login cannot create it".to_owned(),
     };
     lines.push(("Schema", schema));
+    if report.protected {
+        lines.push(("Schema", "rejects a DELETE of unsent messages".to_owned()));
+    }
     lines.extend(roles(report).into_iter().map(|line| ("Roles", line)));
     for d in &report.destinations {
         let topics = match d.topics.join(", ").as_str() {

@@ -1,0 +1,9 @@
+//! The arguments of `outbox protect`.
+
+/// `outbox protect`
+#[derive(Debug, clap::Args)]
+pub struct Protect {
+    /// Drop the triggers instead. Do this before a relay of 1.0 or older uses the store again
+    #[arg(long)]
+    pub remove: bool,
+}
