@@ -7,9 +7,10 @@ use std::time::Duration;
 
 use chrono::TimeDelta;
 use futures_util::future::join_all;
+use outbox_core::{Counting, Reading};
 use outbox_operations::history::{Recorder, Sample};
 use outbox_operations::status::Overview;
-use outbox_operations::verdict::{Observed, observe, observe_inbox};
+use outbox_operations::verdict::{Observed, observe_inbox, observe_reading};
 
 use crate::app::{App, lock};
 use crate::cache::{Cached, Pace};
@@ -55,21 +56,22 @@ pub(crate) async fn run(app: &App) -> Infallible {
 }
 
 async fn measure(app: &App) -> Result<Snapshot, Problem> {
-    let status = app.admin.status().await?;
+    let reading = app.admin.reading(Counting::Bounded).await?;
     let names = app.services.inboxes();
     let inboxes = (0..names.len()).map(|index| {
         let open = async move { app.services.inbox(index).await.map_err(|e| e.to_string()) };
         observe_inbox(&names[index], open, INBOX_TIMEOUT)
     });
     let inboxes = join_all(inboxes).await;
-    let mut observed = observe(&*app.admin, Ok(status), inboxes).await;
+    let mut observed = observe_reading(&*app.admin, Ok(reading), inboxes).await;
     verdict::hide(&app.hiding, &mut observed);
     let status = observed.status.clone();
     let status = status.map_err(|error| ProblemKind::Unavailable.because(error))?;
+    let reading = Reading::new(status, observed.tallies());
 
     let (recorder, has_failed) = &mut *app.monitor.recorder.lock().await;
-    let sample = recorder.measure(&*app.admin, &status).await?;
-    let overview = Overview::new(status, sample.enqueued);
+    let sample = recorder.sample(&*app.admin, &reading).await?;
+    let overview = Overview::of(reading, sample.enqueued);
     {
         let mut live = lock(&app.monitor.live);
         live.retain(|old| old.at > sample.at - LIVE);

@@ -8,7 +8,7 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
-use outbox_core::{Admin, Scan, Seq, Status};
+use outbox_core::{Admin, Counting, Figure, Inspect, Reading, Scan, Seq, Status};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -56,32 +56,49 @@ pub struct Sample {
 pub struct Figures {
     /// Messages sent or applied per second.
     pub rate: f64,
-    /// Messages that are pending, retrying or parked, or that wait for the consumer.
+    /// Messages that wait for the destination or the consumer.
     pub backlog: u64,
     /// Dead messages of a destination.
     pub dead: u64,
-    /// Age of the oldest pending or waiting message, in seconds.
+    /// Age of the oldest waiting message, in seconds.
     pub age: f64,
+    /// `backlog` is an estimate.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backlog_estimated: bool,
+    /// `dead` is an estimate.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub dead_estimated: bool,
+    /// The consumer has not reported its rate, so `rate` means nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub rate_unknown: bool,
+    /// The consumer has not reported its backlog, so `backlog` means nothing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backlog_unknown: bool,
 }
 
 impl Sample {
-    fn of(status: &Status, at: DateTime<Utc>, enqueued: f64) -> Self {
-        let destinations = status.destinations.iter().map(|d| {
+    fn of(reading: &Reading, at: DateTime<Utc>, enqueued: f64) -> Self {
+        let destinations = reading.destinations().map(|(d, tally)| {
             let figures = Figures {
                 rate: d.lead.as_ref().map_or(0.0, |lead| lead.sent_per_second),
-                backlog: d.pending + d.retrying + d.parked,
-                dead: d.dead,
-                age: tenths(d.oldest_pending_seconds.unwrap_or(0.0)),
+                backlog: tally.waiting,
+                dead: tally.dead,
+                age: tenths(tally.oldest_waiting_seconds.unwrap_or(0.0)),
+                backlog_estimated: !tally.waiting_exact,
+                dead_estimated: !tally.get(Figure::Dead).is_exact,
+                ..Figures::default()
             };
             (d.name.clone(), figures)
         });
-        let consumers = status.consumers.iter().map(|c| {
+        let consumers = reading.consumers.iter().map(|c| {
             let rate = c.applied_per_second.filter(|_| c.silent_seconds.is_none());
             let figures = Figures {
                 rate: tenths(rate.unwrap_or(0.0)),
                 backlog: c.waiting.unwrap_or(0),
-                dead: 0,
                 age: c.behind_seconds.unwrap_or(0) as f64,
+                rate_unknown: rate.is_none(),
+                backlog_unknown: c.waiting.is_none(),
+                ..Figures::default()
             };
             (c.consumer.clone(), figures)
         });
@@ -107,7 +124,13 @@ impl Sample {
         let merged = |of: fn(&Self) -> &BTreeMap<String, Figures>| {
             let mut all = BTreeMap::<String, Figures>::new();
             for (name, one) in samples.iter().flat_map(of) {
-                let sum = all.entry(name.clone()).or_default();
+                let sum = all
+                    .entry(name.clone())
+                    .or_insert(Figures { rate: 0.0, ..*one });
+                sum.backlog_estimated |= one.backlog_estimated;
+                sum.dead_estimated |= one.dead_estimated;
+                sum.rate_unknown &= one.rate_unknown;
+                sum.backlog_unknown &= one.backlog_unknown;
                 sum.rate += one.rate;
                 sum.backlog = sum.backlog.max(one.backlog);
                 sum.dead = sum.dead.max(one.dead);
@@ -147,32 +170,22 @@ pub struct Recorder {
 impl Recorder {
     /// Returns the sample for `status`, which was just read.
     pub async fn measure(&mut self, admin: &dyn Admin, status: &Status) -> Result<Sample, Error> {
+        self.sample(admin, &status.clone().into()).await
+    }
+
+    /// Returns the sample for `reading`, which was just read.
+    pub async fn sample(&mut self, admin: &dyn Admin, reading: &Reading) -> Result<Sample, Error> {
         let (store, now) = (crate::inspect(admin)?, Utc::now());
-        let mut scan = Scan::default();
-        (scan.through, scan.rows) = (status.last_seq, COUNTED_MAX);
-        let period = match self.previous.replace((Instant::now(), status.last_seq)) {
-            Some((at, seq)) => {
-                scan.from = seq + 1;
-                at.elapsed()
-            }
+        let (from, period) = match self.previous.replace((Instant::now(), reading.last_seq)) {
+            Some((at, seq)) => (seq + 1, at.elapsed()),
             None => {
-                scan.from = *store
-                    .seqs_between(Some(now - INTERVAL), None)
-                    .await?
-                    .start();
-                INTERVAL
+                let seqs = store.seqs_between(Some(now - INTERVAL), None).await?;
+                (*seqs.start(), INTERVAL)
             }
         };
-        // Counted, because rollbacks and retention skip seqs.
-        let mut enqueued = 0;
-        if scan.from <= scan.through {
-            enqueued = store.scan(&scan).await?.examined;
-        }
-        if enqueued == u64::from(COUNTED_MAX) {
-            enqueued = scan.through.abs_diff(scan.from) + 1;
-        }
+        let enqueued = enqueued(store, from, reading.last_seq).await?;
         let seconds = period.as_secs_f64().max(1.0);
-        Ok(Sample::of(status, now, enqueued as f64 / seconds))
+        Ok(Sample::of(reading, now, enqueued as f64 / seconds))
     }
 
     /// Adds `sample` to its minute, and stores the previous minute if that is complete.
@@ -196,6 +209,20 @@ impl Recorder {
     }
 }
 
+/// Returns the number of messages between two seqs. They are counted, because rollbacks and
+/// retention skip seqs.
+pub(crate) async fn enqueued(store: &dyn Inspect, from: Seq, through: Seq) -> Result<u64, Error> {
+    if from > through {
+        return Ok(0);
+    }
+    let mut scan = Scan::default();
+    (scan.from, scan.through, scan.rows) = (from, through, COUNTED_MAX);
+    Ok(match store.scan(&scan).await?.examined {
+        examined if examined < u64::from(COUNTED_MAX) => examined,
+        _ => through.abs_diff(from) + 1,
+    })
+}
+
 /// Records the history until the future is dropped. Several processes may do so at once. A failed
 /// measurement goes to `failed` and leaves a hole.
 pub async fn record(admin: &dyn Admin, failed: impl Fn(Error)) -> Infallible {
@@ -204,7 +231,8 @@ pub async fn record(admin: &dyn Admin, failed: impl Fn(Error)) -> Infallible {
         tokio::time::sleep(pause).await;
         let began = Instant::now();
         let recorded = async {
-            let sample = recorder.measure(admin, &admin.status().await?).await?;
+            let reading = admin.reading(Counting::Bounded).await?;
+            let sample = recorder.sample(admin, &reading).await?;
             recorder.keep(admin, sample).await
         };
         recorded.await.unwrap_or_else(&failed);

@@ -139,7 +139,7 @@ impl Admin for PostgresStore {
         destination: &str,
         found: &Reconciled,
     ) -> Result<(), StoreError> {
-        status::note_reconciled(&self.desk(), destination, found)
+        ledger::note_run(&self.desk(), destination, found)
             .await
             .takes(RELAY, self.pool())
     }

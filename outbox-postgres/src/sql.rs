@@ -109,6 +109,7 @@ statements! {
     ADMIN_DUMPED_VERSION = "admin_dumped_version";
     ADMIN_EXCEPTIONS = "admin_exceptions";
     ADMIN_EXTENT = "admin_extent";
+    ADMIN_NOT_DUE = "admin_not_due";
     ADMIN_FORMER = "admin_former";
     ADMIN_HAS_INBOX = "admin_has_inbox";
     ADMIN_HAS_VERSION = "admin_has_version";

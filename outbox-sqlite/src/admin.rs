@@ -94,7 +94,7 @@ impl Admin for SqliteStore {
         destination: &str,
         found: &Reconciled,
     ) -> Result<(), StoreError> {
-        report::note_reconciled(self, destination, found).await
+        ledger::note_run(self, destination, found).await
     }
 
     async fn doctor(&self) -> Result<Vec<Finding>, StoreError> {

@@ -1,11 +1,10 @@
 //! What relays say of themselves.
 
 use outbox_core::store_rules::StoredReport;
-use outbox_core::{FiringAlert, Reconciled, RelayReport, RelayStatus, StoreError};
+use outbox_core::{FiringAlert, RelayReport, RelayStatus, StoreError};
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
-use crate::admin::request::check_name;
 use crate::error::{failed, other};
 use crate::row::{get, now};
 use crate::store::{SqliteStore, commit};
@@ -65,21 +64,4 @@ async fn stored(tx: &mut SqliteConnection) -> Result<Vec<(RelayStatus, StoredRep
     };
     let rows = rows.map_err(|e| failed("read the relays", e))?;
     rows.iter().map(relay).collect()
-}
-
-/// Keeps what was found when the ledgers of `destination` were compared.
-pub(crate) async fn note_reconciled(
-    store: &SqliteStore,
-    destination: &str,
-    found: &Reconciled,
-) -> Result<(), StoreError> {
-    const NOTE: &str = "UPDATE outbox_destination SET reconciled = ? WHERE name = ?";
-    const CONTEXT: &str = "record the reconciliation result";
-    let found = serde_json::to_string(found).map_err(|e| other(CONTEXT, e))?;
-    let mut tx = store.write().await?;
-    check_name(&mut tx, destination).await?;
-    let note = sqlx::query(NOTE).bind(found).bind(destination.to_owned());
-    let noted = note.execute(&mut *tx).await;
-    noted.map_err(|e| failed(CONTEXT, e))?;
-    commit(tx).await
 }

@@ -4,12 +4,14 @@ use std::collections::BTreeMap;
 
 use chrono::SecondsFormat;
 use outbox_core::{
-    Admin, ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, LeadState,
-    TimerSummary, UnroutedStatus,
+    Admin, ConsumerFailures, ConsumerHealth, ConsumerStatus, Counting, DestinationStatus, Figure,
+    LeadState, Reading, Tally, TimerSummary, UnroutedStatus,
 };
 use outbox_operations::Brokers;
-use outbox_operations::status::{Overview, overview};
-use outbox_operations::verdict::{Check, Observed, ObservedInbox, Retrying, State, judge, observe};
+use outbox_operations::status::{Overview, overview_with};
+use outbox_operations::verdict::{
+    Check, Observed, ObservedInbox, Retrying, State, judge, observe_reading,
+};
 use serde::Serialize;
 
 use super::hints;
@@ -26,6 +28,10 @@ const UNROUTED_SHOWN: usize = 5;
 
 /// Problems that are shown above the tables.
 const PROBLEMS_SHOWN: usize = 10;
+
+/// Follows a table that has estimates.
+pub(super) const ESTIMATES: &str =
+    "\n~ marks an estimate. `outbox status --exact` counts every message\n";
 
 #[derive(Serialize)]
 pub(super) struct Report {
@@ -63,7 +69,7 @@ impl Report {
 /// Messages that still wait, and for whom.
 #[derive(Default, Serialize)]
 struct Waiting {
-    /// By destination, including retrying and parked messages.
+    /// By destination.
     oldest_waiting_seconds: BTreeMap<String, f64>,
     retry_causes: BTreeMap<String, Retrying>,
     consumer_failures: Vec<ConsumerFailures>,
@@ -77,7 +83,14 @@ struct Waiting {
 /// Runs the command. Its exit status does not depend on the verdict; that of `doctor` does.
 pub async fn run(admin: &dyn Admin, settings: &Settings, output: Output) -> Result<Exit, Problem> {
     let inboxes = known_inboxes(settings);
-    let report = report(admin, settings, settings, observe_inboxes(&inboxes)).await?;
+    let report = report(
+        admin,
+        Counting::Bounded,
+        settings,
+        settings,
+        observe_inboxes(&inboxes),
+    )
+    .await?;
     output.emit(&report, |report| {
         let text = summary(report) + "\n" + &human(&report.overview, &report.waiting);
         hints::usable(&text, settings)
@@ -88,14 +101,15 @@ pub async fn run(admin: &dyn Admin, settings: &Settings, output: Output) -> Resu
 /// Reads one store.
 pub(super) async fn report(
     admin: &dyn Admin,
+    counting: Counting,
     settings: &Settings,
     brokers: &dyn Brokers,
     inboxes: impl Future<Output = Vec<ObservedInbox>>,
 ) -> Result<Report, Problem> {
-    let mut overview = overview(admin).await?;
-    let status = overview.status.clone();
+    let mut overview = overview_with(admin, counting).await?;
+    let reading = Reading::new(overview.status.clone(), overview.tallies.clone());
     let (examined, observed) = tokio::join!(examine(admin, settings, brokers), async {
-        observe(admin, Ok(status), inboxes.await).await
+        observe_reading(admin, Ok(reading), inboxes.await).await
     });
     let mut examined = or_unknown(examined);
     examined.extend(size_limit(admin, settings).await);
@@ -156,10 +170,11 @@ fn human(told: &Overview, waiting: &Waiting) -> String {
     let mut table = table([
         "DESTINATION",
         "STATE",
-        "PENDING",
+        "WAITING",
         "OLDEST",
         "PER SECOND",
         "EMPTY IN",
+        "PENDING",
         "RETRYING",
         "PARKED",
         "SCHEDULED",
@@ -171,19 +186,16 @@ fn human(told: &Overview, waiting: &Waiting) -> String {
         "BROKER",
     ]);
     let visitor = waiting.visited_by.as_deref();
-    for destination in &status.destinations {
+    for (destination, tally) in told.destinations() {
         let empty_in = told.empty_in_seconds.get(&destination.name);
-        let oldest = waiting.oldest_waiting_seconds.get(&destination.name);
-        table.add_row(row(
-            destination,
-            visitor,
-            oldest.copied(),
-            empty_in.copied(),
-        ));
+        table.add_row(row(destination, tally, visitor, empty_in.copied()));
     }
     let mut text = format!("last seq: {last}\n\n{table}\n");
+    if told.tallies.iter().any(|tally| !tally.estimated.is_empty()) {
+        text.push_str(ESTIMATES);
+    }
     text.extend(status.destinations.iter().filter_map(stalled));
-    text.extend(status.destinations.iter().filter_map(reconciled));
+    text.extend(told.destinations().filter_map(reconciled));
     text.push_str(&unrouted(&status.unrouted));
     if !status.consumers.is_empty() {
         let table = consumers(&status.consumers, &waiting.consumer_failures);
@@ -226,13 +238,17 @@ fn consumers(all: &[ConsumerStatus], failures: &[ConsumerFailures]) -> Table {
 }
 
 /// What was found when ledgers were last compared on a schedule.
-fn reconciled(d: &DestinationStatus) -> Option<String> {
+fn reconciled((d, tally): (&DestinationStatus, &Tally)) -> Option<String> {
     let found = d.reconciled.as_ref()?;
     let (name, at) = (&d.name, found.at.to_rfc3339_opts(SecondsFormat::Secs, true));
-    Some(match found.is_well() {
+    let undecided = match tally.reconciled_undecided {
+        0 => String::new(),
+        count => format!("{} undecided, ", thousands(count)),
+    };
+    Some(match found.is_well() && undecided.is_empty() {
         true => format!("\nreconciled: nothing was missing for {name:?} at {at}\n"),
         false => format!(
-            "\nLOSSES: {name:?} had {} missing, {} dead and {} unexpected messages at {at}. \
+            "\nLOSSES: {name:?} had {} missing, {undecided}{} dead and {} unexpected messages at {at}. \
              Hint: list them with `outbox reconcile --scheduled -d {name}`\n",
             thousands(found.missing),
             thousands(found.dead),
@@ -268,25 +284,27 @@ fn unrouted(all: &[UnroutedStatus]) -> String {
 
 fn row(
     d: &DestinationStatus,
+    tally: &Tally,
     visitor: Option<&str>,
-    oldest: Option<f64>,
     empty_in: Option<f64>,
-) -> [String; 15] {
-    let about = if d.pending_exact { "" } else { "~" };
+) -> [String; 16] {
+    let count = |figure| tally.get(figure).short();
+    let time = |seconds: Option<f64>| seconds.map_or_else(|| "-".to_owned(), short);
     let rate = d.lead.as_ref().map_or(0.0, |lead| lead.sent_per_second);
     [
         d.name.clone(),
         state(d, visitor.is_some()).to_owned(),
-        format!("{about}{}", thousands(d.pending)),
-        oldest.map_or_else(|| "-".to_owned(), short),
+        count(Figure::Waiting),
+        time(tally.oldest_waiting_seconds),
         format!("{rate:.0}"),
-        empty_in.map_or_else(|| "-".to_owned(), short),
-        thousands(d.retrying),
-        thousands(d.parked),
-        thousands(d.scheduled),
-        thousands(d.dead),
-        thousands(d.expired),
-        thousands(d.blocked_keys),
+        time(empty_in),
+        count(Figure::Pending),
+        count(Figure::Retrying),
+        count(Figure::Parked),
+        count(Figure::Scheduled),
+        count(Figure::Dead),
+        count(Figure::Expired),
+        count(Figure::BlockedKeys),
         thousands(d.gaps),
         match (&d.owner, &d.lead, visitor) {
             (Some(owner), Some(_), _) => owner.clone(),

@@ -5,8 +5,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use outbox_core::store_rules::finding;
-use outbox_core::{Admin, Finding, Severity};
-use outbox_operations::verdict::{Check, ObservedInbox, State, Verdict, judge, observe, unread};
+use outbox_core::{Admin, Counting, Finding, Severity};
+use outbox_operations::verdict::{
+    Check, ObservedInbox, State, Verdict, judge, observe_reading, unread,
+};
 use outbox_operations::{Brokers, Error, disk, doctor};
 use outbox_relay::Consumers;
 
@@ -71,8 +73,12 @@ pub async fn verdict(
     inboxes: impl Future<Output = Vec<ObservedInbox>>,
     examined: &[Finding],
 ) -> Verdict {
-    let status = admin.status().await.map_err(|error| error.to_string());
-    judge(&observe(admin, status, inboxes.await).await, examined)
+    let reading = admin.reading(Counting::Bounded).await;
+    let reading = reading.map_err(|error| error.to_string());
+    judge(
+        &observe_reading(admin, reading, inboxes.await).await,
+        examined,
+    )
 }
 
 /// Returns a check as one line, and its hint as another.

@@ -1,8 +1,7 @@
 //! The state of a destination or a consumer, as one word and one sentence. Its severity is that of
 //! the verdict's worst check about it.
 
-use outbox_core::{ConsumerStatus, DestinationStatus, LeadState};
-use outbox_operations::text::thousands;
+use outbox_core::{ConsumerStatus, DestinationStatus, LeadState, Tally};
 use outbox_operations::verdict::{Check, ObservedInbox, State, Verdict};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -77,7 +76,12 @@ fn of_check(state: Activity, check: &Check) -> Health {
 }
 
 /// `is_visited`: a relay visits the store, and leads its destinations only while they have work.
-pub(super) fn of_destination(d: &DestinationStatus, is_visited: bool, verdict: &Verdict) -> Health {
+pub(super) fn of_destination(
+    d: &DestinationStatus,
+    tally: &Tally,
+    is_visited: bool,
+    verdict: &Verdict,
+) -> Health {
     use Activity::*;
     let is_about = |check: &&Check| match &*check.finding.check {
         "relays" => d.lead.is_none() && !d.paused,
@@ -85,10 +89,7 @@ pub(super) fn of_destination(d: &DestinationStatus, is_visited: bool, verdict: &
         _ => check.destination.as_ref() == Some(&d.name),
     };
     let worst = verdict.problems().filter(is_about).max_by_key(|c| c.state);
-    let waiting = match d.pending + d.retrying + d.parked {
-        1 => "1 message is waiting.".to_owned(),
-        count => format!("{} messages are waiting.", thousands(count)),
-    };
+    let waiting = format!("{} waiting.", tally.count().messages_are()).replace("about", "About");
     let Some(lead) = d.lead.as_ref().filter(|_| !d.paused) else {
         return match worst {
             _ if d.paused => health(Paused, worst, format!("Delivery is paused. {waiting}")),
@@ -96,7 +97,7 @@ pub(super) fn of_destination(d: &DestinationStatus, is_visited: bool, verdict: &
                 health(NoRelay, worst, format!("No relay delivers here. {waiting}"))
             }
             Some(check) => of_check(activity(d, None, check), check),
-            None if d.pending == 0 => health(Idle, None, "Nothing is waiting."),
+            None if tally.waiting == 0 => health(Idle, None, "Nothing is waiting."),
             None => {
                 let text = format!("Delivery starts with the relay's next visit. {waiting}");
                 health(Starting, None, text)
@@ -106,7 +107,7 @@ pub(super) fn of_destination(d: &DestinationStatus, is_visited: bool, verdict: &
     let Some(check) = worst else {
         return match lead.state {
             LeadState::Opening => health(Starting, None, "The relay is starting."),
-            _ if lead.sent_per_second > 0.0 || d.pending > 0 => {
+            _ if lead.sent_per_second > 0.0 || tally.waiting > 0 => {
                 health(Running, None, "Messages are being delivered.")
             }
             _ => health(Idle, None, "Nothing is waiting."),
@@ -144,6 +145,9 @@ pub(super) fn of_consumer(
         return match status {
             None => health(Unknown, None, "It does not report its progress."),
             Some(c) if c.applied_per_second > Some(0.0) || c.waiting > Some(0) => {
+                health(Running, None, "Messages are being applied.")
+            }
+            Some(c) if c.behind_seconds.is_some() => {
                 health(Running, None, "Messages are being applied.")
             }
             Some(_) => health(Idle, None, "Nothing is waiting."),

@@ -1,6 +1,6 @@
 //! Rates and backlogs over time.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use axum::{Extension, Json};
 use chrono::{DateTime, TimeDelta, Utc};
@@ -69,11 +69,15 @@ struct HistoryPoint {
 struct HistoryFigures {
     /// Messages sent or applied.
     per_second: f64,
-    /// Messages that are pending, retrying or parked, or that wait for a consumer.
+    /// Messages that wait for a destination or a consumer.
     backlog: u64,
     /// Dead messages. Always 0 for consumers.
     dead: u64,
     oldest_seconds: f64,
+    /// The names of the figures that are estimates.
+    estimated: BTreeSet<&'static str>,
+    /// The names of the figures that some selected consumer does not report.
+    unreported: BTreeSet<&'static str>,
 }
 
 /// Get rates and backlogs for up to 72 hours
@@ -128,12 +132,20 @@ fn point(sample: &Sample, filter: &Filter) -> HistoryPoint {
             .iter()
             .filter(|(name, _)| is_total || wanted.as_ref() == Some(name));
         selected.fold(None, |sum: Option<HistoryFigures>, (_, one)| {
-            let sum = sum.unwrap_or_default();
+            let mut sum = sum.unwrap_or_default();
+            sum.estimated
+                .extend(one.backlog_estimated.then_some("backlog"));
+            sum.estimated.extend(one.dead_estimated.then_some("dead"));
+            sum.unreported
+                .extend(one.rate_unknown.then_some("per_second"));
+            sum.unreported
+                .extend(one.backlog_unknown.then_some("backlog"));
             Some(HistoryFigures {
                 per_second: ((sum.per_second + one.rate) * 10.0).round() / 10.0,
                 backlog: sum.backlog.saturating_add(one.backlog),
                 dead: sum.dead.saturating_add(one.dead),
                 oldest_seconds: sum.oldest_seconds.max(one.age),
+                ..sum
             })
         })
     };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::{Extension, Json};
 use chrono::{DateTime, Utc};
-use outbox_core::DestinationStatus;
+use outbox_core::{DestinationStatus, Figure, Tally};
 use outbox_operations::verdict::Verdict as Judged;
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -45,20 +45,33 @@ struct Destination {
     /// The live relay that leads it, or that visits its dormant store.
     relay: Option<String>,
     sent_per_second: f64,
-    /// Messages that the relay has not tried yet.
+    /// Messages that are committed, due, and neither sent nor final.
+    waiting: u64,
+    /// Whether `waiting` was counted. A large number is estimated.
+    waiting_exact: bool,
+    /// The time since the oldest waiting message became due.
+    oldest_waiting_seconds: Option<f64>,
+    /// Due messages that the relay has not tried yet.
     pending: u64,
     /// Whether `pending` was counted. A large backlog is estimated.
     pending_exact: bool,
-    /// The age of the oldest pending, retrying or parked message.
+    /// The same as `oldest_waiting_seconds`.
     oldest_seconds: Option<f64>,
-    /// When no message will be pending at these rates. Null if the backlog is young or grows.
+    /// When no message will be waiting at these rates. Null if the backlog is young or grows.
     empty_in_seconds: Option<f64>,
     retrying: u64,
     parked: u64,
+    /// Messages that wait only because of a resend that no relay has applied yet.
+    resending: u64,
     scheduled: u64,
     dead: u64,
     expired: u64,
     blocked_keys: u64,
+    /// Whether the figures from `retrying` to `blocked_keys` were all counted.
+    counts_exact: bool,
+    /// The names of the figures that are estimates.
+    #[schema(value_type = Vec<String>)]
+    estimated: Vec<Figure>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -106,7 +119,7 @@ pub(super) async fn overview(
     let overview = &snapshot.value.overview;
     let status = &overview.status;
     let verdict = judged(&app, &snapshot.value.observed, &findings);
-    let destinations = status.destinations.iter();
+    let destinations = overview.destinations();
     let unrouted = status.unrouted.iter().map(|found| UnroutedTopic {
         topic: found.topic.clone(),
         messages: found.count,
@@ -119,7 +132,7 @@ pub(super) async fn overview(
         verdict: (&verdict).into(),
         enqueued_per_second: overview.arrived_per_second,
         destinations: destinations
-            .map(|d| destination(&app, d, &snapshot.value, &verdict))
+            .map(|(d, tally)| destination(&app, d, tally, &snapshot.value, &verdict))
             .collect(),
         consumers: consumers(&app, &snapshot.value, &verdict),
         relays: relays(&snapshot.value),
@@ -152,28 +165,35 @@ fn relays(snapshot: &Snapshot) -> Vec<Relay> {
 fn destination(
     app: &App,
     d: &DestinationStatus,
+    tally: &Tally,
     snapshot: &Snapshot,
     verdict: &Judged,
 ) -> Destination {
     let visitor = snapshot.observed.visitor().map(|v| v.instance.clone());
     Destination {
         name: d.name.clone(),
-        health: health::of_destination(d, visitor.is_some(), verdict),
+        health: health::of_destination(d, tally, visitor.is_some(), verdict),
         topics: d.patterns.clone(),
         broker: app.services.redact(&d.broker),
         paused: d.paused,
         relay: d.owner.clone().filter(|_| d.lead.is_some()).or(visitor),
         sent_per_second: d.lead.as_ref().map_or(0.0, |lead| lead.sent_per_second),
+        waiting: tally.waiting,
+        waiting_exact: tally.waiting_exact,
+        oldest_waiting_seconds: tally.oldest_waiting_seconds,
         pending: d.pending,
         pending_exact: d.pending_exact,
-        oldest_seconds: snapshot.observed.oldest_seconds.get(&d.name).copied(),
+        oldest_seconds: tally.oldest_waiting_seconds,
         empty_in_seconds: snapshot.overview.empty_in_seconds.get(&d.name).copied(),
         retrying: d.retrying,
         parked: d.parked,
+        resending: tally.resending,
         scheduled: d.scheduled,
         dead: d.dead,
         expired: d.expired,
         blocked_keys: d.blocked_keys,
+        counts_exact: tally.counts_exact,
+        estimated: tally.estimated.clone(),
     }
 }
 

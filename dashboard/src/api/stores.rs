@@ -67,10 +67,14 @@ struct StoreSummary {
     state: StoreState,
     /// The worst check in one sentence.
     headline: String,
-    /// Messages that are pending, retrying or parked. Null if the store was not read.
+    /// Messages that are committed, due, and neither sent nor final. Null if the store was not read.
     waiting: Option<u64>,
+    /// False if `waiting` is an estimate.
+    waiting_exact: bool,
     /// Dead messages, and the dead letters in its own inbox. Null if the store was not read.
     dead: Option<u64>,
+    /// False if `dead` is an estimate.
+    dead_exact: bool,
     /// The relays that lead its destinations or, while it is dormant, the one that visits it.
     relays: Vec<String>,
     /// When it was last read, or failed to be.
@@ -131,7 +135,10 @@ fn page(board: &mut Board, filter: &Filter, limit: usize) -> StorePage {
     }
     found.sort_by_key(|(state, _, row)| {
         let figures = row.reading().and_then(|reading| reading.figures.as_ref());
-        (*state, Reverse(figures.map_or(0, |figures| figures.dead)))
+        (
+            *state,
+            Reverse(figures.map_or(0, |figures| figures.dead.value)),
+        )
     });
     let (total, offset) = (found.len(), filter.offset.unwrap_or(0) as usize);
     let shown = found.into_iter().skip(offset).take(limit);
@@ -190,8 +197,10 @@ fn summary((state, headline, row): (StoreState, &str, &Row)) -> StoreSummary {
         server: row.store.server.clone(),
         state,
         headline: headline.to_owned(),
-        waiting: figures.map(|figures| figures.waiting),
-        dead: figures.map(|figures| figures.dead),
+        waiting: figures.map(|figures| figures.waiting.value),
+        waiting_exact: figures.is_none_or(|figures| figures.waiting.is_exact),
+        dead: figures.map(|figures| figures.dead.value),
+        dead_exact: figures.is_none_or(|figures| figures.dead.is_exact),
         relays: figures.map(|f| f.relays.clone()).unwrap_or_default(),
         read_at: row.reading().map(|reading| reading.at),
     }

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use chrono::{DateTime, Utc};
 use futures_util::FutureExt;
-use outbox_core::{Finding, Severity, StoreError};
-use outbox_operations::verdict::{Observed, State, judge, observe, observe_inbox, unread};
+use outbox_core::{Count, Counting, Figure, Finding, Severity, StoreError};
+use outbox_operations::verdict::{Observed, State, judge, observe_inbox, observe_reading, unread};
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -43,8 +43,8 @@ pub(crate) struct Reading {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Figures {
-    pub waiting: u64,
-    pub dead: u64,
+    pub waiting: Count,
+    pub dead: Count,
     pub relays: Vec<String>,
 }
 
@@ -95,7 +95,7 @@ async fn read(many: &Many, turn: &Turn) -> Result<Read, OpenError> {
 
 async fn examine(many: &Many, open: &OpenStore, turn: &Turn) -> Result<Read, OpenError> {
     let (admin, services) = (&*open.admin, &*open.services);
-    let status = match admin.status().await {
+    let status = match admin.reading(Counting::Bounded).await {
         Err(error @ StoreError::Outage(_)) => Err(OpenError::Unavailable(error.to_string()))?,
         status => status.map_err(|error| error.to_string()),
     };
@@ -104,7 +104,7 @@ async fn examine(many: &Many, open: &OpenStore, turn: &Turn) -> Result<Read, Ope
         let inbox = async { services.inbox(index).await.map_err(|e| e.to_string()) };
         inboxes.push(observe_inbox(name, inbox, INBOX_TIMEOUT).await);
     }
-    let mut observed = observe(admin, status, inboxes).await;
+    let mut observed = observe_reading(admin, status, inboxes).await;
     hide(&many.hiding, &mut observed);
     let mut found = None;
     // Only the slow checks can name the cause of a missing status.
@@ -138,14 +138,13 @@ fn figures(observed: &Observed) -> Option<Figures> {
     if relays.is_empty() {
         relays.extend(observed.visitor().map(|visitor| visitor.instance.clone()));
     }
-    let waiting = destinations
-        .iter()
-        .map(|d| d.pending + d.retrying + d.parked);
+    let tallies = observed.tallies();
+    let counts = |figure| tallies.iter().map(move |tally| tally.get(figure));
     let failures = observed.inboxes.iter().flat_map(|inbox| &inbox.failures);
-    let letters = failures.map(|consumer| consumer.dead_letters);
+    let letters = failures.map(|consumer| Count::new(consumer.dead_letters, true));
     Some(Figures {
-        waiting: waiting.sum(),
-        dead: destinations.iter().map(|d| d.dead).chain(letters).sum(),
+        waiting: counts(Figure::Waiting).sum(),
+        dead: counts(Figure::Dead).chain(letters).sum(),
         relays,
     })
 }

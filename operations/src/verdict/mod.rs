@@ -4,14 +4,16 @@
 //! result of [`judge`]. It takes two inputs, because they age differently: what [`observe`] reads
 //! in milliseconds, and the slower checks of [`examine`](crate::doctor::examine).
 
+mod consumer_age;
 mod observe;
 mod rules;
 mod visited;
 
-use outbox_core::{Finding, Severity};
+use outbox_core::{Finding, Severity, Status};
 use serde::Serialize;
 
-pub use observe::{Observed, ObservedInbox, Retrying, observe, observe_inbox};
+pub use consumer_age::{count_from_sending, has_lag};
+pub use observe::{Observed, ObservedInbox, Retrying, observe, observe_inbox, observe_reading};
 pub use rules::unread;
 
 /// Checks that [`judge`] makes itself. It ignores findings of these names among its input.
@@ -110,6 +112,11 @@ pub fn judge(observed: &Observed, examined: &[Finding]) -> Verdict {
         for check in slow.iter_mut().filter(made) {
             *check = visited::destinations(served, status).into();
         }
+    }
+    // Without any relay, nothing suggests that a destination was renamed or retired.
+    let is_stopped = |status: &Status| status.relays.iter().all(|relay| !relay.alive);
+    if observed.status.as_ref().is_ok_and(is_stopped) && observed.visitors.is_empty() {
+        slow.retain(|c| c.finding.check != "destinations" || c.state != State::Warning);
     }
     let mut checks = rules::checks(observed);
     // A store that cannot be used at all, as without a schema, has one cause.

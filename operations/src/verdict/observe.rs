@@ -8,7 +8,8 @@ use std::time::Duration;
 use chrono::{DateTime, Utc};
 use outbox_core::{
     Admin, ConsumerFailures, ConsumerHealth, ConsumerStatus, DeliveryState, ExceptionFilter,
-    ExceptionRow, FiringAlert, InboxAdmin, InboxAdminError, Served, Status, StoreError, Visitor,
+    ExceptionRow, FiringAlert, InboxAdmin, InboxAdminError, Reading, Served, Status, StoreError,
+    Tally, Visitor,
 };
 use serde::Serialize;
 
@@ -30,7 +31,7 @@ pub struct Observed {
     pub status: Result<Status, String>,
     /// Why each destination retries, by its name.
     pub retrying: BTreeMap<String, Retrying>,
-    /// The age of each destination's oldest pending, retrying or parked message, by its name.
+    /// The age of each destination's oldest waiting message, by its name.
     pub oldest_seconds: BTreeMap<String, f64>,
     /// The alerts that live relays report.
     pub alerts: Result<Vec<FiringAlert>, String>,
@@ -40,6 +41,8 @@ pub struct Observed {
     pub visitors: Vec<Visitor>,
     /// Who serves each destination. Read only for a store with visitors.
     pub(super) served: Option<Vec<Served>>,
+    /// The tallies that were read with the status, if any were.
+    counted: Option<Vec<Tally>>,
 }
 
 /// The oldest retrying messages of a destination.
@@ -48,9 +51,9 @@ pub struct Observed {
 pub struct Retrying {
     /// The age of the oldest.
     pub oldest_seconds: f64,
-    /// The last error of the oldest.
+    /// The last error of the first one that has failed itself, or else of the oldest.
     pub error: String,
-    /// The topic of the oldest.
+    /// The topic of that message.
     pub topic: String,
     /// How many other causes their errors have.
     pub other_causes: usize,
@@ -70,6 +73,8 @@ pub struct ObservedInbox {
     pub error: Option<String>,
     /// The progress was read, and `error` is only a privilege or a table that the rest needs.
     pub is_partial: bool,
+    /// When their oldest messages were enqueued. Read only if one of them lags.
+    enqueue_times: Vec<(String, DateTime<Utc>)>,
 }
 
 /// Reads the inbox that `open` returns, within `timeout`. `name` is its address without secrets.
@@ -83,6 +88,9 @@ pub async fn observe_inbox(
         let inbox = open.await?;
         let failed = |error| format!("{error} (inbox {name})");
         seen.standings = inbox.standings().await.map_err(failed)?;
+        if super::has_lag(&seen.standings) {
+            seen.enqueue_times = inbox.unapplied_enqueue_times().await.unwrap_or_default();
+        }
         // A login may have the privileges for only one of these.
         let health = inbox.consumer_health().await.map(|all| seen.health = all);
         let failures = inbox.failures().await.map(|all| seen.failures = all);
@@ -108,25 +116,26 @@ fn is_withheld(error: &InboxAdminError) -> bool {
     )
 }
 
-/// Completes `status` with the causes of waiting messages, the relays' alerts and `inboxes`.
+/// Like [`observe_reading`], for a status without tallies. It misses some waiting messages.
 pub async fn observe(
     admin: &dyn Admin,
     status: Result<Status, String>,
     inboxes: Vec<ObservedInbox>,
 ) -> Observed {
-    let mut observed = Observed::new(status, inboxes);
-    if observed.status.is_ok() {
-        let read = async {
-            observed.visitors = admin.visitors().await?;
-            if !observed.visitors.is_empty() {
-                observed.served = Some(admin.destinations().await?);
-            }
-            observed.read_waiting(admin).await?;
-            admin.alerts().await
-        };
-        observed.alerts = read.await.map_err(|error| error.to_string());
+    Observed::new(status, inboxes).complete(admin).await
+}
+
+/// Completes `reading` with the causes of waiting messages, the relays' alerts and `inboxes`.
+pub async fn observe_reading(
+    admin: &dyn Admin,
+    reading: Result<Reading, String>,
+    mut inboxes: Vec<ObservedInbox>,
+) -> Observed {
+    for inbox in inboxes.iter_mut().filter(|_| reading.is_ok()) {
+        let times = std::mem::take(&mut inbox.enqueue_times);
+        super::count_from_sending(admin, &mut inbox.standings, &times).await;
     }
-    observed
+    Observed::of(reading, inboxes).complete(admin).await
 }
 
 impl Observed {
@@ -153,7 +162,45 @@ impl Observed {
             inboxes,
             visitors: Vec::new(),
             served: None,
+            counted: None,
         }
+    }
+
+    pub(super) fn of(reading: Result<Reading, String>, inboxes: Vec<ObservedInbox>) -> Self {
+        let tallies = reading.as_ref().map_or(Vec::new(), |r| r.tallies.clone());
+        let age = |t: &Tally| Some((t.destination.clone(), t.oldest_waiting_seconds?));
+        Self {
+            oldest_seconds: tallies.iter().filter_map(age).collect(),
+            counted: Some(tallies),
+            ..Self::new(reading.map(|reading| reading.status), inboxes)
+        }
+    }
+
+    async fn complete(mut self, admin: &dyn Admin) -> Self {
+        if self.status.is_ok() {
+            let read = async {
+                self.visitors = admin.visitors().await?;
+                if !self.visitors.is_empty() {
+                    self.served = Some(admin.destinations().await?);
+                }
+                self.read_waiting(admin).await?;
+                admin.alerts().await
+            };
+            self.alerts = read.await.map_err(|error| error.to_string());
+        }
+        self
+    }
+
+    /// Returns what waits at each destination, in the order of the status.
+    pub fn tallies(&self) -> Vec<Tally> {
+        let derived = |d| {
+            let mut tally = Tally::from(d);
+            let oldest = self.oldest_seconds.get(&tally.destination).copied();
+            tally.oldest_waiting_seconds = oldest.or(tally.oldest_waiting_seconds);
+            tally
+        };
+        let destinations = self.status.iter().flat_map(|status| &status.destinations);
+        (self.counted.clone()).unwrap_or_else(|| destinations.map(derived).collect())
     }
 
     /// Returns the relay that visits the store most often. If there is one, a destination without
@@ -163,26 +210,30 @@ impl Observed {
     }
 
     async fn read_waiting(&mut self, admin: &dyn Admin) -> Result<(), StoreError> {
-        let destinations = self.status.iter().flat_map(|status| &status.destinations);
-        let waiting = destinations.filter(|d| d.retrying + d.parked > 0);
-        let names: Vec<_> = waiting.map(|d| d.name.clone()).collect();
-        for name in names.into_iter().take(DESTINATIONS_MAX) {
+        let is_counted = self.counted.is_some();
+        let failing = |t: &Tally| t.retrying > 0 || t.parked > 0 && !is_counted;
+        let tallies = self.tallies().into_iter().filter(failing);
+        for tally in tallies.take(DESTINATIONS_MAX) {
+            let name = tally.destination;
             let retrying = rows(admin, &name, DeliveryState::Retrying, RETRYING_MAX).await?;
-            let parked = rows(admin, &name, DeliveryState::Parked, 1).await?;
             let age = |row: &ExceptionRow| outbox_core::age(row.created_at, self.at).as_secs_f64();
-            for row in retrying.first().into_iter().chain(&parked) {
-                let oldest = self.oldest_seconds.entry(name.clone()).or_default();
-                *oldest = oldest.max(age(row));
+            if !is_counted {
+                let parked = rows(admin, &name, DeliveryState::Parked, 1).await?;
+                for row in retrying.first().into_iter().chain(&parked) {
+                    let oldest = self.oldest_seconds.entry(name.clone()).or_default();
+                    *oldest = oldest.max(age(row));
+                }
             }
             let error = |row: &ExceptionRow| row.last_error.clone().unwrap_or_default();
-            let mut causes: Vec<_> = retrying.iter().map(|row| cause(&error(row))).collect();
+            let mut failed = retrying.iter().filter(|row| !row.is_untried());
+            let mut causes: Vec<_> = failed.clone().map(|row| cause(&error(row))).collect();
             causes.sort();
             causes.dedup();
-            let oldest = retrying.first().map(|row| Retrying {
-                oldest_seconds: age(row),
+            let oldest = failed.next().or(retrying.first()).map(|row| Retrying {
+                oldest_seconds: tally.oldest_retrying_seconds.unwrap_or(age(&retrying[0])),
                 error: error(row),
                 topic: row.topic.clone(),
-                other_causes: causes.len() - 1,
+                other_causes: causes.len().saturating_sub(1),
             });
             self.retrying.extend(oldest.map(|oldest| (name, oldest)));
         }

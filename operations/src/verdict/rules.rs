@@ -3,12 +3,12 @@
 use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use outbox_core::store_rules::{finding, unknown_finding, unrouted_finding};
 use outbox_core::{
-    ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, Finding, FiringAlert,
-    Severity, Status,
+    ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, Figure, Finding,
+    FiringAlert, Severity, Status, Tally,
 };
 
 use super::{Check, Observed, ObservedInbox, Retrying, State, visited};
-use crate::text::{count, duration};
+use crate::text::{count, duration, thousands};
 
 /// A message that waits this long for a consumer is not simply on its way.
 const BEHIND_SECONDS: u64 = 60;
@@ -66,15 +66,16 @@ pub(super) fn checks(observed: &Observed) -> Vec<Check> {
 }
 
 fn delivery(status: &Status, observed: &Observed) -> Vec<Check> {
-    let visitor = observed.visitor();
-    let mut checks = vec![visited::relays(status, visitor).into(), unrouted(status)];
-    for d in &status.destinations {
+    let (visitor, tallies) = (observed.visitor(), observed.tallies());
+    let relays = visited::relays(status, &tallies, visitor);
+    let mut checks = vec![relays.into(), unrouted(status)];
+    for (d, tally) in status.destinations.iter().zip(&tallies) {
         let retried = observed.retrying.get(&d.name);
         let found = [
-            visited::standstill(d, status, visitor).map(Check::from),
-            retrying(d, retried),
-            dead(d),
-            losses(d, observed.at),
+            visited::standstill(d, tally, status, visitor).map(Check::from),
+            retrying(tally, retried),
+            dead(tally),
+            losses(d, tally.reconciled_undecided, observed.at),
         ];
         checks.extend(found.into_iter().flatten().map(|check| Check {
             destination: Some(d.name.clone()),
@@ -95,12 +96,15 @@ fn unrouted(status: &Status) -> Check {
     finding.into()
 }
 
-fn retrying(d: &DestinationStatus, oldest: Option<&Retrying>) -> Option<Check> {
-    if d.retrying == 0 {
+fn retrying(tally: &Tally, oldest: Option<&Retrying>) -> Option<Check> {
+    if tally.retrying == 0 {
         return None;
     }
-    let messages = count(d.retrying, "message");
-    let mut text = format!("destination {:?} is retrying {messages}", d.name);
+    let (name, messages) = (&tally.destination, tally.get(Figure::Retrying));
+    let mut text = format!(
+        "destination {name:?} is retrying {}",
+        messages.of("message")
+    );
     if let Some(oldest) = oldest {
         let (age, error) = (duration(oldest.oldest_seconds), &oldest.error);
         let topic = &oldest.topic;
@@ -112,36 +116,45 @@ fn retrying(d: &DestinationStatus, oldest: Option<&Retrying>) -> Option<Check> {
             );
         }
     }
-    let hint = "fix that cause at the broker or receiver. `outbox dead list --state retrying` \
-         shows every error";
+    let hint = format!(
+        "fix that cause at the broker or receiver, then run `outbox dead retry -d {name}` to retry \
+         now. `outbox dead list --state retrying` shows every error"
+    );
     Some(Check {
         topic: oldest.map(|oldest| oldest.topic.clone()),
-        ..bad(Severity::Warning, "waiting", &text, hint)
+        ..bad(Severity::Warning, "waiting", &text, &hint)
     })
 }
 
-fn dead(d: &DestinationStatus) -> Option<Check> {
-    let verb = if d.dead == 1 { "is" } else { "are" };
-    let (messages, name) = (count(d.dead, "message"), &d.name);
-    let mut text = format!("{messages} {verb} dead at destination {name:?}");
-    if d.parked > 0 {
-        text += &format!(", with {} parked", count(d.parked, "later message"));
+fn dead(tally: &Tally) -> Option<Check> {
+    let (messages, name) = (tally.get(Figure::Dead).messages_are(), &tally.destination);
+    let mut text = format!("{messages} dead at destination {name:?}");
+    if tally.parked > 0 {
+        let parked = tally.get(Figure::Parked).of("later message");
+        text += &format!(", with {parked} parked");
     }
     let hint = "run `outbox dead groups` to see the causes, then resend or discard the messages";
-    (d.dead > 0).then(|| bad(Severity::Warning, "dead", &text, hint))
+    (tally.dead > 0).then(|| bad(Severity::Warning, "dead", &text, hint))
 }
 
-fn losses(d: &DestinationStatus, now: DateTime<Utc>) -> Option<Check> {
+fn losses(d: &DestinationStatus, undecided: u64, now: DateTime<Utc>) -> Option<Check> {
     let (found, name) = (d.reconciled.as_ref()?, &d.name);
     let age = now - found.at;
-    let severity = match (found.missing, found.unexpected) {
+    let severity = match (found.missing, found.unexpected + undecided) {
         (0, 0) => return None,
         _ if age > LOSS_IS_KNOWN => return None,
         (1.., _) if age <= LOSS_IS_CURRENT => Severity::Error,
         _ => Severity::Warning,
     };
+    let (undecided, flag) = match undecided {
+        0 => (String::new(), ""),
+        _ => (
+            format!(", {} undecided", thousands(undecided)),
+            ", with --undecided also the undecided ones",
+        ),
+    };
     let text = format!(
-        "the reconciliation of destination {name:?} at {} found {} missing, and {} that no \
+        "the reconciliation of destination {name:?} at {} found {} missing{undecided}, and {} that no \
          transaction committed",
         found.at.to_rfc3339_opts(SecondsFormat::Secs, true),
         count(found.missing, "message"),
@@ -149,7 +162,7 @@ fn losses(d: &DestinationStatus, now: DateTime<Utc>) -> Option<Check> {
     );
     let hint = format!(
         "list them with `outbox reconcile --scheduled -d {name}`, and add --resend to send the \
-         missing ones. This result stays until the next scheduled run"
+         missing ones{flag}. This result stays until the next scheduled run"
     );
     Some(bad(severity, "reconciliation", &text, &hint))
 }
@@ -241,7 +254,9 @@ fn is_listed(alert: &FiringAlert, checks: &[Check], observed: &Observed) -> bool
     }
     let names: &[&str] = match alert.kind.as_str() {
         "outage" | "lag" => &["waiting"],
-        "losses" => &["reconciliation"],
+        "losses" if matches!(alert.cause.as_deref(), None | Some("reconciliation")) => {
+            &["reconciliation"]
+        }
         "unapplied" => &["consumers"],
         _ => &[],
     };
@@ -250,11 +265,13 @@ fn is_listed(alert: &FiringAlert, checks: &[Check], observed: &Observed) -> bool
     subjects.any(|subject| Some(subject) == alert.subject.as_ref())
 }
 
-/// Only a destination that the store lacks is an error. Other alerts can outlast their cause.
+/// Only a destination that the store lacks, and a loss that a broker has reported, are errors. Other
+/// alerts can outlast their cause.
 fn alert(alert: &FiringAlert) -> Check {
     let (name, severity) = match (alert.kind.as_str(), &alert.subject) {
         ("stopped", None) => ("maintenance", Severity::Warning),
         ("stopped", Some(_)) => ("alerts", Severity::Error),
+        ("losses", _) if alert.cause.as_deref() == Some("broker") => ("alerts", Severity::Error),
         _ => ("alerts", Severity::Warning),
     };
     let (text, hint) = match alert.text.split_once(". Hint: ") {

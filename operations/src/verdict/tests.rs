@@ -3,8 +3,9 @@ use std::time::Duration;
 use chrono::{TimeDelta, Utc};
 use outbox_core::store_rules::{finding, unknown_finding};
 use outbox_core::{
-    AlertKind, ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, FiringAlert,
-    LeadReport, LeadState, Reconciled, RelayStatus, Served, Status, UnroutedStatus, Visitor,
+    AlertKind, ConsumerFailures, ConsumerHealth, ConsumerStatus, Count, DestinationStatus, Figure,
+    FiringAlert, LeadReport, LeadState, Reading, Reconciled, RelayStatus, Served, Status,
+    UnroutedStatus, Visitor,
 };
 
 use super::*;
@@ -141,6 +142,40 @@ fn every_incident_sets_the_headline() {
         assert!(verdict.headline.contains(words), "{verdict:#?}");
         assert_eq!((verdict.state, verdict.problems().count()), (state, 1));
     }
+}
+
+#[test]
+fn sentences_state_the_count_and_the_age_of_the_tally() {
+    let mut observed = healthy();
+    outage(&mut observed);
+    missing(&mut observed, TimeDelta::days(3));
+    (orders(&mut observed).pending, orders(&mut observed).dead) = (10, 1);
+    let mut reading = Reading::from(status(&mut observed).clone());
+    let tally = &mut reading.tallies[0];
+    tally.set(Figure::Waiting, Count::new(1_231, true));
+    tally.set(Figure::Dead, Count::new(50_000, false));
+    (tally.oldest_waiting_seconds, tally.reconciled_undecided) = (Some(258.0), 20);
+    let verdict = judge(&Observed::of(Ok(reading), Vec::new()), &[]);
+    for words in [
+        "1,231 messages are waiting for destination \"orders\", the oldest for 4 min: ",
+        "about 50,000 messages are dead",
+        "2 messages missing, 20 undecided",
+    ] {
+        let mut texts = verdict.problems().map(|check| &check.finding.text);
+        assert!(texts.any(|text| text.contains(words)), "{verdict:#?}");
+    }
+}
+
+#[test]
+fn a_stopped_relay_does_not_suggest_removing_its_destination() {
+    let problem = Some((Severity::Warning, "rename or remove it".to_owned()));
+    let examined = [finding("destinations", "no relay has served it", problem)];
+    let mut observed = healthy();
+    assert_eq!(judge(&observed, &examined).headline, examined[0].text);
+    status(&mut observed).relays[0].alive = false;
+    let verdict = judge(&observed, &examined);
+    let checks: Vec<_> = verdict.problems().map(|c| &*c.finding.check).collect();
+    assert_eq!(checks, ["relays"]);
 }
 
 #[test]

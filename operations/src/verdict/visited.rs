@@ -5,19 +5,19 @@ use std::time::Duration;
 
 use outbox_core::store_rules::{destinations_finding, finding};
 use outbox_core::{
-    DestinationStatus, Finding, Served, Severity, Status, Visitor, relays_finding,
-    standstill_finding,
+    DestinationStatus, Finding, Served, Severity, Status, Tally, Visitor, relays_finding_with,
+    standstill_finding_with,
 };
 
-use crate::text::{count, duration};
+use crate::text::duration;
 
 /// A message is never overdue sooner, however frequent the visits are.
 const OVERDUE_MIN: Duration = Duration::from_secs(60);
 
-pub(super) fn relays(status: &Status, visitor: Option<&Visitor>) -> Finding {
+pub(super) fn relays(status: &Status, tallies: &[Tally], visitor: Option<&Visitor>) -> Finding {
     let is_idle = status.relays.iter().all(|relay| !relay.alive);
     let Some(Visitor { instance, age, .. }) = visitor.filter(|_| is_idle) else {
-        return relays_finding(status);
+        return relays_finding_with(status, tallies);
     };
     if status.destinations.is_empty() && status.last_seq > 0 {
         let text = format!(
@@ -34,21 +34,22 @@ pub(super) fn relays(status: &Status, visitor: Option<&Visitor>) -> Finding {
 
 pub(super) fn standstill(
     d: &DestinationStatus,
+    tally: &Tally,
     status: &Status,
     visitor: Option<&Visitor>,
 ) -> Option<Finding> {
     let Some(visitor) = visitor.filter(|_| !d.paused && d.lead.is_none()) else {
-        return standstill_finding(d, status);
+        return standstill_finding_with(d, tally, status);
     };
     let overdue = visitor.valid_for.max(OVERDUE_MIN).as_secs_f64();
-    let oldest = d.oldest_pending_seconds.filter(|age| *age >= overdue)?;
+    // Retrying and parked messages do not keep a store awake.
+    d.oldest_pending_seconds.filter(|age| *age >= overdue)?;
     let text = format!(
-        "destination {:?} has {}{} waiting, the oldest for {}: relay {} visits the store, but does \
+        "destination {:?} has {} waiting, the oldest for {}: relay {} visits the store, but does \
          not lead this destination",
         d.name,
-        if d.pending_exact { "" } else { "about " },
-        count(d.pending, "message"),
-        duration(oldest),
+        tally.count().of("message"),
+        duration(tally.oldest_waiting_seconds?),
         visitor.instance
     );
     let hint = "check that relay's log output for this store, and that its configuration has this \

@@ -5,18 +5,17 @@ use std::collections::BTreeMap;
 use outbox_core::census::Depth;
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{
-    Counting, DestinationStatus, FiringAlert, Reading, Reconciled, RelayReport, RelayStatus,
-    Status, StoreError, Tally, UnroutedStatus, consumers_of,
+    Counting, DestinationStatus, FiringAlert, Reading, RelayReport, RelayStatus, Status,
+    StoreError, Tally, UnroutedStatus, consumers_of,
 };
 use sqlx::postgres::PgRow;
-use sqlx::{PgConnection, Row};
+use sqlx::{Executor, PgConnection, Row};
 
 use super::census::Outlines;
-use super::{Desk, declare::last_seq, request::known, version};
-use crate::charset::storable_json;
+use super::{Desk, declare::last_seq, version};
 use crate::error::OrStoreError;
 use crate::pool::Loan;
-use crate::sql::{ADMIN_RECONCILED, ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED};
+use crate::sql::{ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED};
 use crate::store::BEGIN;
 
 const CONTEXT: &str = "read the status";
@@ -37,6 +36,9 @@ pub(crate) async fn bounded(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Re
         Depth::All(Counting::Bounded),
     );
     let tallies = outlines.tallies(desk, tx, depth).await?;
+    // The caller's later statements are not probes.
+    let sort = tx.execute("set local enable_sort to default").await;
+    sort.or_store(CONTEXT)?;
     complete(desk, tx, tallies).await
 }
 
@@ -101,22 +103,6 @@ async fn complete(
         relays: relays.into_iter().map(|(relay, _)| relay).collect(),
     };
     Ok(Reading::new(status, tallies))
-}
-
-/// Keeps what was found when ledgers were compared.
-pub(super) async fn note_reconciled(
-    desk: &Desk<'_>,
-    destination: &str,
-    found: &Reconciled,
-) -> Result<(), StoreError> {
-    const CONTEXT: &str = "record the reconciliation result";
-    let mut tx = desk.begin().await?;
-    known(desk, &mut tx, destination).await?;
-    let found = storable_json(&mut tx, found).await.or_store(CONTEXT)?;
-    let note = desk.query(ADMIN_RECONCILED).bind(destination.to_owned());
-    let note = note.bind(found);
-    note.execute(&mut *tx).await.or_store(CONTEXT)?;
-    tx.commit().await.or_store(CONTEXT)
 }
 
 /// Returns the alerts that live relays report.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outbox_core::{Backlog, Store};
+use outbox_core::{Count, Store, Tally};
 use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
@@ -25,9 +25,11 @@ const GRACE_DIVISOR: u32 = 6;
 pub struct Drained {
     /// Messages that a broker has acknowledged, summed over the destinations.
     pub sent: u64,
-    /// Messages that were due when the run began are still pending at a destination that is not
-    /// paused. [`crate::MultiStoreRelay::run_once`] also counts retrying and parked messages.
+    /// Messages still wait at a destination that is not paused. A message that became due during
+    /// the run counts only if it has failed, or if the destination has not caught up.
     pub has_backlog: bool,
+    /// The messages that wait at those destinations. `None` if they were not counted.
+    pub waiting: Option<Count>,
     /// Why a destination needs an operator. Completes "failed to".
     pub stopped: Option<String>,
 }
@@ -120,20 +122,25 @@ async fn result(
     began: Instant,
     timeout: Duration,
 ) -> Drained {
-    let measured = bounded_by(timeout, "measure", store.backlogs()).await;
-    let backlogs = measured.unwrap_or_default();
-    let is_old = |backlog: &Backlog| backlog.oldest_seconds > Some(began.elapsed().as_secs_f64());
-    let has_backlog = |(name, has_caught_up): &(String, bool)| match backlogs
-        .iter()
-        .find(|backlog| backlog.destination == *name)
-    {
-        Some(backlog) => backlog.pending > 0 && (!has_caught_up || is_old(backlog)),
+    let measured = bounded_by(timeout, "measure", store.tallies()).await;
+    let tallies = measured.unwrap_or_default();
+    let tally = |name: &str| tallies.iter().find(|tally| tally.destination == name);
+    let is_left = |tally: &Tally| {
+        tally.retrying + tally.parked + tally.resending > 0
+            || tally.oldest_waiting_seconds > Some(began.elapsed().as_secs_f64())
+    };
+    let has_backlog = |(name, has_caught_up): &(String, bool)| match tally(name) {
+        Some(tally) if *has_caught_up => is_left(tally),
+        Some(tally) => tally.count() != Count::default(),
         None => !has_caught_up,
     };
+    let served = situation.destinations.iter();
+    let waiting: Option<Count> = served.map(|(name, _)| Some(tally(name)?.count())).sum();
     let is_unread = situation.destinations.is_empty() && situation.phase == Phase::Starting;
     Drained {
         sent: situation.sent,
         has_backlog: is_unread || situation.destinations.iter().any(has_backlog),
+        waiting: waiting.filter(|_| !is_unread),
         stopped: situation.stopped.first().cloned(),
     }
 }

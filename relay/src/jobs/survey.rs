@@ -1,83 +1,58 @@
 //! Gauges that only the store can tell: what waits at each destination, how old it is, what is dead.
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 
-use outbox_core::{Backlog, Store};
-use tokio::time::Instant;
-use tokio_util::sync::CancellationToken;
+use outbox_core::{Figure, Store, Tally};
 
-use crate::jobs::quiet::Quiet;
 use crate::leadership::scope::Scope;
 use crate::monitoring::telemetry;
 use crate::runtime::timeout::bounded_by;
 use crate::{limits, logger};
 
-/// Asks the store now and then, until `stop`: what is in progress is dropped then, which only reads.
-pub(crate) async fn survey(
-    store: Arc<dyn Store>,
-    scope: Scope,
-    mut quiet: Quiet,
-    stop: CancellationToken,
-) {
-    let rounds = async {
-        let mut shown = BTreeSet::new();
-        loop {
-            let began = Instant::now();
-            if quiet.is_over(&scope.health) {
-                look(&*store, &scope, &mut shown).await;
-            }
-            // A survey reads rows for each destination, so with many it must be rarer.
-            let pause = began.elapsed() * limits::SURVEY_PAUSE_FACTOR;
-            tokio::time::sleep(pause.clamp(limits::SURVEY_INTERVAL, limits::SURVEY_INTERVAL_MAX))
-                .await;
-        }
-    };
-    // Dropping a round loses nothing: the next one reads everything again.
-    tokio::select! {
-        biased;
-        () = stop.cancelled() => {}
-        () = rounds => {}
-    }
-}
-
 /// Sets the gauges of what is led here, and of what nobody leads: a paused destination has a backlog too, and
 /// nobody else would tell. What another relay leads is its to show, and 0 here.
-pub(crate) async fn look(store: &dyn Store, scope: &Scope, shown: &mut BTreeSet<String>) {
-    let asked = bounded_by(limits::STORE_CALL_MAX, "measure", store.backlogs());
-    let backlogs = match asked.await {
-        Ok(backlogs) => backlogs,
+///
+/// Returns the tallies of all destinations, or `None` if the store could not be read.
+pub(crate) async fn look(
+    store: &dyn Store,
+    scope: &Scope,
+    shown: &mut BTreeSet<String>,
+) -> Option<Vec<Tally>> {
+    let asked = bounded_by(limits::STORE_CALL_MAX, "measure", store.tallies());
+    let tallies = match asked.await {
+        Ok(tallies) => tallies,
         Err(error) => {
             tracing::debug!(target: logger::SURVEY, %error, "failed to read the backlog");
-            return;
+            return None;
         }
     };
     let led = scope.health.led();
-    for backlog in backlogs {
-        let name = &backlog.destination;
-        if led.contains_key(name) || backlog.owner.is_none() {
+    for tally in &tallies {
+        let name = &tally.destination;
+        if led.contains_key(name) || tally.owner.is_none() {
             shown.insert(name.clone());
-            show(scope, &backlog);
+            show(scope, tally);
         } else if shown.remove(name) {
-            show(
-                scope,
-                &Backlog {
-                    destination: backlog.destination,
-                    ..Backlog::default()
-                },
-            );
+            show(scope, &Tally::new(name));
         }
     }
+    scope.gauges.surveyed();
+    Some(tallies)
 }
 
-fn show(scope: &Scope, backlog: &Backlog) {
-    let set = |name: &'static str, value: f64| {
-        scope
-            .gauges
-            .of_destination(name, &backlog.destination)
-            .set(value);
-    };
-    set(telemetry::PENDING, backlog.pending as f64);
-    set(telemetry::OLDEST, backlog.oldest_seconds.unwrap_or(0.0));
-    set(telemetry::DEAD_NOW, backlog.dead as f64);
+fn show(scope: &Scope, tally: &Tally) {
+    let age = |seconds: Option<f64>| seconds.unwrap_or(0.0);
+    let is_dead_exact = tally.get(Figure::Dead).is_exact;
+    for (name, value) in [
+        (telemetry::BACKLOG, tally.waiting as f64),
+        (telemetry::BACKLOG_EXACT, f64::from(tally.waiting_exact)),
+        (telemetry::BACKLOG_AGE, age(tally.oldest_waiting_seconds)),
+        (telemetry::PENDING, tally.pending as f64),
+        (telemetry::OLDEST, age(tally.oldest_pending_seconds)),
+        (telemetry::DEAD_NOW, tally.dead as f64),
+        (telemetry::DEAD_EXACT, f64::from(is_dead_exact)),
+    ] {
+        let gauge = scope.gauges.of_destination(name, &tally.destination);
+        gauge.set(value);
+    }
 }

@@ -6,11 +6,18 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use metrics::Gauge;
 use metrics::atomics::AtomicU64;
+use tokio::time::Instant;
+
+use super::telemetry;
 
 /// A gauge's name, and the name and value of its label.
 pub(crate) type Series = (&'static str, Option<(&'static str, Arc<str>)>);
 
-type Values = BTreeMap<Series, Arc<AtomicU64>>;
+#[derive(Debug, Default)]
+struct Values {
+    all: BTreeMap<Series, Arc<AtomicU64>>,
+    surveyed_at: Option<Instant>,
+}
 
 /// Cheap to clone. The default passes every gauge to the recorder.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +32,7 @@ impl Gauges {
     pub fn get(&self, name: &'static str, label: Option<(&'static str, &str)>) -> Gauge {
         let series = (name, label.map(|(label, value)| (label, value.into())));
         match self.lock() {
-            Some(mut values) => Gauge::from_arc(values.entry(series).or_default().clone()),
+            Some(mut values) => Gauge::from_arc(values.all.entry(series).or_default().clone()),
             None => exported(&series),
         }
     }
@@ -34,17 +41,29 @@ impl Gauges {
         self.get(name, Some(("destination", destination)))
     }
 
-    /// Calls `read` with each private gauge.
-    pub fn values(&self, mut read: impl FnMut(&Series, f64)) {
-        for (series, value) in self.lock().iter().flat_map(|values| values.iter()) {
-            read(series, f64::from_bits(value.load(Ordering::Relaxed)));
+    /// Records that the gauges of waiting messages were just set.
+    pub fn surveyed(&self) {
+        if let Some(mut values) = self.lock() {
+            values.surveyed_at = Some(Instant::now());
         }
     }
 
-    /// Sets each private gauge to 0.
+    /// Calls `read` with each private gauge. A dormant store is not surveyed, but its oldest
+    /// waiting message gets older.
+    pub fn values(&self, mut read: impl FnMut(&Series, f64)) {
+        let Some(values) = self.lock() else { return };
+        let since = values.surveyed_at.map(|at| at.elapsed().as_secs_f64());
+        for (series, value) in &values.all {
+            let value = f64::from_bits(value.load(Ordering::Relaxed));
+            let ages = series.0 == telemetry::BACKLOG_AGE && value > 0.0;
+            read(series, value + since.filter(|_| ages).unwrap_or(0.0));
+        }
+    }
+
+    /// Sets each private gauge to what it is without a store.
     pub fn reset(&self) {
-        for value in self.lock().iter().flat_map(|values| values.values()) {
-            value.store(0.0_f64.to_bits(), Ordering::Relaxed);
+        for (series, value) in self.lock().iter().flat_map(|values| &values.all) {
+            value.store(neutral(series).to_bits(), Ordering::Relaxed);
         }
     }
 
@@ -52,6 +71,11 @@ impl Gauges {
         let values = self.0.as_ref()?;
         Some(values.lock().unwrap_or_else(PoisonError::into_inner))
     }
+}
+
+/// Returns the value of a gauge for no store at all.
+pub(crate) fn neutral((name, _): &Series) -> f64 {
+    f64::from(telemetry::EXACTNESS.contains(name))
 }
 
 /// Returns the recorder's gauge.

@@ -58,14 +58,19 @@ metrics_table! {
     LAG = "outbox_relay_lag_seconds", "gauge", D, "Age of the oldest message that is read but not yet sent, or held because its target rejects messages; 0 if there is none.";
     GAPS = "outbox_relay_gaps_open", "gauge", D, "Open gaps: ranges of missing seqs that may still commit.";
     GAP_AGE = "outbox_relay_gap_age_seconds", "gauge", D, "Age of the oldest open gap.";
-    PENDING = "outbox_relay_pending", "gauge", D, "Backlog: messages awaiting their first delivery attempt; large values are estimates.";
-    OLDEST = "outbox_relay_oldest_pending_seconds", "gauge", D, "Age of the oldest pending message; 0 if there is none.";
+    BACKLOG = "outbox_relay_waiting", "gauge", D, "Waiting messages: committed, due, and neither sent nor final.";
+    BACKLOG_EXACT = "outbox_relay_waiting_exact", "gauge", D, "1 if the waiting and pending messages were counted, 0 if they were estimated.";
+    BACKLOG_AGE = "outbox_relay_oldest_waiting_seconds", "gauge", D, "Time since the oldest waiting message became due; 0 if there is none.";
+    PENDING = "outbox_relay_pending", "gauge", D, "Waiting messages that no relay has tried yet; large values are estimates.";
+    OLDEST = "outbox_relay_oldest_pending_seconds", "gauge", D, "Time since the oldest pending message became due; 0 if there is none.";
     DEAD_NOW = "outbox_relay_dead_messages", "gauge", D, "Current number of dead messages.";
+    DEAD_EXACT = "outbox_relay_dead_messages_exact", "gauge", D, "1 if the dead messages were counted, 0 if their number is estimated or capped.";
     BLOCKED = "outbox_relay_blocked_keys", "gauge", D, "Keys with a failed or parked message.";
     OUTAGE = "outbox_relay_outage", "gauge", D, "1 while the broker is unavailable or rejects every message, otherwise 0.";
     LEADING = "outbox_relay_leading", "gauge", D, "1 while this relay leads the destination, otherwise 0.";
     MISSING = "outbox_relay_reconciled_missing", "gauge", D, "Messages that the last scheduled reconciliation found missing.";
     STRANGE = "outbox_relay_reconciled_unexpected", "gauge", D, "Messages that the last scheduled reconciliation found delivered but never committed.";
+    UNDECIDED_ABSENT = "outbox_relay_reconciled_undecided", "gauge", D, "Messages that the last scheduled reconciliation could neither find nor show to be pruned.";
     RECONCILED = "outbox_relay_reconciled_timestamp_seconds", "gauge", D, "Unix time of the last scheduled reconciliation.";
     UNAPPLIED = "outbox_relay_consumer_unapplied_seconds", "gauge", &["consumer"], "Consumer lag: age of the oldest unapplied message, or time since a silent consumer's last report; 0 if everything is applied.";
     WAITING = "outbox_relay_consumer_waiting", "gauge", &["consumer"], "Messages waiting for a consumer, if its source reports that number.";
@@ -91,10 +96,14 @@ metrics_table! {
     STORE_FAILING = "outbox_relay_store_failing", "gauge", S, "1 while the store cannot be used or a destination of it has stopped, otherwise 0.";
     STORE_SENT = "outbox_relay_store_sent_total", "counter", S, "Messages of the store that brokers have acknowledged.";
     STORE_OLDEST = "outbox_relay_store_oldest_pending_seconds", "gauge", S, "Age of the store's oldest pending message; 0 if there is none.";
+    STORE_BACKLOG_AGE = "outbox_relay_store_oldest_waiting_seconds", "gauge", S, "Time since the store's oldest waiting message became due; 0 if there is none.";
     STORE_DEAD = "outbox_relay_store_dead_messages", "gauge", S, "Current number of dead messages in the store.";
     STALLS = "outbox_runtime_stalls_total", "counter", &[], "Times that a runtime thread did not yield for one second.";
     STALLED = "outbox_runtime_stalled_workers", "gauge", &[], "Runtime threads that are currently not yielding; a lasting value above 0 means that a task blocks them.";
 }
+
+/// Gauges that are 1 unless a count is an estimate.
+pub(crate) const EXACTNESS: [&str; 2] = [BACKLOG_EXACT, DEAD_EXACT];
 
 /// Tells the recorder what each metric means. Harmless to repeat.
 pub(crate) fn describe() {

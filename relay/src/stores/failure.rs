@@ -79,12 +79,14 @@ impl Failure {
         alerts.resolve(other, Some(&subject), || {
             "it now fails for another reason".to_owned()
         });
-        alerts.fire(kind, Some(&subject), || {
-            format!(
-                "nothing is delivered: failed to {}",
-                cut(&error.to_string())
-            )
-        });
+        let text = format!(
+            "nothing is delivered: failed to {}",
+            cut(&error.to_string())
+        );
+        match kind {
+            AlertKind::Stopped => alerts.fire_reworded(kind, Some(&subject), text),
+            _ => alerts.fire(kind, Some(&subject), || text),
+        }
     }
 
     /// Ends the failure in `slot`, and its alert.

@@ -1,6 +1,6 @@
 //! What `/livez`, `/readyz`, `/metrics` and `/ring` show of many stores.
 //!
-//! The relay's metrics keep their labels, and cover all stores together. Only four series have a
+//! The relay's metrics keep their labels, and cover all stores together. Only five series have a
 //! `store` label. They are rendered for each scrape, so that they end with their store.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use outbox_core::Clock;
 use serde_json::{Value, json};
 
 use super::set::{Shown, Stage, StoreSet, Tended, lock};
-use crate::monitoring::gauges::{Series, exported};
+use crate::monitoring::gauges::{Series, exported, neutral};
 use crate::monitoring::health::Health;
 use crate::monitoring::http::Monitored;
 use crate::monitoring::telemetry;
@@ -22,7 +22,8 @@ use crate::options::RelayOptions;
 const STATES: [&str; 5] = ["awake", "dormant", "waiting", "failing", "elsewhere"];
 
 /// Gauges whose worst value is exported. The others are summed up.
-const MAXIMA: [&str; 6] = [
+const MAXIMA: [&str; 7] = [
+    telemetry::BACKLOG_AGE,
     telemetry::LAG,
     telemetry::GAP_AGE,
     telemetry::OLDEST,
@@ -75,15 +76,18 @@ impl Monitor {
     /// Sets the recorder's gauges from those of the stores.
     pub fn export(&self) {
         let (stores, mut totals) = (self.stores.tended(), lock(&self.totals));
-        totals.values_mut().for_each(|total| *total = 0.0);
+        for (series, total) in totals.iter_mut() {
+            *total = neutral(series);
+        }
         for store in &stores {
             store.gauges.values(|series, value| {
                 // The cursors of different stores have no sum.
                 if series.0 != telemetry::CURSOR {
-                    let total = totals.entry(series.clone()).or_default();
-                    *total = match MAXIMA.contains(&series.0) {
-                        true => total.max(value),
-                        false => *total + value,
+                    let total = totals.entry(series.clone()).or_insert(neutral(series));
+                    *total = match series.0 {
+                        name if MAXIMA.contains(&name) => total.max(value),
+                        name if telemetry::EXACTNESS.contains(&name) => total.min(value),
+                        _ => *total + value,
                     };
                 }
             });
@@ -108,14 +112,17 @@ fn record(store: &Tended) {
     }
     let waited = shown.waits_since.map(|since| since.elapsed().as_secs_f64());
     let (mut oldest, mut dead) = (waited.unwrap_or(0.0), 0.0);
+    let mut oldest_waiting = oldest;
     store.gauges.values(|(name, _), value| match *name {
         telemetry::OLDEST | telemetry::LAG => oldest = oldest.max(value),
+        telemetry::BACKLOG_AGE => oldest_waiting = oldest_waiting.max(value),
         telemetry::DEAD_NOW => dead += value,
         _ => {}
     });
     let labels = [("store", store.name.to_string())];
     metrics::gauge!(telemetry::STORE_FAILING, &labels).set(f64::from(state(&shown) == "failing"));
     metrics::gauge!(telemetry::STORE_OLDEST, &labels).set(oldest);
+    metrics::gauge!(telemetry::STORE_BACKLOG_AGE, &labels).set(oldest_waiting);
     metrics::gauge!(telemetry::STORE_DEAD, &labels).set(dead);
     metrics::counter!(telemetry::STORE_SENT, &labels).absolute(store.sent.load(Ordering::Relaxed));
 }

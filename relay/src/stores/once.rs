@@ -115,6 +115,9 @@ impl Run {
         }
         if let Ok(drained) = &mut self.result {
             drained.has_backlog |= served(&visit, &*self.store.source).any(|d| d.has_waiting);
+            if !drained.has_backlog {
+                drained.waiting.get_or_insert_default();
+            }
         }
         Ok(())
     }
@@ -158,6 +161,7 @@ impl Run {
             if let Some(drained) = woken.drained {
                 // Only the first result counts for the backlog: later messages are the next run's.
                 total.has_backlog &= drained.has_backlog;
+                total.waiting = drained.waiting;
                 total.stopped = drained.stopped.or(total.stopped.take());
                 break;
             }

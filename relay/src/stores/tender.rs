@@ -198,7 +198,17 @@ impl Tender {
                     .of_destination(name, &found.destination.name)
                     .set(value);
             };
-            set(telemetry::DEAD_NOW, found.dead as f64);
+            // A survey has counted further than a visit does.
+            let surveyed = self.gauge(telemetry::DEAD_NOW, &found.destination.name);
+            if found.is_dead_exact() || surveyed < found.dead as f64 {
+                set(telemetry::DEAD_NOW, found.dead as f64);
+                set(telemetry::DEAD_EXACT, f64::from(found.is_dead_exact()));
+            }
+            if !(found.has_work || found.has_waiting) {
+                set(telemetry::BACKLOG, 0.0);
+                set(telemetry::BACKLOG_EXACT, 1.0);
+                set(telemetry::BACKLOG_AGE, 0.0);
+            }
             if !found.has_work && !found.paused {
                 for name in [
                     telemetry::PENDING,
@@ -214,6 +224,16 @@ impl Tender {
                 set(telemetry::OUTAGE, 0.0);
             }
         }
+    }
+
+    fn gauge(&self, name: &str, destination: &str) -> f64 {
+        let mut found = 0.0;
+        self.scope.gauges.values(|(other, label), value| {
+            if *other == name && label.as_ref().is_some_and(|(_, of)| **of == *destination) {
+                found = value;
+            }
+        });
+        found
     }
 
     /// Leaves the store's alerts and gauges to the relay that serves it.

@@ -1,5 +1,6 @@
 //! One period in which a store is open, and this relay leads its destinations.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use super::source::OpenedStore;
 use super::upkeep::Upkeep;
 use crate::assembly::guards::{self, Opening};
 use crate::assembly::once::{self, Drained, Finish};
+use crate::jobs::survey;
 use crate::jobs::timers::Timers;
 use crate::leadership::scope::Scope;
 use crate::leadership::store_relay::StoreRelay;
@@ -201,6 +203,16 @@ impl Wake<'_> {
             let (began, rounds) = (self.shared.began, &mut upkeep.rounds);
             drained = Some(once::conclude(relay, &situation, began, rounds, self.stop).await);
         }
+        if !is_once && self.store.server.slots.has_room() && self.shared.slots.has_room() {
+            // The gauges keep these values while the store is dormant.
+            let mut shown = BTreeSet::new();
+            let look = timeout(
+                CLOSE_TIMEOUT,
+                survey::look(&*relay.store, self.scope, &mut shown),
+            );
+            self.stop.run_until_cancelled(look).await;
+        }
+        upkeep.rounds.alerts.finish(relay, self.stop).await;
         Ok(Woken {
             situation,
             sent_at: ending.sent_at,

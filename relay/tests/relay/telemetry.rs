@@ -128,7 +128,8 @@ async fn relay_with_one_store_exports_no_series_about_stores() {
         gap_age_seconds gaps_open lag_seconds late_total leading live_relays maintenance_total \
         oldest_pending_seconds outage outages_total pages_total parked_total pending \
         publish_seconds scheduled_total sent_total sessions_total settle_seconds settles_total \
-        timers_fired_total unexpected_duplicates_total unrouted_total";
+        timers_fired_total unexpected_duplicates_total unrouted_total waiting waiting_exact \
+        oldest_waiting_seconds dead_messages_exact";
     assert_eq!(names, expected.split(' ').collect());
     assert!(!text.contains("store=\""), "{text}");
     relay.stop().await;

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use outbox_core::DestinationStatus;
+use outbox_core::{Count, Counting, Figure};
 use outbox_operations::verdict::{Check, State};
 
 use super::report::{Entry, Judged, Report, paragraphs};
@@ -24,6 +24,14 @@ const STORES_AT_ONCE: usize = 32;
 /// Problems and stores that `status` shows.
 const PROBLEMS_SHOWN: usize = 10;
 const STORES_SHOWN: usize = 20;
+
+const COLUMNS: [Figure; 5] = [
+    Figure::Waiting,
+    Figure::Pending,
+    Figure::Retrying,
+    Figure::Parked,
+    Figure::Dead,
+];
 
 impl Judged for status::Report {
     fn problems(&self) -> Vec<Check> {
@@ -65,7 +73,7 @@ pub async fn status(
 ) -> Result<Exit, Problem> {
     let report = check_all(args, settings, output, async |one, store, shared| {
         let (brokers, inboxes) = (shared.brokers(one), shared.inboxes(one, store));
-        status::report(&*store.admin, one, &brokers, inboxes).await
+        status::report(&*store.admin, Counting::Bounded, one, &brokers, inboxes).await
     });
     let report = report.await;
     output.emit(&report, |report| {
@@ -100,7 +108,7 @@ async fn check_all<T: Judged>(
     Report::new(&listing, sweep.run(&listing.stores, job).await)
 }
 
-/// Returns a table of the worst stores, and then those with the most pending messages. Its last row
+/// Returns a table of the worst stores, and then those with the most waiting messages. Its last row
 /// sums up the others.
 fn overview(report: &Report<status::Report>) -> String {
     let read = report.stores.iter().filter(|entry| entry.result.is_some());
@@ -108,10 +116,10 @@ fn overview(report: &Report<status::Report>) -> String {
     if read.is_empty() {
         return String::new();
     }
-    read.sort_by_key(|entry| Reverse((entry.state, sum(&[entry], |d| d.pending))));
+    read.sort_by_key(|entry| Reverse((entry.state, sum(&[entry], Figure::Waiting).value)));
     let (shown, others) = read.split_at(read.len().min(STORES_SHOWN));
     let mut table = table([
-        "STORE", "STATE", "PENDING", "OLDEST", "RETRYING", "PARKED", "DEAD", "RELAY",
+        "STORE", "STATE", "WAITING", "OLDEST", "PENDING", "RETRYING", "PARKED", "DEAD", "RELAY",
     ]);
     for entry in shown {
         let relay = entry.result.as_ref().map(status::Report::relay);
@@ -125,29 +133,30 @@ fn overview(report: &Report<status::Report>) -> String {
         let name = format!("({} more)", thousands(others.len() as u64));
         table.add_row(row(name, others, String::new()));
     }
-    format!("{table}\n")
+    let is_exact = COLUMNS.iter().all(|figure| sum(&read, *figure).is_exact);
+    format!("{table}\n{}", if is_exact { "" } else { status::ESTIMATES })
 }
 
-fn row(name: String, entries: &[&Entry<status::Report>], relay: String) -> [String; 8] {
+fn row(name: String, entries: &[&Entry<status::Report>], relay: String) -> [String; 9] {
     let state = entries.iter().map(|entry| entry.state).max();
     let results = entries.iter().filter_map(|entry| entry.result.as_ref());
     let ages = results.filter_map(status::Report::oldest_seconds);
-    let is_exact = sum(entries, |d| u64::from(!d.pending_exact && d.pending > 0)) == 0;
-    let about = if is_exact { "" } else { "~" };
+    let [waiting, pending, retrying, parked, dead] = COLUMNS.map(|of| sum(entries, of).short());
     [
         name,
         word(state.unwrap_or(State::Ok)).to_owned(),
-        format!("{about}{}", thousands(sum(entries, |d| d.pending))),
+        waiting,
         ages.reduce(f64::max).map_or_else(|| "-".to_owned(), short),
-        thousands(sum(entries, |d| d.retrying)),
-        thousands(sum(entries, |d| d.parked)),
-        thousands(sum(entries, |d| d.dead)),
+        pending,
+        retrying,
+        parked,
+        dead,
         relay,
     ]
 }
 
-fn sum(entries: &[&Entry<status::Report>], count: fn(&DestinationStatus) -> u64) -> u64 {
+fn sum(entries: &[&Entry<status::Report>], figure: Figure) -> Count {
     let results = entries.iter().filter_map(|entry| entry.result.as_ref());
-    let destinations = results.flat_map(|result| &result.overview.status.destinations);
-    destinations.map(count).sum()
+    let tallies = results.flat_map(|result| &result.overview.tallies);
+    tallies.map(|tally| tally.get(figure)).sum()
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use outbox_core::Counting;
 use outbox_relay::RelayOptions;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
@@ -87,8 +88,8 @@ async fn one_store(
     let drained = relay.run_once(deadline, limits.shutdown.clone()).await?;
     let mut summary = StoreSummary::new(settings.store_name.clone(), Ok(drained));
     let left = || (limits.left()).map_or(STATUS_TIMEOUT, |left| left.min(STATUS_TIMEOUT));
-    match timeout(left(), store.admin.status()).await {
-        Ok(Ok(status)) => summary.add_status(&status, settings),
+    match timeout(left(), store.admin.reading(Counting::Bounded)).await {
+        Ok(Ok(reading)) => summary.add_reading(&reading, settings),
         Ok(Err(error)) => summary.fail(error.into()),
         // Messages may be retrying.
         Err(_) => summary.backlog = true,

@@ -1,8 +1,9 @@
 //! What `outbox relay --once` prints, and its exit code.
 
-use outbox_core::{Destination, Status, StoreError, Visit};
+use outbox_core::{Count, Destination, Figure, Reading, StoreError, Visit};
 use outbox_relay::Drained;
-use serde::Serialize;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
 
 use crate::commands::hints;
 use crate::config::Settings;
@@ -18,6 +19,8 @@ pub struct Summary {
     sent: u64,
     /// Any store has one.
     backlog: bool,
+    #[serde(flatten)]
+    waiting: Waiting,
     stores: Vec<StoreSummary>,
     /// The problems of discovery.
     problems: Vec<String>,
@@ -30,8 +33,10 @@ pub struct StoreSummary {
     /// Null for a single store without a name.
     name: Option<String>,
     sent: u64,
-    /// Messages that were due are pending, retrying or parked.
+    /// Messages wait that the run should have sent.
     pub backlog: bool,
+    #[serde(flatten)]
+    waiting: Waiting,
     #[serde(flatten)]
     pub kept: Kept,
     /// Completes "failed to".
@@ -40,11 +45,34 @@ pub struct StoreSummary {
     exit: Option<Exit>,
 }
 
+/// What waits at the destinations that are not paused, if it was counted.
+#[derive(Clone, Copy, Debug, Default)]
+struct Waiting(Option<Count>);
+
+impl Serialize for Waiting {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut fields = serializer.serialize_map(Some(2))?;
+        fields.serialize_entry("waiting", &self.0.map(|count| count.value))?;
+        fields.serialize_entry("waiting_exact", &self.0.is_some_and(|count| count.is_exact))?;
+        fields.end()
+    }
+}
+
+impl Waiting {
+    /// Returns the end of a sentence about a backlog.
+    fn human(self) -> String {
+        let count = self.0.filter(|count| count.value > 0);
+        count.map_or_else(String::new, |count| format!(" ({count} waiting)"))
+    }
+}
+
 /// Messages that stay in a store, but are no backlog.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Kept {
     has_scheduled: bool,
     dead: u64,
+    /// `dead` is estimated or capped.
+    dead_estimated: bool,
     /// The names of the paused destinations.
     paused: Vec<String>,
 }
@@ -58,15 +86,17 @@ impl Kept {
             if destinations.iter().any(|ours| ours.name == *name) {
                 // A retry is due at some time too.
                 let has_scheduled = found.due_in.is_some() && !found.has_waiting;
-                kept.add(name, found.paused, has_scheduled, found.dead);
+                let dead = Count::new(found.dead, found.is_dead_exact());
+                kept.add(name, found.paused, has_scheduled, dead);
             }
         }
         kept
     }
 
-    fn add(&mut self, destination: &str, is_paused: bool, has_scheduled: bool, dead: u64) {
+    fn add(&mut self, destination: &str, is_paused: bool, has_scheduled: bool, dead: Count) {
         self.has_scheduled |= has_scheduled;
-        self.dead += dead;
+        self.dead += dead.value;
+        self.dead_estimated |= !dead.is_exact;
         self.paused
             .extend(is_paused.then(|| destination.to_owned()));
     }
@@ -81,6 +111,7 @@ impl StoreSummary {
         match result {
             Ok(drained) => {
                 (summary.sent, summary.backlog) = (drained.sent, drained.has_backlog);
+                summary.waiting = Waiting(drained.waiting);
                 if let Some(text) = drained.stopped {
                     summary.fail(Problem::new(Exit::Refused, text));
                 }
@@ -99,23 +130,33 @@ impl StoreSummary {
         });
     }
 
-    /// Adds the delivery records of the configured destinations.
-    pub fn add_status(&mut self, status: &Status, settings: &Settings) {
-        for found in &status.destinations {
+    /// Adds the figures of the configured destinations.
+    pub fn add_reading(&mut self, reading: &Reading, settings: &Settings) {
+        let mut waiting = Count::default();
+        for (found, tally) in reading.destinations() {
             if (settings.destinations.iter()).any(|ours| ours.destination.name == found.name) {
-                self.backlog |= !found.paused && found.retrying + found.parked > 0;
-                (self.kept).add(&found.name, found.paused, found.scheduled > 0, found.dead);
+                if !found.paused {
+                    self.backlog |= tally.retrying + tally.parked + tally.resending > 0;
+                    waiting = waiting + tally.count();
+                }
+                let dead = tally.get(Figure::Dead);
+                (self.kept).add(&found.name, found.paused, found.scheduled > 0, dead);
             }
         }
+        self.waiting = Waiting(Some(waiting));
     }
 
     /// Returns `None` if there is nothing to report.
     fn human(&self) -> Option<String> {
         let kept = &self.kept;
         let mut notes = Vec::new();
-        notes.extend((self.backlog && self.name.is_some()).then(|| "backlog".to_owned()));
+        notes.extend(
+            (self.backlog && self.name.is_some())
+                .then(|| format!("backlog{}", self.waiting.human())),
+        );
         notes.extend(kept.has_scheduled.then(|| "scheduled messages".to_owned()));
-        notes.extend((kept.dead > 0).then(|| format!("{} dead", kept.dead)));
+        let dead = Count::new(kept.dead, !kept.dead_estimated);
+        notes.extend((kept.dead > 0).then(|| format!("{dead} dead")));
         notes.extend(kept.paused.iter().map(|name| format!("{name} is paused")));
         notes.extend(
             self.problem
@@ -136,6 +177,7 @@ impl Summary {
         Self {
             sent: stores.iter().map(|store| store.sent).sum(),
             backlog: stores.iter().any(|store| store.backlog),
+            waiting: Waiting(stores.iter().map(|store| store.waiting.0).sum()),
             stores,
             problems,
             discovery_exit,
@@ -160,6 +202,9 @@ impl Summary {
             Exit::Backlog => "; a backlog remains",
             _ => "; not everything was delivered",
         };
+        if self.backlog {
+            first += &self.waiting.human();
+        }
         let mut worst_first: Vec<_> = self.stores.iter().collect();
         worst_first.sort_by_key(|store| (store.exit.is_none(), !store.backlog));
         let mut notes = worst_first.into_iter().filter_map(StoreSummary::human);

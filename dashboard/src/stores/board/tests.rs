@@ -37,8 +37,8 @@ async fn sweep(board: &mut Board, seconds: u64, state: impl Fn(&str) -> State) -
             state,
             headline: String::new(),
             figures: (state != State::Unknown).then_some(Figures {
-                waiting: 0,
-                dead: 0,
+                waiting: Default::default(),
+                dead: Default::default(),
                 relays: Vec::new(),
             }),
             is_unreachable: state == State::Unknown,
