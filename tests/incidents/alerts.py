@@ -11,18 +11,26 @@ from world import FEW, World
 
 # What an alert is about, and its destination. An `outage` with a cause is about that cause.
 Subject = tuple[str, str | None]
-HELD, REJECTED = "held", "rejected"
+REJECTED = "rejected"
 LAG_AFTER = 300
 
 
 def about(notification: Notification) -> Subject:
     cause = notification.cause if notification.kind == "outage" else None
-    return (cause or notification.kind).partition(":")[0], notification.destination
+    return cause or notification.kind, notification.destination
 
 
 def named(world: World, cause: str) -> Subject:
     """A released relay has one `outage` for all causes."""
     return "outage" if world.options.released else cause, HOOK
+
+
+def held(world: World, topic: str) -> Subject:
+    return named(world, f"held:{topic}")
+
+
+def any_outage(world: World) -> set[Subject]:
+    return {("outage", HOOK), named(world, REJECTED), *(held(world, t) for t in ROUTES[HOOK])}
 
 
 def total_outage(world: World, destination: str) -> Subject:
@@ -37,8 +45,10 @@ def causes(world: World) -> set[Subject]:
             found.add(total_outage(world, name))
         if (due := ledger.oldest(name)) and time.time() - due[0] >= LAG_AFTER:
             found.add(("lag", name))
-    if ledger.rejected() and not world.receiver.is_flaky:
-        found.add(named(world, HELD))
+    if not world.receiver.is_flaky:
+        found |= {held(world, entry.message.topic) for entry in ledger.rejected()}
+    if world.receiver.throttles:
+        found |= any_outage(world)
     if any(entry.end == "dead" or ledger.may_be_dead(entry) for entry in ledger.at(HOOK)):
         found.add(("dead", HOOK))
     if world.plan.scheduled_reconcile and (absent(world) or not world.is_reachable(LOG)):
@@ -51,11 +61,12 @@ def causes(world: World) -> set[Subject]:
 def excuse(world: World) -> None:
     """Allows the alerts whose causes exist now, until the next quiet point."""
     world.excuses |= causes(world)
-    bad = sum(entry.answer != OK for entry in world.ledger.waiting(HOOK))
-    if bad or world.receiver.rejects_with:
-        world.excuses.add(named(world, HELD))
+    bad = [entry for entry in world.ledger.waiting(HOOK) if entry.answer != OK]
+    world.excuses |= {held(world, entry.message.topic) for entry in bad}
+    if world.receiver.rejects_with:
+        world.excuses |= {held(world, topic) for topic in ROUTES[HOOK]}
     # Until another message passes, several bad ones look like a receiver that rejects everything.
-    if bad > FEW:
+    if len(bad) > FEW:
         world.excuses.add(named(world, REJECTED))
 
 
@@ -66,11 +77,13 @@ def begin_round(world: World) -> None:
 
 
 def firing(world: World) -> list[Notification]:
-    """The alerts that have not resolved. A released relay drops its own when it ends."""
-    since, latest = world.relay_since if world.options.released else 0, {}
-    for notification in world.pager.notifications:
-        if notification.received_at >= since and notification.kind != "dead":
-            latest[notification.kind, notification.destination, notification.cause] = notification
+    """The alerts that have not resolved."""
+    notifications = world.pager.notifications
+    if world.options.released:
+        # It drops its alerts when it ends, and `dead` is only an event.
+        since = world.relay_since
+        notifications = [n for n in notifications if n.received_at >= since and n.kind != "dead"]
+    latest = {(n.kind, n.destination, n.cause): n for n in notifications}
     return [notification for notification in latest.values() if notification.state == "firing"]
 
 
@@ -89,10 +102,12 @@ def missing_outages(world: World) -> Iterator[str]:
         subject = total_outage(world, name)
         if world.daemon.is_up() and world.is_out(name) and subject not in subjects:
             yield f"{subject} is not firing, and {name} accepts no message"
+    if world.daemon.is_up() and world.receiver.throttles and not subjects & any_outage(world):
+        yield f"no outage is firing, and {HOOK} throttles every message"
     if world.flows(HOOK) and not world.receiver.rejects_with:
         texts = " ".join(n.text for n in world.pager.notifications if n.state == "firing")
         for entry in world.ledger.rejected():
-            if named(world, HELD) not in subjects:
+            if held(world, entry.message.topic) not in subjects:
                 yield f"no alert is firing for the held message {entry}"
             elif str(entry.message.id) not in texts:
                 yield f"no alert names the held message {entry}"
@@ -100,6 +115,7 @@ def missing_outages(world: World) -> Iterator[str]:
 
 def missing_losses(world: World) -> Iterator[str]:
     recent = {about(n) for n in world.pager.notifications if n.received_at >= world.relay_since}
+    recent |= set(map(about, firing(world)))
     died = [e for e in world.ledger.ended(HOOK, "dead") if e.rejected_at > world.relay_since]
     if died and ("dead", HOOK) not in recent:
         yield f"no alert reports the death of {died[0]}"
@@ -113,6 +129,7 @@ def missing_losses(world: World) -> Iterator[str]:
 def alerts(world: World) -> Iterator[str]:
     yield from missing_outages(world)
     yield from missing_losses(world)
-    for notification in firing(world):
+    is_released_run = world.options.released and world.plan.once
+    for notification in [] if is_released_run else firing(world):
         if about(notification) not in causes(world):
             yield f"its cause has ended, and it has not resolved: {notification}"

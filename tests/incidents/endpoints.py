@@ -13,6 +13,8 @@ from typing import Any
 from ledger import OK, Ledger
 from plan import HOOK
 
+THROTTLED = 429
+
 
 class Endpoint(ABC):
     """Each request is either answered and recorded, or neither, even while the server stops."""
@@ -61,7 +63,9 @@ class Endpoint(ABC):
                     if connection not in self.sockets or len(body) < length:
                         return
                     status = self.answer(json.loads(body)) if body else OK
-                    connection.sendall(b"HTTP/1.1 %d -\r\ncontent-length: 0\r\n\r\n" % status)
+                    head = f"HTTP/1.1 {status} -\r\ncontent-length: 0\r\n"
+                    wait = "retry-after: 3600\r\n" * (status == THROTTLED)
+                    connection.sendall(f"{head}{wait}\r\n".encode())
 
 
 class Receiver(Endpoint):
@@ -71,9 +75,12 @@ class Receiver(Endpoint):
         # The status of every request during a bad deploy.
         self.rejects_with: int | None = None
         self.is_flaky = False
+        self.throttles = False
         self.requests = 0
 
     def answer(self, body: Any) -> int:
+        if self.throttles:
+            return THROTTLED
         entry = self.ledger.entries[HOOK][body["n"]]
         status: int = self.rejects_with or body["answer"]
         if self.is_flaky and not entry.rejections and Random(body["n"]).random() < 0.3:

@@ -1,15 +1,12 @@
 """Compares the counts and ages of each source with the ledger. Each function yields objections."""
 
-import http.client
-import json
 import re
 import time
 from collections.abc import Iterator
 from typing import Any
 
 from plan import HOOK, ROUTES
-from product import TIMEOUT
-from support import Wrong
+from product import request
 from verdict import judge_verdict, waiting_counts
 from world import World
 
@@ -19,23 +16,6 @@ EXACT_UP_TO = 10_000
 ROUNDING = 1.0
 # The longest interval between two readings of the gauges, or two points of a chart.
 SAMPLED_EVERY = 15.0
-
-
-def get(port: int, path: str) -> str:
-    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)
-    try:
-        connection.request("GET", path)
-        response = connection.getresponse()
-        body = response.read().decode()
-    finally:
-        connection.close()
-    if response.status != 200:
-        raise Wrong(f"GET {path} returns {response.status}: {body}")
-    return body
-
-
-def api(world: World, route: str) -> Any:
-    return json.loads(get(world.ui_port, f"/api/v1/{route}"))
 
 
 def equal(name: str, reported: object, true: object) -> Iterator[str]:
@@ -126,6 +106,14 @@ def doctor(world: World) -> Iterator[str]:
         yield f"exits with {result.code} for the verdict {state}"
 
 
+def dead_groups(world: World) -> Iterator[str]:
+    report = world.outbox.run("dead", "groups").json
+    yield from dead(world, "the dead", sum(g["messages"] for g in report["groups"]), HOOK)
+    if world.is_healthy():
+        held = sum(group["messages"] for group in report.get("retrying", {}).get("groups", []))
+        yield from equal("the retrying", held, len(world.ledger.rejected()))
+
+
 def view(world: World) -> Iterator[str]:
     rows = world.store.statuses()
     for name in ROUTES:
@@ -140,7 +128,7 @@ def view(world: World) -> Iterator[str]:
 
 def metrics(world: World) -> Iterator[str]:
     read_after = time.time() - SAMPLED_EVERY
-    text = get(world.metrics_port, "/metrics")
+    text = request(world.metrics_port, "/metrics")
     series = re.findall(r'^outbox_relay_(\w+)\{destination="(\w+)"\} (\S+)$', text, re.MULTILINE)
     for name in ROUTES:
         gauges = {gauge: float(value) for gauge, label, value in series if label == name}
@@ -167,7 +155,7 @@ def metrics(world: World) -> Iterator[str]:
 
 def overview(world: World) -> Iterator[str]:
     began = time.time()
-    page = api(world, "overview?fresh=true")
+    page = world.api("overview?fresh=true")
     for row in page["destinations"]:
         name, summary = row["name"], row["health"]["summary"]
         yield from destination_row(world, row, began)
@@ -181,7 +169,7 @@ def overview(world: World) -> Iterator[str]:
 
 
 def failures(world: World) -> Iterator[str]:
-    page = api(world, "failures?fresh=true")
+    page = world.api("failures?fresh=true")
     yield from dead(world, "total", page["total"], HOOK)
     yield from dead(world, "the groups' sum", sum(g["messages"] for g in page["failures"]), HOOK)
     if all(map(world.flows, ROUTES)):
@@ -191,7 +179,7 @@ def failures(world: World) -> Iterator[str]:
 
 def chart(world: World) -> Iterator[str]:
     """The newest point stands beside the overview's figures on one page."""
-    points = api(world, "history?range=5m")["points"]
+    points = world.api("history?range=5m")["points"]
     if not points or not (point := points[-1]["destinations"]):
         yield "the chart has no point"
         return

@@ -47,7 +47,7 @@ def incident(
 
 
 def receiver_works(world: World) -> bool:
-    return world.receiver.is_up() and not world.receiver.rejects_with
+    return world.is_reachable(HOOK) and not world.receiver.rejects_with
 
 
 def has_long_queue(world: World) -> bool:
@@ -106,6 +106,13 @@ def receiver_outage(world: World, random: Random) -> None:
     world.receiver.stop()
 
 
+@incident(1, when=lambda world: receiver_works(world) and not world.options.released)
+def receiver_asks_for_an_hour(world: World, random: Random) -> None:
+    """Only "Retry now" ends this pause within a seed."""
+    settle(world)
+    world.receiver.throttles = True
+
+
 # With a bound on holding, the followers of a long queue would die one by one for an hour.
 @incident(2, when=lambda world: receiver_works(world) and not has_long_queue(world))
 def bad_deploy(world: World, random: Random) -> None:
@@ -155,7 +162,7 @@ def relay_crash(world: World, random: Random) -> None:
     process = world.doomed_run if world.plan.once else world.daemon
     if world.plan.once:
         process.start()
-    if world.receiver.is_up():
+    if world.is_reachable(HOOK):
         is_busy = lambda: world.receiver.requests > requests or process.has_exited()  # noqa: E731
         wait("a request", is_busy, world.options.patience)
     process.kill()
@@ -186,7 +193,7 @@ def surge_across_a_jump(world: World, random: Random) -> None:
 
 @incident(2.5)
 def delayed_messages(world: World, random: Random) -> None:
-    for delay in random.choice([[3], [FAR], [3, FAR]]):
+    for delay in random.choice([[3.0], [FAR], [3.0, FAR]]):
         due = time.time() + delay
         world.enqueue([world.message("orders", deliver_after=due) for _ in range(2)])
         world.note(f"  two are due in {delay:.0f} s")

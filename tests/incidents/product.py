@@ -1,5 +1,6 @@
 """The binary under test: its commands, and its long-running processes."""
 
+import http.client
 import json
 import os
 import subprocess
@@ -12,6 +13,23 @@ from support import Wrong, listens, variable, wait
 
 # Only a hung process takes this long.
 TIMEOUT = 180
+
+
+def request(port: int, path: str, body: object = None) -> str:
+    """A GET, or with a body a POST, to a port of the binary."""
+    connection = http.client.HTTPConnection("127.0.0.1", port, timeout=TIMEOUT)
+    try:
+        if body is None:
+            connection.request("GET", path)
+        else:
+            connection.request("POST", path, json.dumps(body), {"content-type": "application/json"})
+        response = connection.getresponse()
+        text = response.read().decode()
+    finally:
+        connection.close()
+    if response.status >= 300:
+        raise Wrong(f"{path} returns {response.status}: {text}")
+    return text
 
 
 @dataclass

@@ -9,7 +9,7 @@ import alerts
 import figures
 import reconciliation
 from ledger import FAR
-from plan import ROUTES
+from plan import HOOK, ROUTES
 from support import Wrong, converge, pause
 from world import BACKLOG, World
 
@@ -81,7 +81,7 @@ def sources(world: World) -> Iterator[tuple[str, Source, float]]:
     if world.plan.once and world.has_relay:
         yield "relay --once", exit_status, 4
     if world.has_relay:
-        yield "alerts", run_for(alerts.alerts), 1
+        yield "alerts", run_for(alerts.alerts), 8 if world.plan.once else 1
     if world.daemon.is_up():
         yield "metrics", figures.metrics, 2
     else:
@@ -94,6 +94,8 @@ def sources(world: World) -> Iterator[tuple[str, Source, float]]:
         world.dashboard.stop()
     yield "status", figures.status, 8
     yield "doctor", figures.doctor, 8
+    if world.ledger.rejected() or world.ledger.ended(HOOK, "dead"):
+        yield "dead groups", figures.dead_groups, 8
     yield "reconcile with the broker", reconciliation.with_broker, 8
     if world.plan.seed % 2:
         yield "reconcile with the receiver's ids", reconciliation.with_receiver, 8

@@ -11,7 +11,7 @@ from quiet import settle
 from support import Wrong, wait
 from world import World
 
-MEND = json.dumps([{"op": "replace", "path": "/payload/answer", "value": OK}])
+MEND = [{"op": "replace", "path": "/payload/answer", "value": OK}]
 
 
 def ids(entries: list[Entry]) -> list[str]:
@@ -28,6 +28,12 @@ def restore_receiver(world: World, random: Random) -> None:
     if not world.receiver.is_up():
         world.note("repair: the receiver starts")
         world.receiver.start()
+    if world.receiver.throttles:
+        world.note("repair: the receiver stops throttling, and dead retry")
+        world.receiver.throttles = False
+        for entry in world.ledger.waiting(HOOK):
+            entry.resent = True
+        world.outbox.run("dead", "retry", "-d", HOOK)
     if world.receiver.rejects_with:
         world.note("repair: the deploy is rolled back")
         world.receiver.rejects_with = None
@@ -37,6 +43,19 @@ def restart_broker(world: World, random: Random) -> None:
     if not world.is_reachable(LOG):
         world.note("repair: the broker starts")
         world.broker.process.start()
+
+
+def repair_on_dashboard(world: World, action: str, id: str) -> None:
+    request = {"action": action, "destination": HOOK, "message": id, "confirmed": True}
+    job = world.api("repairs", request | ({"patch": MEND} if action == "edit" else {}))
+
+    def has_ended() -> bool:
+        job.update(world.api(f"jobs/{job['id']}"))
+        return job["state"] not in ("planning", "running")
+
+    wait(f"the dashboard's {action} of {id}", has_ended, world.options.patience)
+    if job["state"] != "succeeded":
+        raise Wrong(f"the dashboard's {action} of {id} has not succeeded: {job}")
 
 
 def repair_bad_messages(world: World, random: Random) -> None:
@@ -57,8 +76,12 @@ def repair_bad_messages(world: World, random: Random) -> None:
                 entry.resend()
             else:
                 entry.end = "discarded"
-        patch = ["--patch", MEND] if action == "edit" else []
-        world.outbox.run("dead", action, "-d", HOOK, *ids(entries), *patch, "--yes")
+        if world.daemon.is_up() and random.random() < 0.4:
+            for id in ids(entries):
+                repair_on_dashboard(world, action, id)
+        else:
+            patch = ["--patch", json.dumps(MEND)] if action == "edit" else []
+            world.outbox.run("dead", action, "-d", HOOK, *ids(entries), *patch, "--yes")
     settle(world)
 
 

@@ -1,5 +1,6 @@
 """One seed's store, relay, receiver, broker and pager, and what is wrong with them right now."""
 
+import json
 import time
 import uuid
 from collections.abc import Iterator
@@ -12,7 +13,7 @@ from broker import Broker
 from endpoints import Pager, Receiver
 from ledger import OK, Ledger, Message
 from plan import HOOK, LOG, ROUTES, Options, Plan
-from product import Outbox, Process, Result
+from product import Outbox, Process, Result, request
 from support import Wrong, reserved_port
 
 UNREACHABLE, BACKLOG = 5, 9
@@ -42,8 +43,9 @@ class World:
             stack.callback(endpoint.stop)
         self.broker = Broker(self.outbox, broker, self.ledger)
         metrics, ui = f"127.0.0.1:{self.metrics_port}", f"127.0.0.1:{self.ui_port}"
+        serves = {"OUTBOX_UI_LISTEN": ui, "OUTBOX_UI_ALLOW_ACTIONS": "true"}
         self.daemon = Process(
-            self.outbox, "relay", "--listen", metrics, port=self.ui_port, OUTBOX_UI_LISTEN=ui
+            self.outbox, "relay", "--listen", metrics, port=self.ui_port, **serves
         )
         self.doomed_run = Process(self.outbox, "relay", "--once", port=None)
         self.dashboard = Process(self.outbox, "ui", "--listen", ui, port=self.ui_port)
@@ -66,6 +68,9 @@ class World:
 
     def deadline(self) -> float:
         return time.time() + self.options.patience
+
+    def api(self, route: str, body: object = None) -> Any:
+        return json.loads(request(self.ui_port, f"/api/v1/{route}", body))
 
     def message(self, topic: str, key: str | None = None, **fields: Any) -> Message:
         message = Message(len(self.ledger.messages), topic, key, **fields)
@@ -106,7 +111,9 @@ class World:
         return result
 
     def is_reachable(self, destination: str) -> bool:
-        return self.receiver.is_up() if destination == HOOK else self.broker.process.is_up()
+        if destination == HOOK:
+            return self.receiver.is_up() and not self.receiver.throttles
+        return self.broker.process.is_up()
 
     def flows(self, destination: str) -> bool:
         return self.has_relay and self.is_reachable(destination)
@@ -159,6 +166,8 @@ class World:
     def is_out(self, destination: str) -> bool | None:
         """Whether a relay must, or must not, report a total outage. None if it cannot know."""
         tried = [entry for entry in self.ledger.waiting(destination) if not entry.parked]
+        if destination == HOOK and self.receiver.throttles:
+            return None
         if not self.is_reachable(destination):
             return True if tried else None
         if destination == HOOK and self.receiver.rejects_with:
