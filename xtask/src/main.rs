@@ -58,6 +58,8 @@ usage: cargo xtask test                  what CI runs: lints, every store and ad
        cargo xtask test clients [-k X]   the client packages and the docs site; arguments go to pytest
        cargo xtask test dashboard [-k X] the dashboard in Chromium, and its API
        cargo xtask test packaging [-k X] the Debian package, the Helm chart and the monitoring files
+       cargo xtask test incidents [--seeds A..B] [--stores NAME,...]
+                                         seeded incidents: what the product reports, against a ledger
        cargo xtask test librdkafka       librdkafka's own tests against the broker
        cargo xtask chaos [--all | --scenario NAME | --messages N --seconds S --seed X] [--json]
                                          try to break every promise, from outside; --help says more

@@ -1,4 +1,5 @@
-//! The pytest suites that need only the binary and databases: the dashboard and the packages.
+//! The pytest suites that need only the binary and databases: the dashboard, the packages and the
+//! seeded incidents.
 
 use std::process::Command;
 
@@ -15,8 +16,10 @@ pub const DEFAULT: [&str; 2] = ["-m", "not long"];
 /// pytest's arguments for `--long`.
 pub const LONG: [&str; 2] = ["-m", "long"];
 
-/// Each is a directory with the script `tests/run`.
-pub const SUITES: [&str; 2] = ["dashboard", "packaging"];
+/// The names that [`run`] accepts.
+pub const SUITES: [&str; 3] = ["dashboard", "packaging", "incidents"];
+/// The directory of the suite `incidents`. The others are in `SUITE/tests`.
+pub const INCIDENTS: &str = "tests/incidents";
 
 /// Starts the databases of one of [`SUITES`], and runs it with pytest's `arguments`.
 ///
@@ -24,13 +27,17 @@ pub const SUITES: [&str; 2] = ["dashboard", "packaging"];
 /// When the server or the script could not be started.
 pub fn run(built: &Built, suite: &str, arguments: &[&str], show: Show) -> Result<Ran> {
     let postgres = lanes::own_server(built)?;
-    let mut command = Command::new(root().join(suite).join("tests/run"));
+    let directory = match suite {
+        "incidents" => root().join(INCIDENTS),
+        _ => root().join(suite).join("tests"),
+    };
+    let mut command = Command::new(directory.join("run"));
     isolate(&mut command)
         .arg("--verbose")
         .args(arguments)
         .env("OUTBOX_TEST_BINARY", built.program("outbox")?);
     postgres.serve(&mut command);
-    let mysql = (suite == "packaging").then(|| mysql::start(Flavor::MYSQL, &[]));
+    let mysql = (suite != "dashboard").then(|| mysql::start(Flavor::MYSQL, &[]));
     let mysql = mysql.transpose()?;
     command.envs(mysql.iter().map(|m| ("OUTBOX_TEST_MYSQL_URL", m.url())));
     run_tests(&format!("the {suite} suite"), &mut command, show)

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Result;
 
 use crate::cargo::{Built, Program};
+use crate::pytest::INCIDENTS;
 use workspace::Workspace;
 pub use workspace::files_since;
 
@@ -42,6 +43,7 @@ const READERS: &[(&str, &str)] = &[
     ("log-broker/fuzz", "fuzz"),
     ("mkdocs.yml", "clients"),
     ("packaging", "packaging clients outbox-cli/cli"),
+    (INCIDENTS, "incidents"),
     (
         "tests/releases",
         "packaging clients outbox-cli/cli outbox-migrations",
@@ -57,6 +59,7 @@ const PROGRAM_USERS: &[(&str, &str)] = &[
     ),
     ("dashboard", "outbox-cli outbox-tests"),
     ("fuzz", "outbox-broker"),
+    ("incidents", "outbox-cli outbox-tests"),
     ("outbox-tests/examples", "outbox-cli outbox-examples"),
     ("packaging", "outbox-cli outbox-tests"),
 ];
@@ -99,6 +102,8 @@ impl Scope {
             suites.extend(readers_of(file));
             match workspace.package_of(file) {
                 _ if file.starts_with(RUNNER) => return Self::Everything,
+                // It lies in a package's directory, and is no part of that package.
+                _ if file.starts_with(INCIDENTS) => {}
                 Some(package) if workspace.is_test_source(package, file) => {}
                 Some(package) if file.starts_with(package.directory.join("tests")) => {
                     suites.insert(&package.name);

@@ -18,7 +18,7 @@ fn change_selects_what_depends_on_it_and_nothing_else() {
     for (file, affected, unaffected) in [
         (
             "relay/src/lib.rs",
-            "outbox-relay outbox-nats chaos clients",
+            "outbox-relay outbox-nats chaos clients incidents",
             "outbox-core fuzz",
         ),
         (
@@ -58,7 +58,12 @@ fn change_selects_what_depends_on_it_and_nothing_else() {
             "clients outbox-cli/cli",
             "outbox-relay dashboard",
         ),
-        ("dashboard/tests/run", "dashboard", "clients"),
+        ("dashboard/tests/run", "dashboard", "clients incidents"),
+        (
+            "tests/incidents/ledger.py",
+            "incidents",
+            "outbox-tests dashboard",
+        ),
     ] {
         let scope = Scope::within(&workspace, &[file.into()]);
         assert!(
