@@ -31,6 +31,7 @@ pub mod holding;
 pub mod parking;
 pub mod requesting;
 
+pub mod counting;
 pub mod deciding;
 pub mod operating;
 pub mod rules;
@@ -197,6 +198,11 @@ macro_rules! store_conformance {
                 a_retry_skips_what_was_sent_or_discarded_meanwhile,
                 a_retry_without_messages_reaches_the_leader,
                 a_message_that_only_waits_keeps_its_last_error,
+            }
+            counting {
+                a_message_waits_if_it_is_due_and_neither_sent_nor_final,
+                age_counts_from_when_a_message_became_due,
+                a_large_count_is_a_marked_estimate_unless_it_is_asked_exactly,
             }
             operating {
                 status_tells_cursor_backlog_and_exceptions,
