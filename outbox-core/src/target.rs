@@ -18,6 +18,7 @@ type Naming = dyn Fn(&Arc<str>, Option<&str>) -> Arc<str> + Send + Sync;
 pub struct Targets {
     division: Division,
     is_independent: bool,
+    max_hold: Option<Duration>,
 }
 
 #[derive(Clone, Default)]
@@ -39,7 +40,7 @@ impl Targets {
     pub fn one() -> Self {
         Self {
             division: Division::One,
-            is_independent: false,
+            ..Self::default()
         }
     }
 
@@ -50,7 +51,7 @@ impl Targets {
     ) -> Self {
         Self {
             division: Division::Named(Arc::new(name)),
-            is_independent: false,
+            ..Self::default()
         }
     }
 
@@ -70,6 +71,20 @@ impl Targets {
     pub fn serial(mut self) -> Self {
         self.is_independent = false;
         self
+    }
+
+    /// Lets a [`crate::Class::Transient`] failure use an attempt although nothing passes at its
+    /// target, once the message has been held for `limit`. The relay reads it with
+    /// [`crate::Broker::targets`], and ignores it in a [`Response`].
+    #[must_use]
+    pub fn with_max_hold(mut self, limit: Duration) -> Self {
+        self.max_hold = Some(limit);
+        self
+    }
+
+    /// Returns the [limit](Self::with_max_hold) on holding a rejected message, if there is one.
+    pub fn max_hold(&self) -> Option<Duration> {
+        self.max_hold
     }
 
     /// Returns whether the targets are [independent](Self::independent).
@@ -99,7 +114,7 @@ impl PartialEq for Targets {
             (Division::Named(own), Division::Named(other)) => Arc::ptr_eq(own, other),
             (own, other) => std::mem::discriminant(own) == std::mem::discriminant(other),
         };
-        is_same && self.is_independent == other.is_independent
+        is_same && (self.is_independent, self.max_hold) == (other.is_independent, other.max_hold)
     }
 }
 

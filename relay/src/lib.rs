@@ -13,7 +13,7 @@
 //! | `assembly` | The guards and the list of jobs, which every mode shares |
 //! | `jobs`, `prepared` | Work beside delivery, such as maintenance, timers and [`Checks`] |
 //! | `leadership` | Heartbeats and leases: which relay delivers which destination |
-//! | `brokers` | [`BrokerSet`], and the wrappers [`Paced`], [`SharedBroker`] and [`Triage`] |
+//! | `brokers` | [`BrokerSet`], and wrappers such as [`Paced`], [`HoldLimit`] and [`SharedBroker`] |
 //! | `delivery` | The state machine of one destination, and its driver |
 //! | `alerts` | Groups alerts, and sends them to sinks such as [`WebhookSink`] |
 //! | `monitoring` | [`METRICS`], health, the [`HttpServer`] and the [`Watchdog`] |
@@ -42,6 +42,7 @@ pub use alerts::{CommandSink, InvalidWebhook, WebhookFormat, WebhookSink};
 pub use assembly::declare::declare;
 pub use assembly::guards::check_brokers;
 pub use assembly::once::Drained;
+pub use brokers::hold_limit::HoldLimit;
 pub use brokers::paced::Paced;
 pub use brokers::set::BrokerSet;
 pub use brokers::shared::SharedBroker;

@@ -77,7 +77,7 @@ impl Broker for Paced {
 
     async fn deliver(&self, batch: &Batch, attempt: Attempt) -> Response {
         let (mut retry_after, mut invalid, mut targets) = (None, Vec::new(), None);
-        let began = Instant::now();
+        let (began, mut losses) = (Instant::now(), Vec::new());
         let mut answer = Answer {
             outcomes: Vec::with_capacity(batch.messages.len()),
             stopped: None,
@@ -97,6 +97,7 @@ impl Broker for Paced {
             let response = self.broker.deliver(&turn, attempt).await;
             (retry_after, invalid) = (response.retry_after, response.invalid);
             targets = response.targets.or(targets);
+            losses.extend(response.losses);
             let answered = response.answer;
             if answered.outcomes.len() != turn.messages.len() {
                 // Whose they are is not known, so that none of them counts.
@@ -122,7 +123,7 @@ impl Broker for Paced {
             .resize(batch.messages.len(), Outcome::Untried);
         let mut response = Response::from(answer);
         (response.retry_after, response.invalid) = (retry_after, invalid);
-        response.targets = targets;
+        (response.targets, response.losses) = (targets, losses);
         response
     }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use outbox_core::{Outcome, Pending, Seq};
 use tokio::time::Instant;
 
-use crate::limits::SUSPECTS_MAX;
+use crate::limits::{HELD_RETRY_MAX, HELD_RETRY_STEP, SUSPECTS_MAX};
 
 /// What has passed and failed at one target.
 #[derive(Debug, Default)]
@@ -30,6 +31,24 @@ pub(crate) struct Suspect {
     pub error: Arc<str>,
     /// It has ended a connection, and gets a call of its own.
     pub goes_alone: bool,
+    /// From then on its rejections use attempts without evidence.
+    pub hold_ends: Option<Instant>,
+}
+
+impl Suspect {
+    /// Returns how long it waits for its next try, if its last one used no attempt.
+    pub fn wait(&self, now: Instant) -> Duration {
+        let left = self.hold_ends.filter(|at| *at > now).map(|at| at - now);
+        let waited = now - self.since;
+        hold_time(left.map_or(waited, |left| waited.min(left.saturating_mul(HOLD_DIVISOR))))
+    }
+}
+
+const HOLD_DIVISOR: u32 = 8;
+
+/// Returns how long a message waits that has waited for its target for `waited`.
+pub(super) fn hold_time(waited: Duration) -> Duration {
+    (waited / HOLD_DIVISOR).clamp(HELD_RETRY_STEP, HELD_RETRY_MAX)
 }
 
 impl Evidence {
@@ -74,6 +93,7 @@ impl Evidence {
             since: now,
             error: error.clone(),
             goes_alone: false,
+            hold_ends: None,
         });
         (suspect.passes, suspect.error) = (self.passes, error);
         Some(suspect)
@@ -81,6 +101,16 @@ impl Evidence {
 
     pub fn get(&self, seq: Seq) -> Option<&Suspect> {
         self.suspects.get(&seq)
+    }
+
+    pub fn get_mut(&mut self, seq: Seq) -> Option<&mut Suspect> {
+        self.suspects.get_mut(&seq)
+    }
+
+    /// Returns whether the oldest suspect may be held no longer.
+    pub fn has_hold_ended(&self, now: Instant) -> bool {
+        let oldest = self.suspects.values().next();
+        oldest.is_some_and(|suspect| suspect.hold_ends.is_some_and(|at| at <= now))
     }
 
     pub fn forget(&mut self, seq: Seq) -> Option<Suspect> {

@@ -130,6 +130,9 @@ pub(super) async fn publish(context: Arc<Context>, publish: Publish) -> Returned
         () = context.abandon.cancelled() => None,
         response = timeout(deadline, deliver.instrument(span)) => Some(response),
     };
+    if let Some(Ok(response)) = &response {
+        context.losses.report(&response.losses);
+    }
     let (is_abandoned, timed_out) = (response.is_none(), matches!(response, Some(Err(_))));
     let silence = || format!("no response within {deadline:.0?}");
     let response = match response {

@@ -5,10 +5,10 @@
 //! Its fields are private to `machine`, and are made of these parts:
 //!
 //! - `job`: a message in memory, and its stages.
-//! - `target`, `window`, `evidence`: what is known about one target.
+//! - `target`, `window`, `evidence`, `streak`: what is known about one target.
 //! - `keys`: which keys are blocked; `ledger`: what the next settle writes.
 //!
-//! `driver` does the I/O through `io`, and `status` derives what operators see.
+//! `driver` does the I/O through `io`, and `status` and `outage` derive what operators see.
 
 pub(crate) mod context;
 mod driver;
@@ -18,7 +18,9 @@ mod job;
 mod keys;
 mod ledger;
 mod machine;
+mod outage;
 mod status;
+mod streak;
 mod target;
 #[cfg(test)]
 pub(crate) mod testing;

@@ -1,6 +1,6 @@
 //! The targets of a destination: each has its queue, one window and one backoff.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::ops::{Index, IndexMut};
 use std::sync::Arc;
 
@@ -9,6 +9,7 @@ use tokio::time::Instant;
 
 use super::evidence::{Evidence, Suspect};
 use super::job::Job;
+use super::streak::Streak;
 use super::window::Window;
 use crate::limits::PROBE_MESSAGES;
 
@@ -64,6 +65,7 @@ pub(super) struct Target {
     /// When the last deferred job is due.
     pub deferred_until: Instant,
     pub evidence: Evidence,
+    pub streak: Option<Streak>,
     /// It is in [`Table::ready`].
     pub is_listed: bool,
     timer: Option<Instant>,
@@ -91,6 +93,29 @@ impl Target {
     /// Sets when both lanes may continue.
     pub fn resume_at(&mut self, at: Instant) {
         (self.first.resume_at, self.retry.resume_at) = (at, at);
+    }
+
+    /// Ends its backoff, and gives it the time to recover before its jobs are deferred again.
+    pub fn hurry(&mut self, now: Instant) {
+        self.resume_at(now);
+        (self.failures, self.deferred_until) = (0, now);
+        self.troubled_since = self.troubled_since.map(|_| now);
+    }
+
+    /// Gives half of the next probe to the newest first attempts, so that a good message does not
+    /// wait for a backlog of rejected ones. None overtakes a job of its key.
+    pub fn promote_newest(&mut self) {
+        let (jobs, half, mut keys) = (&mut self.first.jobs, PROBE_MESSAGES / 2, HashSet::new());
+        let is_head = |index: &usize| {
+            let Job { message, ticket } = &jobs[*index];
+            ticket.key(message).is_none_or(|key| keys.insert(key))
+        };
+        let heads: Vec<_> = (0..jobs.len()).filter(is_head).collect();
+        let newest = heads.into_iter().rev().take(half).filter(|at| *at >= half);
+        let newest: Vec<_> = newest.filter_map(|index| jobs.remove(index)).collect();
+        for job in newest {
+            jobs.insert(half, job);
+        }
     }
 
     /// Returns how many jobs a call may take now.
@@ -168,6 +193,7 @@ impl Table {
                 retries_since: None,
                 deferred_until: now,
                 evidence: Evidence::default(),
+                streak: None,
                 is_listed: false,
                 timer: None,
             };

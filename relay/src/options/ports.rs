@@ -38,6 +38,12 @@ pub trait Consumers: Send + Sync {
     /// Dropped when it takes too long, and when the relay stops.
     async fn standings(&self) -> Result<Vec<ConsumerStatus>, String>;
 
+    /// See [`outbox_core::InboxAdmin::unapplied_enqueue_times`]. Without them, a consumer's lag
+    /// counts from the enqueue of a message, even if that was sent much later.
+    async fn enqueue_times(&self) -> Result<Vec<(String, chrono::DateTime<chrono::Utc>)>, String> {
+        Ok(Vec::new())
+    }
+
     /// The consumers that have problems besides their lag. Errors and cancellation are as above.
     async fn health(&self) -> Result<Vec<ConsumerHealth>, String> {
         Ok(Vec::new())
@@ -74,6 +80,11 @@ pub trait Reconciler: Send + Sync {
     /// # Cancellation
     /// Dropped when the relay stops.
     async fn reconcile(&self) -> Result<Reconciled, String>;
+
+    /// Like [`Reconciler::reconcile`], with the undecided messages. This is what the relay calls.
+    async fn run(&self) -> Result<outbox_core::ReconciledRun, String> {
+        Ok(outbox_core::ReconciledRun::new(self.reconcile().await?, 0))
+    }
 }
 
 /// When the ledgers of a destination are compared, and by whom.

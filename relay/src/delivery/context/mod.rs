@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 pub(crate) use progress::{Histories, Progress};
 
 use crate::alerts::Alerts;
+use crate::alerts::losses::LossReporter;
 use crate::delivery::context::budget::Budget;
 use crate::delivery::context::commons::Commons;
 use crate::delivery::context::lease::Deadline;
@@ -57,6 +58,7 @@ pub(crate) struct Context {
     pub meters: Meters,
     pub health: Health,
     pub alerts: Alerts,
+    pub losses: LossReporter,
     pub progress: Arc<Progress>,
     pub activity: Arc<Activity>,
     /// The store is one of many, so this lead is one of many short ones.
@@ -201,7 +203,7 @@ impl Context {
     pub(crate) fn watch_lag(&self, oldest: Option<DateTime<Utc>>) {
         let lag = oldest.map_or(Duration::ZERO, |at| outbox_core::age(at, self.clock.now()));
         self.meters.lag.set(lag.as_secs_f64());
-        let Some(limit) = self.options.alerts.lag_after else {
+        let Some(limit) = self.own_lag_limit() else {
             return;
         };
         if lag >= limit {

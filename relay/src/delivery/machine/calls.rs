@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::{Delivery, Now};
 use crate::delivery::job::{Job, Ticket, has_expired};
 use crate::delivery::status::Trouble;
-use crate::delivery::target::{Ready, TargetId};
+use crate::delivery::target::{Ready, State, TargetId};
 use crate::delivery::window::Window;
 use crate::limits;
 
@@ -155,6 +155,10 @@ impl Delivery {
         for &id in ids {
             for (index, &attempt) in lanes.iter().enumerate() {
                 let room = self.targets[id].room(attempt, now.at);
+                if (self.targets[id].state, attempt) == (State::Failing, Attempt::First) && room > 0
+                {
+                    self.targets[id].promote_newest();
+                }
                 if let Some(job) = self.targets[id].jobs(attempt).front().filter(|_| room > 0) {
                     heads.push((Reverse(job.ticket.serial), id, index, room));
                     count += room;

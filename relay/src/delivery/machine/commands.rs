@@ -34,7 +34,7 @@ impl Delivery {
         let is_many = self.ledger.closed_messages >= limits::UNSETTLED_SETTLE;
         let wants_requests = !self.is_halted()
             && self.requests_at.is_some_and(|at| at <= now.at)
-            && (self.pinned == 0 || self.link.down.is_some() || self.last_read.is_none());
+            && (self.pinned == 0 || self.waits_for_broker() || self.last_read.is_none());
         // Requests need the current cursor, which tells what is still to come.
         let is_owed = !self.ledger.is_empty() && (wants_requests || self.is_halted());
         if self.ledger.is_urgent() || is_many || is_owed || chance.may_settle {

@@ -72,8 +72,9 @@ impl Delivery {
     pub(super) fn forget(&mut self, target: Option<TargetId>, seq: Seq) {
         self.waiting.remove(&seq);
         let suspect = target.and_then(|id| self.targets[id].evidence.forget(seq));
-        if let Some(suspect) = suspect.or_else(|| self.targets.unassigned.remove(&seq)) {
-            self.held.remove(&(suspect.since, seq));
+        if suspect.is_some() || self.targets.unassigned.remove(&seq).is_some() {
+            self.held.remove(seq);
+            self.targets.changed.extend(target);
         }
     }
 
@@ -186,7 +187,7 @@ impl Delivery {
         }
         let error = match self.targets[target].evidence.get(message.seq) {
             Some(suspect) => suspect.error.to_string(),
-            None => "waiting for its target, which is slow or rejects other messages".to_owned(),
+            None => outbox_core::WAITING_FOR_TARGET.to_owned(),
         };
         Exception {
             next_attempt: Some(due),

@@ -7,11 +7,13 @@
 //! - `admit`: from pages and delivery records to jobs; `requests`: what operators asked for.
 //! - `calls`: from jobs to calls of the broker; `outcomes`: what their results change.
 //! - `lifecycle`: the ways in which a job ends; `overflow`: jobs of a target that has fallen behind.
+//! - `holding`: which failures without evidence are reported.
 //! - `queries`: what the driver may read; `invariants`: what holds after every step.
 
 mod admit;
 mod calls;
 mod commands;
+mod holding;
 #[cfg(debug_assertions)]
 mod invariants;
 mod lifecycle;
@@ -22,7 +24,7 @@ mod requests;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -37,6 +39,7 @@ use tokio::time::Instant;
 use self::calls::{Call, Link};
 pub(super) use self::calls::{Publish, Returned};
 use self::commands::Read;
+use self::holding::Held;
 use super::Ended;
 use super::job::Hold;
 use super::keys::Keys;
@@ -44,7 +47,6 @@ use super::ledger::{Ledger, Released};
 use super::status::Trouble;
 use super::target::Table;
 use super::window::Window;
-use crate::limits;
 use crate::monitoring::telemetry::Meters;
 use crate::options::RelayOptions;
 
@@ -154,12 +156,12 @@ pub(super) struct Delivery {
     loaded_at: Instant,
     /// Messages whose records in the store are outdated, because they are or were jobs.
     tracked: HashSet<Seq>,
-    /// Messages that wait for their targets: since when they fail, and when they were enqueued.
-    held: BTreeSet<(Instant, Seq)>,
+    held: Held,
+    max_hold: Option<Duration>,
+    /// Up to this seq, a delivery record may be an earlier relay's.
+    first_cursor: Seq,
+    /// Messages that wait for their targets, and when they became due.
     waiting: BTreeMap<Seq, DateTime<Utc>>,
-    last_error: Arc<str>,
-    /// The last target at which a message passed, and when.
-    last_pass: Option<(Arc<str>, Instant)>,
     share: PageLimit,
     phase: Phase,
     settling: Option<(Seq, Released)>,
@@ -213,10 +215,10 @@ impl Delivery {
             pending: Load::default(),
             pinned: 0,
             tracked: HashSet::new(),
-            held: BTreeSet::new(),
+            held: Held::default(),
+            max_hold: None,
+            first_cursor: opened.cursor,
             waiting: BTreeMap::new(),
-            last_error: Arc::default(),
-            last_pass: None,
             share: options.page,
             phase: Phase::Running,
             settling: None,
@@ -232,6 +234,7 @@ impl Delivery {
         self.destination = opened.destination.clone();
         self.fence.incarnation = opened.incarnation.as_str().into();
         self.keys = Keys::load(&opened.keys, opened.cursor, self.is_ordered());
+        self.max_hold = naming.max_hold();
         self.targets.naming = naming;
         self.link.window = Window::new(self.options.page);
         (self.cursor, self.read_through) = (opened.cursor, opened.cursor);
@@ -345,9 +348,4 @@ impl Delivery {
         self.meters.cursor.set(self.cursor as f64);
         self.meters.blocked.set(self.keys.len() as f64);
     }
-}
-
-/// Returns how long a message waits that has waited for its target for `waited`.
-fn hold_time(waited: Duration) -> Duration {
-    (waited / 8).clamp(limits::HELD_RETRY_STEP, limits::HELD_RETRY_MAX)
 }

@@ -10,7 +10,7 @@ use tokio::time::Instant;
 
 use super::calls::{Call, Returned, targets_of};
 use super::overflow::Fate;
-use super::{Delivery, Notice, Now, hold_time};
+use super::{Delivery, Notice, Now};
 use crate::delivery::job::{Hold, Job, Ticket};
 use crate::delivery::status::Trouble;
 use crate::delivery::target::{State, TargetId};
@@ -106,10 +106,10 @@ impl Delivery {
                 Outcome::Failed(failure) if !ticket.key(message).is_some_and(follows) => {
                     tally.stopped.extend(ticket.key(message));
                     tally.is_held |= failure.class == Class::Outage;
-                    let is_counted =
+                    let is_explained =
                         self.failed(message, ticket, failure, &response, ended_connection, now);
-                    tally.unexplained += usize::from(!is_counted);
-                    tally.unexplained_first += u32::from(!is_counted && is_first);
+                    tally.unexplained += usize::from(!is_explained);
+                    tally.unexplained_first += u32::from(!is_explained && is_first);
                 }
                 _ => tally.untried.push(Job {
                     message: message.clone(),
@@ -219,7 +219,7 @@ impl Delivery {
         now.at + delay.max(asked.unwrap_or_default().min(limits::GIVEN_UP_AFTER))
     }
 
-    /// Books a failure. Returns whether it has used an attempt.
+    /// Books a failure. Returns whether there is evidence that it is the message's own.
     fn failed(
         &mut self,
         message: &Pending,
@@ -230,35 +230,46 @@ impl Delivery {
         now: Now,
     ) -> bool {
         let (error, seq): (Arc<str>, _) = (cut(&failure.text).into(), message.seq);
+        let is_rejection = failure.class == Class::Transient;
+        let max_hold = self.max_hold.filter(|_| is_rejection);
+        let left = max_hold.map(|max| max.saturating_sub(self.held_before(message, ticket, now)));
+        let mut hold_ends = left.and_then(|left| now.at.checked_add(left));
         let evidence = &mut self.targets[ticket.target].evidence;
-        let counts = match failure.class {
+        let is_explained = match failure.class {
             Class::Permanent => true,
             Class::Transient => evidence.convicts(message),
             Class::Outage => false,
         };
-        let since = evidence.suspect(seq, error.clone(), now.at).map(|suspect| {
+        let (mut since, mut wait) = (None, limits::HELD_RETRY_STEP);
+        if let Some(suspect) = evidence.suspect(seq, error.clone(), now.at) {
             suspect.goes_alone |= ended_connection;
-            suspect.since
-        });
-        if counts {
-            self.held.remove(&(since.unwrap_or(now.at), seq));
-            if ended_connection {
+            hold_ends = suspect.hold_ends.or(hold_ends);
+            suspect.hold_ends = hold_ends;
+            (since, wait) = (Some(suspect.since), suspect.wait(now.at));
+        } else if let Some(max_hold) = max_hold {
+            // Nothing is remembered of it, so its age stands for the time that it was held.
+            let age = outbox_core::age(message.created_at, now.wall);
+            hold_ends = (age >= max_hold).then_some(now.at);
+        }
+        if is_explained {
+            self.held.remove(seq);
+        } else if let Some(since) = since {
+            self.hold((message, ticket), &error, (since, !is_rejection), now);
+        }
+        if is_explained || (is_rejection && hold_ends.is_some_and(|at| at <= now.at)) {
+            if ended_connection && is_explained {
                 self.link.recover();
             }
             let is_final = failure.class == Class::Permanent || response.invalid.contains(&seq);
             self.blame(message, ticket, error, is_final, now);
         } else {
-            self.held.extend(since.map(|since| (since, seq)));
-            let topic = format!("topic {:?}: ", message.topic);
-            self.last_error = [&topic, error.trim_start_matches(&topic)].concat().into();
             let asked = response
                 .retry_after
                 .unwrap_or_default()
                 .min(limits::GIVEN_UP_AFTER);
-            let wait = hold_time(now.at - since.unwrap_or(now.at)).max(asked);
-            self.defer(message, ticket, now.wall + wait);
+            self.defer(message, ticket, now.wall + wait.max(asked));
         }
-        counts
+        is_explained
     }
 
     /// Updates a target's backoff, and puts back what was not tried.
@@ -283,7 +294,7 @@ impl Delivery {
         if fails && !is_empty && failures == limits::FAILURES_LOGGED {
             tracing::warn!(
                 destination = %self.destination.name,
-                error = &*self.last_error,
+                error = self.held.last_error(),
                 "a target keeps failing; its messages wait and are retried"
             );
         }
@@ -296,7 +307,7 @@ impl Delivery {
             }
         }
         if tally.passed {
-            self.last_pass = Some((self.targets.name(id).clone(), now.at));
+            self.passed(id);
         }
         let is_divided = self.is_divided();
         let target = &mut self.targets[id];
@@ -310,7 +321,12 @@ impl Delivery {
             target.resume_at(retry_at.max(target.first.resume_at));
         } else if is_waiting {
         } else if fails {
-            (target.failures, target.retry.resume_at) = (failures, retry_at);
+            // Messages that use attempts follow the retry policy alone.
+            (target.failures, target.retry.resume_at) = match target.evidence.has_hold_ended(now.at)
+            {
+                true => (0, now.at),
+                false => (failures, retry_at),
+            };
             if tally.unexplained_first > 0 || target.state == State::Held {
                 let pause = tally.unexplained_first.min(limits::PROBE_MESSAGES as u32);
                 target.state = State::Failing;

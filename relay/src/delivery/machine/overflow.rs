@@ -3,14 +3,16 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use outbox_core::{Attempt, KeyRef};
+use outbox_core::{Attempt, KeyRef, Seq};
 
-use super::{Delivery, Now, Phase, hold_time};
+use super::{Delivery, Now, Phase};
+use crate::delivery::evidence::hold_time;
 use crate::delivery::job::{Hold, Job};
 use crate::delivery::ledger::UnitId;
 use crate::delivery::target::{State, TargetId};
 use crate::limits::{
-    DEFER_BYTES_RATE, DEFER_SPACING, HELD_RETRY_MAX, PROBE_MESSAGES, TARGET_GRACE, WINDOW_START,
+    DEFER_BYTES_RATE, DEFER_SPACING, HELD_RETRY_MAX, HELD_RETRY_STEP, PROBE_MESSAGES, TARGET_GRACE,
+    WINDOW_START,
 };
 
 /// What becomes of a queued job whose key is not stopped.
@@ -57,12 +59,17 @@ impl Delivery {
             self.overflow(id, Attempt::Retry, waited, now);
             self.targets[id].retries_since = None;
         }
+        let judge_at = self.judge_streak(id, now);
         let target = &mut self.targets[id];
         if target.retry.is_idle() {
             target.retries_since = None;
         }
         let resume_at = [target.first.resume_at, target.retry.resume_at];
-        let times = behind_at.into_iter().flatten().chain(resume_at);
+        let times = behind_at
+            .into_iter()
+            .flatten()
+            .chain(resume_at)
+            .chain(judge_at);
         let mut wake = times.filter(|at| *at > now.at).min();
         if target.is_idle() && !target.is_listed && target.evidence.is_empty() {
             // A slow target is remembered, or each of its messages would hold the cursor again.
@@ -157,7 +164,7 @@ impl Delivery {
             } else if let Fate::Defer(wait) = fate {
                 let target = &mut self.targets[id];
                 let wait = match target.evidence.get(job.message.seq) {
-                    Some(suspect) if !wait.is_zero() => hold_time(now.at - suspect.since),
+                    Some(suspect) if !wait.is_zero() => suspect.wait(now.at),
                     _ => {
                         let reading = job.message.payload.len() as f64 / DEFER_BYTES_RATE;
                         let spacing = DEFER_SPACING.max(Duration::from_secs_f64(reading));
@@ -171,8 +178,8 @@ impl Delivery {
             } else {
                 if fate == Fate::Record {
                     self.record(&job.message, &mut job.ticket, follows, now);
-                    earlier.extend(key);
                 }
+                earlier.extend(key);
                 self.targets[id].jobs(attempt).push_back(job);
                 continue;
             }
@@ -181,6 +188,20 @@ impl Delivery {
         self.targets
             .changed
             .extend((!stopped.is_empty()).then_some(id));
+    }
+
+    /// Leaves the queued jobs with these seqs in the store for a moment, so that a request can
+    /// change their records.
+    pub(super) fn evict(&mut self, id: TargetId, seqs: &HashSet<Seq>, now: Now) {
+        let fate = |_, job: &Job| match seqs.contains(&job.message.seq) {
+            true => Fate::Defer(HELD_RETRY_STEP),
+            false => Fate::Stay,
+        };
+        for attempt in [Attempt::First, Attempt::Retry] {
+            let earlier = self.record_call(id, attempt, now);
+            self.sweep(id, attempt, (earlier, HashSet::new()), fate, now);
+        }
+        self.targets.changed.insert(id);
     }
 
     /// Gives a record to every job of the target that is not in a unit after `last`.

@@ -6,8 +6,6 @@ use tokio::time::Instant;
 
 use super::calls::Call;
 use super::{Delivery, Now};
-use crate::delivery::status::{BrokerCondition, Trouble};
-use crate::delivery::target::State;
 use crate::limits;
 
 impl Delivery {
@@ -95,28 +93,5 @@ impl Delivery {
         let first = first.filter(|message| (message.attempts, message.redelivery) == (0, 0));
         let calling = first.map(|message| message.deliver_after.unwrap_or(message.created_at));
         calling.chain(waiting).chain(self.ledger.oldest()).min()
-    }
-
-    pub fn condition(&self) -> BrokerCondition {
-        let held = self.held.first().map(|(since, _)| Trouble {
-            since: *since,
-            text: self.last_error.clone(),
-        });
-        let rejecting_since = held.as_ref().and_then(|held| {
-            let Some((name, at)) = &self.last_pass else {
-                return Some(held.since);
-            };
-            let target = &self.targets[self.targets.find(name)?];
-            let fails = target.state != State::Working;
-            target
-                .troubled_since
-                .filter(|_| fails)
-                .map(|since| since.max(*at))
-        });
-        BrokerCondition {
-            down: self.link.down.clone(),
-            held,
-            rejecting_since,
-        }
     }
 }

@@ -1,12 +1,14 @@
 //! What operators ask for. A large request is applied in parts, between other reads.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 use std::time::Duration;
 
 use outbox_core::{DeliveryState, Exception, KeyRef, Request, RequestAction, Requested};
 
 use super::{Delivery, Now};
 use crate::delivery::ledger::NO_UNIT;
+use crate::delivery::target::{State, TargetId};
+use crate::limits::HELD_RETRY_MAX;
 
 impl Delivery {
     pub(super) fn requested(&mut self, requests: Vec<Request>, now: Now) {
@@ -22,6 +24,7 @@ impl Delivery {
                 .iter()
                 .any(|m| self.tracked.contains(&m.seq))
             {
+                self.make_way(&request, now);
                 self.requests_at = Some(now.at + self.options.outage_backoff.initial);
                 return;
             }
@@ -35,10 +38,64 @@ impl Delivery {
         }
     }
 
+    /// Returns the targets of `messages`, as far as anything is known about them.
+    fn targets_of<'a>(&self, messages: impl Iterator<Item = &'a Requested>) -> BTreeSet<TargetId> {
+        let names = messages.map(|m| self.targets.naming.of(&m.topic, m.key.as_deref()));
+        names.filter_map(|name| self.targets.find(&name)).collect()
+    }
+
+    /// Takes the request's messages out of the queues of targets that may not be called for long.
+    fn make_way(&mut self, request: &Request, now: Now) {
+        let is_job = |message: &&Requested| self.tracked.contains(&message.seq);
+        let jobs = || request.messages.iter().filter(is_job);
+        let seqs: HashSet<_> = jobs().map(|message| message.seq).collect();
+        for id in self.targets_of(jobs()) {
+            if self.targets[id].state != State::Working || self.targets[id].failures > 0 {
+                self.evict(id, &seqs, now);
+            }
+        }
+    }
+
+    /// Ends the backoff of the targets of retrying messages. An empty request is for all targets.
+    fn hurry(&mut self, request: &Request, now: Now) {
+        let targets = match request.messages.is_empty() {
+            true => self.targets.all(),
+            false => self.targets_of(request.messages.iter().filter(|m| is_retrying(m))),
+        };
+        if request.messages.is_empty() || request.messages.iter().any(is_retrying) {
+            self.link.retry_at = now.at;
+        }
+        for id in targets {
+            self.targets[id].hurry(now.at);
+            self.targets.changed.insert(id);
+        }
+    }
+
+    /// Lets a resent message go first, and clears its error so that a new one can be seen.
+    fn try_alone(&mut self, requested: &Requested, now: Now) {
+        let rows = &mut self.ledger.changes(NO_UNIT).rows;
+        if let Some(Some(row)) = rows.get_mut(&requested.seq) {
+            (row.last_error, row.next_attempt) = (None, Some(now.wall - HELD_RETRY_MAX));
+        }
+        for id in self.targets_of([requested].into_iter()) {
+            if let Some(suspect) = self.targets[id].evidence.get_mut(requested.seq) {
+                suspect.error = outbox_core::WAITING_FOR_TARGET.into();
+            }
+        }
+    }
+
     fn apply(&mut self, request: Request, now: Now) {
+        if request.action == RequestAction::Resend {
+            self.hurry(&request, now);
+        }
         for requested in &request.messages {
             match request.action {
-                RequestAction::Resend => self.resend(requested, request.id, now),
+                RequestAction::Resend => {
+                    self.resend(requested, request.id, now);
+                    if request.messages.len() == 1 {
+                        self.try_alone(requested, now);
+                    }
+                }
                 RequestAction::Discard => self.discard(requested),
                 RequestAction::Unblock => self.unblock(requested),
             }
@@ -90,7 +147,6 @@ impl Delivery {
         let target = self.targets.naming.of(&row.topic, row.key.as_deref());
         let target = self.targets.find(&target);
         self.forget(target, row.seq);
-        self.targets.changed.extend(target);
         // The row stays, or the message would pass for one that was sent.
         self.ledger.changes(NO_UNIT).upsert(Exception {
             state: DeliveryState::Discarded,
@@ -104,7 +160,7 @@ impl Delivery {
         let Some(row) = &requested.exception else {
             return;
         };
-        if row.state != DeliveryState::Dead || !row.blocks_key {
+        if !matches!(row.state, DeliveryState::Dead | DeliveryState::Retrying) || !row.blocks_key {
             return;
         }
         if let Some(key) = key_of(requested) {
@@ -129,6 +185,11 @@ fn pause_after(request: &Request) -> Duration {
         return Duration::ZERO;
     };
     Duration::from_secs_f64(request.messages.len() as f64 / f64::from(rate.max(1)))
+}
+
+fn is_retrying(requested: &Requested) -> bool {
+    let row = requested.exception.as_ref();
+    row.is_some_and(|row| row.state == DeliveryState::Retrying)
 }
 
 fn key_of(requested: &Requested) -> Option<KeyRef> {

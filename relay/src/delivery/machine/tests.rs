@@ -7,6 +7,7 @@ use rand::SeedableRng;
 
 use super::*;
 use crate::delivery::testing::pending;
+use crate::limits;
 
 const SECOND: Duration = Duration::from_secs(1);
 const SENT: Outcome = Outcome::Sent { duplicate: false };

@@ -1,0 +1,216 @@
+//! Held messages: those that fail without evidence. Which of them operators hear of, and when.
+//!
+//! A significant [`Streak`] is an outage if it is at the target where the last message passed, and
+//! does not look like a few bad messages. Otherwise its messages are *stuck*, and alert by id.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use outbox_core::{Pending, Seq};
+use tokio::time::Instant;
+
+use super::{Delivery, Now};
+use crate::delivery::job::{Hold, Ticket};
+use crate::delivery::status::BrokerCondition;
+use crate::delivery::streak::{NAMED_MAX, Rejected, Streak, exhaustion};
+use crate::delivery::target::TargetId;
+use crate::limits::TARGET_GRACE;
+
+/// This many messages that fail for an unknown cause, and none that passes, are an outage.
+const OUTAGE_MESSAGES: usize = 3;
+
+/// Stuck messages of one topic, and topics with any. Each further one is a notification.
+const STUCK_MAX: usize = 20;
+
+/// What is known about the held messages of a destination.
+#[derive(Default)]
+pub(super) struct Held {
+    seqs: BTreeSet<Seq>,
+    last_error: Option<Arc<str>>,
+    /// In the order in which they became stuck.
+    stuck: Arc<[Rejected]>,
+    /// The target that shows an outage, and its first messages.
+    outage: Option<(TargetId, Arc<[Rejected]>)>,
+    /// Targets that failed during an outage that has ended, and were not called since.
+    unproven: BTreeSet<TargetId>,
+    /// The last target at which a message passed.
+    last_pass: Option<Arc<str>>,
+}
+
+impl Held {
+    pub fn is_empty(&self) -> bool {
+        self.seqs.is_empty()
+    }
+
+    pub fn last_error(&self) -> &str {
+        self.last_error.as_deref().unwrap_or_default()
+    }
+
+    pub fn remove(&mut self, seq: Seq) {
+        if self.seqs.remove(&seq) && self.is_stuck(seq) {
+            let others = self.stuck.iter().filter(|stuck| stuck.seq != seq);
+            self.stuck = others.cloned().collect();
+        }
+    }
+
+    pub fn clear(&mut self) {
+        *self = Self {
+            last_pass: self.last_pass.take(),
+            ..Self::default()
+        };
+    }
+
+    fn is_stuck(&self, seq: Seq) -> bool {
+        self.stuck.iter().any(|stuck| stuck.seq == seq)
+    }
+
+    fn stuck_in(&self, topic: &str) -> usize {
+        self.stuck.iter().filter(|s| *s.topic == *topic).count()
+    }
+
+    fn stick(&mut self, rejected: &Rejected, is_declared: bool) {
+        let has_room = match self.stuck_in(&rejected.topic) {
+            0 => BTreeSet::from_iter(self.stuck.iter().map(|s| &s.topic)).len() < STUCK_MAX,
+            count if is_declared => count < NAMED_MAX,
+            count => count < STUCK_MAX,
+        };
+        if has_room && !self.is_stuck(rejected.seq) {
+            self.stuck = self.stuck.iter().chain([rejected]).cloned().collect();
+        }
+    }
+}
+
+impl Delivery {
+    /// Returns how long earlier relays may have held the message. No record says when they began.
+    pub(super) fn held_before(&self, message: &Pending, ticket: Ticket, now: Now) -> Duration {
+        let had_record = ticket.stage.is_tracked() && ticket.stage.hold() != Hold::Parked;
+        let due = message
+            .deliver_after
+            .map_or(message.created_at, |at| at.max(message.created_at));
+        match had_record && message.seq <= self.first_cursor {
+            true => outbox_core::age(due, now.wall),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Books a failure without evidence. `since` is the message's first failure.
+    pub(super) fn hold(
+        &mut self,
+        (message, ticket): (&Pending, Ticket),
+        error: &Arc<str>,
+        (since, is_declared): (Instant, bool),
+        now: Now,
+    ) {
+        let rejected = Rejected {
+            seq: message.seq,
+            id: message.id,
+            topic: message.topic.clone(),
+            error: error.clone(),
+        };
+        self.held.seqs.insert(message.seq);
+        self.held.last_error = Some(rejected.cause().into());
+        self.held.unproven.remove(&ticket.target);
+        let limit = exhaustion(&self.destination.retry).max(self.options.alerts.outage_after);
+        let is_outage = self.held.outage.is_some()
+            || (self.link.down.is_some() && self.held.seqs.len() >= OUTAGE_MESSAGES);
+        // The margin lets an outage alert first.
+        if now.at - since >= limit.saturating_add(TARGET_GRACE * 2) && !is_outage {
+            self.held.stick(&rejected, is_declared);
+        }
+        if self.link.down.is_some() || (self.held.is_stuck(message.seq) && !is_declared) {
+            return;
+        }
+        let has_passed = self.held.last_pass.as_ref() == Some(self.targets.name(ticket.target));
+        let is_old = !has_passed && self.held_before(message, ticket, now) >= limit;
+        let streak = &mut self.targets[ticket.target].streak;
+        let streak = streak.get_or_insert_with(|| Streak::new(now.at));
+        streak
+            .first_messages
+            .retain(|first| self.held.seqs.contains(&first.seq));
+        streak.is_old |= is_old;
+        streak.add(rejected, is_declared);
+    }
+
+    /// Books that a message has passed at the target.
+    pub(super) fn passed(&mut self, id: TargetId) {
+        self.held.last_pass = Some(self.targets.name(id).clone());
+        self.end_streak(id);
+        if self.held.outage.take().is_some() {
+            let all = self.targets.all().into_iter();
+            self.held.unproven = all
+                .filter(|id| self.targets[*id].streak.is_some())
+                .collect();
+        }
+    }
+
+    fn end_streak(&mut self, id: TargetId) {
+        self.targets[id].streak = None;
+        self.held.unproven.remove(&id);
+    }
+
+    /// Judges the target's streak. Returns when it must be judged again.
+    pub(super) fn judge_streak(&mut self, id: TargetId, now: Now) -> Option<Instant> {
+        if self.targets[id].evidence.is_empty() || self.held.is_empty() {
+            self.end_streak(id);
+            self.held.outage.take_if(|(target, _)| *target == id);
+        }
+        let streak = self.targets[id].streak.as_ref()?;
+        let at =
+            streak.significant_at(self.options.alerts.outage_after, &self.destination.retry)?;
+        let is_known = self.held.outage.is_some() || self.link.down.is_some();
+        if at > now.at || is_known || self.held.unproven.contains(&id) {
+            return Some(at);
+        }
+        let messages = streak.first_messages.iter();
+        let messages = messages.filter(|message| self.held.seqs.contains(&message.seq));
+        let (messages, is_declared) = (Vec::from_iter(messages.cloned()), streak.is_declared);
+        let count = messages.len() + self.held.stuck_in(&messages.first()?.topic);
+        let is_broad = is_declared || count >= OUTAGE_MESSAGES;
+        let last = self
+            .held
+            .last_pass
+            .as_ref()
+            .map(|name| self.targets.find(name));
+        match last {
+            None if is_broad => self.held.outage = Some((id, messages.into())),
+            Some(Some(last)) if is_broad && last == id => {
+                self.held.outage = Some((id, messages.into()));
+            }
+            // The target that worked last fails too, so this may be the start of an outage.
+            Some(Some(last))
+                if last != id
+                    && self.targets[last].streak.is_some()
+                    && now.at < at + TARGET_GRACE =>
+            {
+                return Some(at + TARGET_GRACE);
+            }
+            _ => {
+                messages
+                    .iter()
+                    .for_each(|message| self.held.stick(message, is_declared));
+                // Other messages must fail for long enough themselves.
+                self.targets[id].streak.take_if(|_| !is_declared);
+            }
+        }
+        None
+    }
+
+    pub fn condition(&self) -> BrokerCondition {
+        let down = self.link.down.clone();
+        if self.held.is_empty() {
+            return BrokerCondition {
+                down,
+                ..BrokerCondition::default()
+            };
+        }
+        BrokerCondition {
+            down,
+            held: self.held.last_error.clone(),
+            rejected: self.held.outage.as_ref().map(|(_, first)| first.clone()),
+            is_recovering: !self.held.unproven.is_empty(),
+            stuck: self.held.stuck.clone(),
+            max_hold: self.max_hold,
+        }
+    }
+}
