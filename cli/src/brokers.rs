@@ -10,7 +10,7 @@ use outbox_broker_adapters::{Address, AddressError, ConnectError, endpoint, name
 use outbox_broker_kit::Reopening;
 use outbox_core::{Broker, Capabilities, CheckError};
 use outbox_log_broker::Log;
-use outbox_relay::{Paced, SharedBroker, check_brokers};
+use outbox_relay::{HoldLimit, Paced, SharedBroker, check_brokers};
 
 use crate::config::DestinationSettings;
 use crate::exit::{Exit, Problem};
@@ -173,7 +173,10 @@ async fn instance(
     if destination.exactly_once {
         check_exactly_once(name, broker.capabilities())?;
     }
-    Ok(broker)
+    Ok(match destination.max_hold {
+        Some(limit) => Arc::new(HoldLimit::new(broker, limit)),
+        None => broker,
+    })
 }
 
 /// Reads the address again. A log directory is compared with the store only at startup, so a

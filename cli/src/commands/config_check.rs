@@ -149,6 +149,7 @@ pub async fn run(args: &ConfigCheck, settings: &Settings, output: Output) -> Res
                 let mut shown = serde_json::to_value(&d.destination).unwrap_or_default();
                 shown["exactly_once"] = d.exactly_once.into();
                 shown["rate"] = d.rate.map(|rate| rate.to_string()).into();
+                shown["retry"]["max_hold"] = serde_json::json!(d.max_hold);
                 shown["rename"] = serde_json::json!(d.rename());
                 // Their values may be secrets.
                 shown["options"] = d.option_names().collect();

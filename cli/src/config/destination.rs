@@ -1,6 +1,7 @@
 //! `[[destination]]`: where messages go.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use outbox_broker_adapters::{Address, AddressError, endpoint};
 use outbox_core::{Destination, OnDead, Order, Rate, RetryPolicy, TopicPattern, limits};
@@ -20,6 +21,8 @@ pub struct DestinationSettings {
     pub exactly_once: bool,
     /// At most so many messages a second.
     pub rate: Option<Rate>,
+    /// How long a message that a reachable target rejects is held without using attempts.
+    pub max_hold: Option<Duration>,
     /// Somebody has said where it starts when it is new.
     pub says_start: bool,
     /// `on_dead` is set, even if to its default.
@@ -81,7 +84,8 @@ impl DestinationSettings {
     pub fn has_same_broker(&self, other: &Self) -> bool {
         (&self.broker, &self.options, &self.rename)
             == (&other.broker, &other.options, &other.rename)
-            && (self.exactly_once, self.rate) == (other.exactly_once, other.rate)
+            && (self.exactly_once, self.rate, self.max_hold)
+                == (other.exactly_once, other.rate, other.max_hold)
     }
 
     /// Returns settings whose broker check also covers `topic`. Adapters check the target of every
@@ -270,6 +274,8 @@ pub(super) struct Retry {
     max_attempts: u32,
     /// Age after which a failure is final.
     max_age: Option<Span>,
+    /// Time after which a rejection uses an attempt, although no other message passes.
+    pub(super) max_hold: Option<Span>,
 }
 
 impl Default for Retry {
@@ -282,6 +288,7 @@ impl Default for Retry {
             jitter: Factor(policy.jitter),
             max_attempts: policy.max_attempts.unwrap_or(0),
             max_age: policy.max_age.map(Span),
+            max_hold: None,
         }
     }
 }
@@ -319,6 +326,7 @@ impl From<Section> for DestinationSettings {
             rename: section.rename,
             exactly_once: section.exactly_once,
             rate: section.rate,
+            max_hold: section.retry.max_hold.map(|limit| limit.0),
             says_start: start.is_some(),
             store: None,
             says_on_dead: section.on_dead.is_some(),

@@ -20,7 +20,7 @@ const SHORT: [(&str, &str); 2] = [("OUTBOX_BROKER", "broker"), ("OUTBOX_TOPICS",
 /// The general form is `OUTBOX_DESTINATION_<NAME>_<KEY>`.
 const PREFIX: &str = "OUTBOX_DESTINATION_";
 /// Every key of a destination, except `options.*`.
-const KEYS: [&str; 16] = [
+const KEYS: [&str; 17] = [
     "name",
     "broker",
     "topics",
@@ -37,6 +37,7 @@ const KEYS: [&str; 16] = [
     "retry.jitter",
     "retry.max_attempts",
     "retry.max_age",
+    "retry.max_hold",
 ];
 
 /// The flags that configure destinations.

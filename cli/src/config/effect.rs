@@ -258,6 +258,10 @@ impl Check<'_> {
         if let Some(reason) = capped(&retry) {
             self.report("prepared.retry", "prepared.retry.initial", &reason);
         }
+        if settings.prepared.says_max_hold() {
+            let reason = "it applies only to a destination. Hint: remove it";
+            self.report("prepared.retry", "prepared.retry.max_hold", reason);
+        }
         let rows = limits::PAGE_ROWS_MAX;
         if settings.relay.page_rows.0 > rows {
             let name = format!("relay.page_rows above {rows}");

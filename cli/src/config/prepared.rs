@@ -69,6 +69,11 @@ impl PreparedSettings {
         self.retry.policy()
     }
 
+    /// Returns whether `retry.max_hold` is set, which only a destination uses.
+    pub(super) fn says_max_hold(&self) -> bool {
+        self.retry.max_hold.is_some()
+    }
+
     /// Returns the topics of each client, by name.
     pub fn client_topics(&self) -> BTreeMap<&str, &[TopicPattern]> {
         let clients = self.client.iter();

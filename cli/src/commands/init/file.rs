@@ -18,6 +18,10 @@ use crate::exit::{Exit, Problem};
 /// The directory, beside the configuration file, for URLs that no variable holds.
 const SECRETS: &str = ".outbox-secrets";
 
+/// A receiver's errors seldom say whether the message is at fault. An hour outlasts a bad deploy.
+const WEBHOOK_RETRY: &str = "# A message that the receiver keeps rejecting uses its retry attempts \
+     after this long.\nretry = { max_hold = \"1h\" }\n";
+
 /// What happens to the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -163,6 +167,9 @@ impl Plan {
             text += &format!(
                 "\n[[destination]]\nname = \"{DEFAULT_NAME}\"\ntopics = {topics}\nbroker = {broker}\n"
             );
+            if default.destination.broker.starts_with("http") {
+                text += WEBHOOK_RETRY;
+            }
         }
         Ok(text)
     }
