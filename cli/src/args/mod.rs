@@ -18,19 +18,18 @@ mod help;
 mod init;
 mod operate;
 mod payload_limit;
+mod protect;
 mod remote;
 mod timer;
 mod ui;
 
 pub use capture::{Capture, CapturePreset};
-pub use dead::{
-    Dead, DeadEdit, DeadFilter, DeadMessages, DeadResend, DeadSelection, LetterFilter,
-    LetterSelection, Letters, LettersList, Redrive,
-};
+pub use dead::*;
 pub use erase::Erase;
 pub use init::{Destinations, Init};
-pub use operate::{AllStores, Audit, Consent, Destination, Reconcile, Resend, Unrouted};
+pub use operate::{AllStores, Audit, Consent, Destination, Reconcile, Resend, Status, Unrouted};
 pub use payload_limit::PayloadLimit;
+pub use protect::Protect;
 pub use remote::{
     Group, GroupCommand, GroupDrain, GroupReset, Publisher, PublisherCommand, Remote, Topic,
     TopicAlter, TopicCommand, TopicCreate,
@@ -105,7 +104,7 @@ pub enum Command {
     #[command(subcommand)]
     Dedup(Dedup),
     /// Show the backlog, throughput and failures of each destination
-    Status(AllStores),
+    Status(Status),
     /// Serve the dashboard and its HTTP API until SIGTERM or SIGINT, or manage its users
     Ui(Ui),
     /// Inspect, resend, edit or discard dead messages and consumers' dead letters
@@ -126,6 +125,8 @@ pub enum Command {
     Erase(Erase),
     /// Show or set the size of the largest payload that the store accepts
     PayloadLimit(PayloadLimit),
+    /// Have the database reject a clean-up that would delete unsent messages
+    Protect(Protect),
     /// Show the audit log of resends, discards, pauses and other operator actions
     Audit(Audit),
     /// Make this copied or promoted store the authoritative one

@@ -81,6 +81,25 @@ pub struct AllStores {
     pub store_timeout: Option<Duration>,
 }
 
+/// `outbox status`
+#[derive(Debug, Args)]
+pub struct Status {
+    /// Count every message, although that is slow with a large backlog or many failures
+    #[arg(long)]
+    pub exact: bool,
+    #[command(flatten)]
+    pub all_stores: AllStores,
+}
+
+impl Status {
+    pub fn counting(&self) -> outbox_core::Counting {
+        match self.exact {
+            true => outbox_core::Counting::Exact,
+            false => outbox_core::Counting::Bounded,
+        }
+    }
+}
+
 /// `outbox resend`
 #[derive(Debug, Args)]
 pub struct Resend {

@@ -25,6 +25,7 @@ mod letters;
 mod log;
 mod migrate;
 mod payload_limit;
+mod protect;
 mod publisher;
 pub mod reconcile;
 mod relay;
@@ -80,7 +81,9 @@ async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Res
         Command::Migrate(args) => migrate::run(args, settings, output).await,
         Command::Capture(args) => capture::run(args, settings, output).await,
         Command::Send(args) => send::run(args, &settings.store, output).await,
-        Command::Status(_) => status::run(&*admin(settings).await?, settings, output).await,
+        Command::Status(args) => {
+            status::run(args, &*admin(settings).await?, settings, output).await
+        }
         Command::Ui(args) => ui::run(args, settings, output).await,
         Command::Dead(Dead::Messages(dead)) => {
             dead::run(dead, &*admin(settings).await?, settings, output).await
@@ -94,6 +97,7 @@ async fn dispatch(command: &Command, settings: &Settings, output: Output) -> Res
         Command::Unrouted(args) => unrouted::run(args, &*admin(settings).await?, output).await,
         Command::Erase(args) => erase::run(args, settings, output).await,
         Command::PayloadLimit(args) => payload_limit::run(args, settings, output).await,
+        Command::Protect(args) => protect::run(args, settings, output).await,
         Command::Timer(args) => timer::run(args, &*admin(settings).await?, output).await,
         Command::Dedup(args) => dedup::run(args, &*admin(settings).await?, output).await,
         Command::Audit(args) => audit::run(args, &*admin(settings).await?, output).await,

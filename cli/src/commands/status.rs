@@ -81,11 +81,16 @@ struct Waiting {
 }
 
 /// Runs the command. Its exit status does not depend on the verdict; that of `doctor` does.
-pub async fn run(admin: &dyn Admin, settings: &Settings, output: Output) -> Result<Exit, Problem> {
+pub async fn run(
+    args: &crate::args::Status,
+    admin: &dyn Admin,
+    settings: &Settings,
+    output: Output,
+) -> Result<Exit, Problem> {
     let inboxes = known_inboxes(settings);
     let report = report(
         admin,
-        Counting::Bounded,
+        args.counting(),
         settings,
         settings,
         observe_inboxes(&inboxes),

@@ -3,13 +3,13 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use outbox_core::{Count, Counting, Figure};
+use outbox_core::{Count, Figure};
 use outbox_operations::verdict::{Check, State};
 
 use super::report::{Entry, Judged, Report, paragraphs};
 use super::shared::Shared;
 use super::sweep::Sweep;
-use crate::args::AllStores;
+use crate::args::{AllStores, Status};
 use crate::commands::verdict::word;
 use crate::commands::{doctor, status};
 use crate::config::Settings;
@@ -66,15 +66,16 @@ pub async fn doctor(
     Ok(report.exit(0))
 }
 
-pub async fn status(
-    args: &AllStores,
-    settings: &Settings,
-    output: Output,
-) -> Result<Exit, Problem> {
-    let report = check_all(args, settings, output, async |one, store, shared| {
-        let (brokers, inboxes) = (shared.brokers(one), shared.inboxes(one, store));
-        status::report(&*store.admin, Counting::Bounded, one, &brokers, inboxes).await
-    });
+pub async fn status(args: &Status, settings: &Settings, output: Output) -> Result<Exit, Problem> {
+    let report = check_all(
+        &args.all_stores,
+        settings,
+        output,
+        async |one, store, shared| {
+            let (brokers, inboxes) = (shared.brokers(one), shared.inboxes(one, store));
+            status::report(&*store.admin, args.counting(), one, &brokers, inboxes).await
+        },
+    );
     let report = report.await;
     output.emit(&report, |report| {
         let mut problems = report.problems();
