@@ -11,6 +11,9 @@ use crate::shelf::{CLOCKS_APART, is_enqueued_since};
 
 /// How many offsets before the result of a seek are read, to see whether it can be trusted.
 const PROBED_OFFSETS: i64 = 16;
+/// Records are only roughly in the order of their times. A message that is newer than this many at a
+/// partition's beginning was not stored before them.
+const LEADING_RECORDS: u32 = 32;
 /// How many keys of a compacted topic are remembered, at about 35 bytes each.
 const KEYS_MAX: usize = 900_000;
 /// A record's own timestamp is rounded down to this.
@@ -81,6 +84,8 @@ struct Partition {
     has_skipped: bool,
     /// The time of the first record that was read.
     oldest: Option<DateTime<Utc>>,
+    /// How many of the [`LEADING_RECORDS`] were read, and the time of the newest.
+    leading: (u32, Option<DateTime<Utc>>),
     /// The time of the newest record that follows a hole, if compaction may have left that.
     after_hole: Option<DateTime<Utc>>,
 }
@@ -127,6 +132,9 @@ impl Holdings {
         };
         let time = stored_at.max(record.timestamp);
         partition.oldest.get_or_insert(time);
+        if let (count @ ..LEADING_RECORDS, newest) = partition.leading {
+            partition.leading = (count + 1, newest.max(Some(time)));
+        }
         let has_hole = record.offset > partition.next;
         partition.next = record.offset + 1;
         // Transactions leave holes too, so they say nothing about a topic that is not compacted.
@@ -234,7 +242,10 @@ impl Holdings {
                 records: partition.removed.unsigned_abs(),
                 sent_by,
             },
-            (None, None) => Absence::Undecided,
+            (None, None) => match partition.leading {
+                (LEADING_RECORDS, Some(newest)) if created > newest => Absence::Missing,
+                _ => Absence::Undecided,
+            },
         }
     }
 
@@ -347,6 +358,17 @@ mod tests {
             let found = word(&mut topic, &message(key, hours));
             assert_eq!(found, expected, "{settings:?}, key {key:?}, {hours} h");
         }
+    }
+
+    #[test]
+    fn message_right_after_the_first_record_is_missing_once_enough_precede_it() {
+        let (mut topic, at) = (topic(["delete", "-1", "-1", "0"]), ago(1));
+        topic.begin(0, 1, None);
+        for offset in 1..=LEADING_RECORDS {
+            assert_eq!(word(&mut topic, &message(Some("0"), 1)), "undecided");
+            topic.take(&record(0, offset.into(), "0", 2), at - RESOLUTION);
+        }
+        assert_eq!(word(&mut topic, &message(Some("0"), 1)), "missing");
     }
 
     #[test]

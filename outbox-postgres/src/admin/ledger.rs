@@ -15,7 +15,7 @@ use crate::PostgresStore;
 use crate::charset::storable_json;
 use crate::error::{OrStoreError, damaged};
 use crate::role::{READER, RELAY, Takes};
-use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT, ADMIN_RECONCILED};
+use crate::sql::{ADMIN_COMMITTED, ADMIN_EXTENT, ADMIN_NOT_DUE, ADMIN_RECONCILED};
 
 const CONTEXT: &str = "read committed messages";
 
@@ -44,6 +44,17 @@ impl CommitLedger for PostgresStore {
         self.until_failover(committed(&desk, destination, (from, to), sent_by, limit))
             .await
             .takes(READER, self.pool())
+    }
+
+    async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {
+        let desk = self.desk();
+        let read = async {
+            let mut tx = desk.begin().await?;
+            let query = desk.query(ADMIN_NOT_DUE).bind(from).bind(to);
+            let row = query.fetch_one(&mut *tx).await.or_store(CONTEXT)?;
+            row.try_get(0).or_store(CONTEXT)
+        };
+        self.until_failover(read).await.takes(READER, self.pool())
     }
 
     async fn note_run(&self, destination: &str, run: &ReconciledRun) -> Result<bool, StoreError> {

@@ -91,7 +91,7 @@ pub async fn run(args: &Reconcile, settings: &Settings, output: Output) -> Resul
     let lost = lost.into_inner();
     if !lost.is_empty() {
         if !args.consent.yes {
-            confirm(&lost, output)?;
+            confirm(&lost, args.undecided, output)?;
         }
         resend(args, sweep, &listing.stores, lost, &mut done).await;
     }
@@ -148,9 +148,10 @@ async fn reach_broker(
     }
 }
 
-fn confirm(lost: &Lost, output: Output) -> Result<(), Problem> {
+fn confirm(lost: &Lost, with_undecided: bool, output: Output) -> Result<(), Problem> {
     let count = thousands(lost.values().map(|(_, missing)| missing.count()).sum());
-    let what = format!("{count} messages of {}", stores(lost.len()));
+    let more = if with_undecided { " or undecided" } else { "" };
+    let what = format!("{count} missing{more} messages of {}", stores(lost.len()));
     ask::confirm(
         &format!("resend {what}"),
         &format!("Resend {what}?"),
