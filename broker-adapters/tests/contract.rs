@@ -185,3 +185,14 @@ async fn every_record_is_given_and_the_last_offset_is_behind_the_ends_of_transac
     let records: usize = here.values().map(|(_, records)| records).sum();
     assert_eq!(records, 30 + 3 + 2 * PARTITIONS as usize);
 }
+
+#[tokio::test]
+async fn seek_skips_only_history_in_a_directory_and_over_the_network() {
+    use outbox_broker_kit::conformance::looking::expect_seek_to_skip_only_history;
+    let (dir, server) = served().await;
+    let here = format!("log:{}", dir.path().join("other").display());
+    for url in [here, format!("log://{}", server.local_addr())] {
+        let (adapter, address) = (&outbox_broker_adapters::log::ADAPTER, url.parse());
+        expect_seek_to_skip_only_history(adapter, &address.expect("an address"), TOPIC).await;
+    }
+}

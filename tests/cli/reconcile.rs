@@ -1,5 +1,7 @@
 //! `outbox reconcile`: a consumer that lost messages, and what closes the hole.
 
+mod evidence;
+
 use std::process::Command;
 
 use outbox_core::Inbox;
@@ -105,28 +107,34 @@ async fn close_the_hole<I: Inbox>(store: &str, url: &str, inbox: &I) {
     let with = |more: &[&str]| reconcile(&place, &[&arguments[..], more].concat());
 
     // The inbox begins with a message that came behind them: they may have been applied, and pruned.
-    let careful = with(&[]).ended_with(0).json();
+    let careful = with(&[]).ended_with(FAILED).json();
     assert_eq!(careful["ledgers"][0]["missing"], 0, "{careful}");
     assert!(
-        careful["notes"][0]
-            .as_str()
-            .is_some_and(|note| note.contains("billing")),
+        careful["notes"].to_string().contains("billing"),
         "{careful}"
     );
-    let strict = with(&["--fail-on-unknown"]).ended_with(FAILED).json();
     assert_eq!(
-        (&careful["verdict"], &strict["verdict"]),
-        (&"ok".into(), &"unknown".into())
+        (&careful["verdict"], &careful["undecided"]),
+        (&"unknown".into(), &7.into())
     );
     let settings = std::fs::read_to_string(place.path().join("outbox.toml")).expect("read");
-    for (setting, exit) in [(false, 0), (true, FAILED)] {
-        let scheduled = format!(
-            "{settings}[[reconcile]]\ncron = \"0 3 * * *\"\ninbox = [{url:?}]\nlate = \"1ms\"\n\
-             fail_on_unknown = {setting}\n"
-        );
-        let file = place.write("scheduled.toml", scheduled);
-        reconcile(&place, &["--scheduled", "--config", &file]).ended_with(exit);
-    }
+    let scheduled = format!(
+        "{settings}[[reconcile]]\ncron = \"0 3 * * *\"\ninbox = [{url:?}]\nlate = \"1ms\"\n"
+    );
+    let file = place.write("scheduled.toml", scheduled);
+    let preview = [
+        "--scheduled",
+        "--config",
+        &file,
+        "--resend",
+        "--undecided",
+        "--dry-run",
+    ];
+    let preview = reconcile(&place, &preview)
+        .ended_with(FAILED)
+        .stdout
+        .clone();
+    assert!(preview.contains("7 messages would be resent"), "{preview}");
     let found = with(&["--never-pruned"]).ended_with(FAILED).json();
     let billing = &found["ledgers"][0];
     assert_eq!(
@@ -309,7 +317,7 @@ fn what_the_log_has_dropped_is_unknown_and_not_missing() {
     in_runtime(log.trim("orders.placed", several, end - 1)).expect("trimmed");
     drop(log);
     let dropped = end - 1 - first;
-    // Most of it, so that nobody can tell.
+    // Messages without a key may have been in any partition.
     let found = reconcile(&place, &["--json"]).ended_with(FAILED).json();
     let ledger = &found["ledgers"][0];
     assert_eq!(ledger["missing"], 0, "{found}");

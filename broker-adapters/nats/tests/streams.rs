@@ -9,7 +9,9 @@ use crate::support::{config, name, read};
 use async_nats::jetstream::{self, stream};
 use chrono::{DateTime, Utc};
 use futures_util::StreamExt;
-use outbox_broker_kit::conformance::looking::{expect_exactly_what_was_published, look};
+use outbox_broker_kit::conformance::looking::{
+    expect_exactly_what_was_published, expect_seek_to_skip_only_history, look,
+};
 use outbox_broker_kit::conformance::{Relay, cases, judge};
 use outbox_broker_kit::testing::{batch, pending};
 use outbox_broker_kit::{Address, ConnectError};
@@ -445,11 +447,16 @@ async fn who_looks_sees_every_message_and_since_when_a_stream_is_whole() {
     // Nobody knows whether it had messages.
     seen.expect_whole_since("returns", Some(whole));
     seen.expect_whole_since("letters", None);
+    assert!(matches!(
+        seen.explain("refunds"),
+        outbox_core::Absence::Pruned { .. }
+    ));
 
     let letters = streams.get_stream("letters").await.expect("a stream");
     letters.delete_message(700).await.expect("deleted");
     let seen = look(adapter, &url, &["letters"]).await.expect("read");
     seen.expect_whole_since("letters", Some(stored(&streams, "letters", 701).await));
+    assert_eq!(seen.explain("letters"), outbox_core::Absence::Undecided);
 
     let names = streams.stream_names().map(|name| name.expect("a name"));
     let names: BTreeSet<String> = names.collect().await;
@@ -460,6 +467,35 @@ async fn who_looks_sees_every_message_and_since_when_a_stream_is_whole() {
         let consumers = stream.info().await.expect("told").state.consumer_count;
         assert_eq!(consumers, 0);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn seek_skips_history_and_a_recreated_stream_is_a_loss() {
+    use outbox_broker_kit::testing::{batch, pending};
+    let server = server("");
+    let streams = streams(server.url()).await;
+    let create = async || {
+        streams
+            .create_stream(config("letters", -1))
+            .await
+            .expect("a stream")
+    };
+    create().await;
+    let (adapter, url) = (&outbox_nats::ADAPTER, address(server.url()));
+    expect_seek_to_skip_only_history(adapter, &url, "letters").await;
+
+    let endpoint = (adapter.configure)(&url).expect("a right address");
+    let broker = endpoint.broker().await.expect("a broker");
+    let losses = async |from: i64| {
+        let messages = (from..from + 50).map(|seq| pending(seq, "letters", None));
+        let batch = batch("shop", 1, messages.collect());
+        let response = broker.deliver(&batch, outbox_core::Attempt::First).await;
+        response.losses.len()
+    };
+    assert_eq!((losses(2_000).await, losses(2_100).await), (0, 0));
+    streams.delete_stream("letters").await.expect("deleted");
+    create().await;
+    assert_eq!((losses(2_200).await, losses(2_300).await), (1, 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

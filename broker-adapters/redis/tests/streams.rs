@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use crate::support::{connect, read, tell};
 use chrono::{DateTime, Utc};
-use outbox_broker_kit::conformance::looking::{expect_exactly_what_was_published, look};
+use outbox_broker_kit::conformance::looking::{
+    expect_exactly_what_was_published, expect_seek_to_skip_only_history, look,
+};
 use outbox_broker_kit::conformance::{Relay, judge};
 use outbox_broker_kit::testing::{batch, pending};
 use outbox_broker_kit::{Address, Opened};
@@ -413,6 +415,12 @@ async fn who_looks_sees_every_entry_and_since_when_a_stream_is_whole() {
     let deleted = DateTime::from_timestamp_millis(deleted.parse().expect("a time"));
     seen.expect_whole_since("refunds", deleted);
     seen.expect_whole_since("returns", None);
+    use outbox_core::Absence::{Pruned, Undecided};
+    assert!(matches!(
+        (seen.explain("orders"), seen.explain("refunds")),
+        (Pruned { .. }, Undecided)
+    ));
+    expect_seek_to_skip_only_history(adapter, &address(url), "sought").await;
     for stream in ["orders", "refunds", "returns", "shop"] {
         let mut groups = cmd("XINFO");
         groups.arg("GROUPS").arg(stream);

@@ -205,3 +205,19 @@ async fn shared_broker_is_judged_only_by_records_that_may_be_this_stores() {
         );
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn record_from_outside_the_window_counts_by_its_id_and_is_never_unexpected() {
+    let outbox = Outbox::of(&[(Fate::Sent, 5)]);
+    let mut partition = Partition::of(0..10, Some(10));
+    // The others were published after the window, in a format without the enqueue time.
+    partition.records[1..]
+        .iter_mut()
+        .for_each(|record| record.timestamp = created(90));
+    let run = Reconciliation::begin(plan(), &outbox, |_, _| {}).await;
+    let mut run = run.expect("begun");
+    let reading = run.read_broker("broker", None, partition.log(1), |_| {});
+    reading.await.expect("the broker is read");
+    let found = &run.compare(&outbox).await.expect("compared").report.ledgers[0];
+    assert_eq!((found.arrived, found.missing, found.unexpected), (5, 0, 0));
+}

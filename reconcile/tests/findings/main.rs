@@ -11,7 +11,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::{
-    CommitLedger, Committed, Extent, Fate, Ledger, LedgerError, Seq, Sighting, StoreError,
+    Absence, CommitLedger, Committed, Extent, Fate, Ledger, LedgerError, Pending, Seq, Sighting,
+    StoreError,
 };
 use outbox_reconcile::{Outcome, Plan, Reconciliation, Verdict};
 use uuid::Uuid;
@@ -140,6 +141,11 @@ impl Ledger for Arrived {
         self.held_since
             .filter(|_| self.only_of.is_none_or(|only| only == topic))
     }
+
+    fn explain(&self, _: &Pending) -> Absence {
+        let sent_by = self.held_since.expect("it has pruned");
+        Absence::Pruned { sent_by }
+    }
 }
 
 fn plan() -> Plan {
@@ -245,6 +251,27 @@ async fn a_broker_has_at_once_what_was_sent_and_may_have_forgotten_the_oldest() 
         (sure.report.ledgers[0].missing, sure.missing.count()),
         (13, 13)
     );
+}
+
+#[tokio::test]
+async fn old_message_that_was_sent_after_the_pruning_is_undecided() {
+    for (sent_from, pruned, undecided) in [(created(5), 10, 0), (created(20), 0, 10)] {
+        let mut outbox = Outbox::of(&[(Fate::Sent, 60)]);
+        outbox.outage_until = Some(sent_from);
+        let inbox = Arrived {
+            held_since: Some(created(11)),
+            ..Arrived::of((11..=60).map(|seq| (id(seq), None)))
+        };
+        let begun = Reconciliation::begin(plan(), &outbox, |_, _| {}).await;
+        let mut begun = begun.expect("the outbox is read");
+        let read = begun.read_inbox("inbox", false, Box::new(inbox), |_| {});
+        read.await.expect("the inbox is read");
+        let found = begun.compare(&outbox).await.expect("compared");
+        assert_eq!(
+            (found.unseen().pruned[0], found.missing.undecided()),
+            (pruned, undecided)
+        );
+    }
 }
 
 #[tokio::test]

@@ -349,7 +349,11 @@ fn sides() -> impl Strategy<Value = Side> {
 
 proptest! {
     #[test]
-    fn report_agrees_with_the_model(store in stores(), sides in collection::vec(sides(), 1..4)) {
+    fn report_agrees_with_the_model(
+        store in stores(),
+        sides in collection::vec(sides(), 1..4),
+        with_undecided: bool,
+    ) {
         let runtime = tokio::runtime::Builder::new_current_thread().build()?;
         let mut outcome = runtime.block_on(reconcile(store.clone(), sides.clone()));
         check_outbox(&store, &outcome.report);
@@ -360,11 +364,18 @@ proptest! {
         }
         assert_eq!(outcome.report.slices, slices(&store, &sides, &missing));
         assert_eq!(outcome.missing.count(), missing.len() as u64);
+        let undecided = sides.iter().flat_map(|side| side.expected(&store, "unknown"));
+        let lacking: BTreeSet<_> = undecided.chain(missing.clone()).collect();
+        assert_eq!(outcome.missing.undecided(), (lacking.len() - missing.len()) as u64);
+        if with_undecided {
+            outcome.missing.include_undecided();
+            missing = lacking;
+        }
         assert_eq!(outcome.missing.next(usize::MAX)?, Vec::from_iter(missing));
     }
 
     #[test]
-    fn verdict_is_well_only_without_losses_and_with_most_messages_known(
+    fn verdict_is_well_only_without_losses_and_undecided_messages(
         losses in prop::array::uniform4(prop_oneof![3 => Just(0_u64), 1 => 1..3_u64]),
         (arrived, unknown) in (0..3_u64, 0..5_u64),
     ) {
@@ -384,7 +395,7 @@ proptest! {
             slices: Vec::new(),
         };
         let expected = match losses {
-            [0, 0, 0, 0] if most_are_unknown => Verdict::Unknown,
+            [0, 0, 0, 0] if unknown > 0 => Verdict::Unknown,
             [0, 0, 0, 0] => Verdict::Well,
             _ => Verdict::Ill,
         };

@@ -209,6 +209,10 @@ pub async fn applied_messages_are_paged_by_id_for_each_consumer(fixture: &impl I
     assert_eq!(page(DateTime::UNIX_EPOCH, 0, 2).await, [1, 3].map(id));
     assert_eq!(page(DateTime::UNIX_EPOCH, 3, 9).await, [4, 5].map(id));
     assert_eq!(page(Utc::now() - HOUR, 3, 9).await, [id(5)]);
+    let among = inbox.applied_among("billing", &[5, 2, 3].map(id)).await;
+    let mut among: Vec<_> = among.expect("read").iter().map(|s| s.id).collect();
+    among.sort();
+    assert_eq!(among, [3, 5].map(id));
     assert!(inbox.has_applied("billing", id(3)).await.expect("read"));
     assert!(!inbox.has_applied("billing", id(2)).await.expect("read"));
 }
@@ -256,6 +260,12 @@ pub async fn standings_list_the_largest_lag_first(fixture: &impl InboxFixture) {
     });
     let expected = [("b", Some(20), Some(3)), ("a", Some(10), Some(1))];
     assert_eq!(standings.collect::<Vec<_>>(), expected);
+    let mut times = inbox.unapplied_enqueue_times().await.expect("times");
+    times.sort();
+    let hours = times
+        .iter()
+        .map(|(name, at)| (name.as_str(), (Utc::now() - *at).num_hours()));
+    assert_eq!(hours.collect::<Vec<_>>(), [("a", 1), ("b", 3), ("b", 2)]);
 }
 
 /// The CLI exits with `schema` for this error.

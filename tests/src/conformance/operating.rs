@@ -245,6 +245,25 @@ pub async fn what_was_committed_comes_with_what_became_of_it(f: &dyn Fixture) {
     assert_eq!(fates[..7], expected);
     assert_eq!((fates.len(), fates[7].1), (8, Fate::Elsewhere));
     assert_eq!(extent.retained_since.filter(|since| *since > now()), None);
+
+    let mut later = messages("t", 1);
+    later[0] = later[0]
+        .clone()
+        .deliver_after(now() + chrono::TimeDelta::hours(1));
+    f.enqueue(later).await.expect("enqueue");
+    let last = admin.extent(before, now()).await.expect("extent").to;
+    assert_eq!(
+        admin.not_due(extent.from, last).await.expect("read"),
+        [last]
+    );
+
+    let mut run = outbox_core::ReconciledRun::default();
+    (run.found.missing, run.undecided) = (3, 4);
+    assert!(admin.note_run("d", &run).await.expect("noted"));
+    let reading = admin.reading(outbox_core::Counting::Bounded).await;
+    let reading = reading.expect("status");
+    assert_eq!(reading.status.destinations[0].reconciled, Some(run.found));
+    assert_eq!(reading.tallies[0].reconciled_undecided, 4);
 }
 
 /// Consumers have their time from when a message was sent, whether it was in its turn or not.

@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use chrono::{DateTime, Utc};
-use outbox_broker_kit::conformance::looking::{expect_exactly_what_was_published, look};
+use outbox_broker_kit::conformance::looking::{
+    expect_exactly_what_was_published, expect_seek_to_skip_only_history, look,
+};
 use outbox_broker_kit::conformance::{PASSWORD, Stand};
-use outbox_core::LedgerError;
+use outbox_core::{Absence, LedgerError};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::Message;
 use rdkafka::{Offset, TopicPartitionList};
@@ -34,6 +36,13 @@ pub async fn every_record_is_seen<const ONCE: bool>(stand: &Kafka<ONCE>) {
     let whole = tokio::task::block_in_place(|| stored_last(stand, "seen", FIRST));
     seen.expect_whole_since("seen", Some(whole));
     seen.expect_whole_since("seen.too", None);
+    let absence = seen.explain("seen");
+    assert!(
+        matches!(absence, Absence::Trimmed { records: 50, .. }),
+        "{absence:?}"
+    );
+    stand.create("sought").await;
+    expect_seek_to_skip_only_history(adapter, &address, "sought").await;
     let groups = tokio::task::block_in_place(|| {
         let admin = stand.admin();
         let groups = admin.inner().fetch_group_list(None, LONG).expect("groups");

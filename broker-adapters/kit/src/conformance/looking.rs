@@ -1,10 +1,10 @@
 //! What somebody sees who only looks, as `outbox reconcile` does.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
-use outbox_core::{Batch, Ledger, LedgerError, Pending, Seq};
+use outbox_core::{Absence, Batch, Ledger, LedgerError, Pending, Seq};
 use outbox_reconcile::BrokerLog;
 use tokio::time::timeout;
 use uuid::Uuid;
@@ -107,7 +107,52 @@ pub async fn expect_exactly_what_was_published(
     }
 }
 
+/// Expects a seek to skip the history of the empty `topic`, but no message of its window, even if
+/// the store's clock is two hours ahead of the one that stamps the records.
+pub async fn expect_seek_to_skip_only_history(adapter: &Adapter, address: &Address, topic: &str) {
+    let endpoint = (adapter.configure)(address).expect("a right address");
+    let broker = endpoint.broker().await.expect("a broker");
+    let message = |seq: Seq| pending(seq, topic, Some(&format!("k{}", seq % 40)));
+    let since = Utc::now() + TimeDelta::hours(1);
+    let window = (801..=1_200).map(|seq| Pending {
+        created_at: since + TimeDelta::hours(1),
+        ..message(seq)
+    });
+    let window: Vec<_> = window.collect();
+    let read = async || {
+        let source = endpoint.held().await.expect("it can be looked into");
+        source.skip_before(since);
+        let (topics, mut ids) = ([topic.parse().expect("a topic")], BTreeSet::new());
+        for of in source.partitions(&topics).await.expect("partitions") {
+            let mut next = Some(source.committed("", &of).await.expect("an offset"));
+            while let Some(from) = next {
+                let read = source.fetch(&of, from, 1 << 20).await.expect("records");
+                ids.extend(read.records.iter().filter_map(|record| record.id));
+                next = (!read.ended).then_some(read.next);
+            }
+        }
+        ids
+    };
+    let history = batch("seek", 1, (1..=800).map(message).collect());
+    let answer = broker.publish(&history).await;
+    answer.into_result().expect("no outage");
+    let seen = timeout(ENOUGH, read()).await.expect("it ends");
+    assert!(seen.len() <= 400, "{} old records were read", seen.len());
+    let answer = broker.publish(&batch("seek", 1, window.clone())).await;
+    answer.into_result().expect("no outage");
+    let seen = timeout(ENOUGH, read()).await.expect("it ends");
+    assert!(window.iter().all(|message| seen.contains(&message.id)));
+}
+
 impl Seen {
+    /// Returns why an absent message of `topic` is absent, if it was enqueued an hour ago.
+    pub fn explain(&self, topic: &str) -> Absence {
+        self.log.explain(&Pending {
+            created_at: Utc::now() - TimeDelta::hours(1),
+            ..pending(1, topic, Some("k1"))
+        })
+    }
+
     /// Of `topic` everything is known that was stored from `time` on, and nothing older; `None`: everything is.
     pub fn expect_whole_since(&self, topic: &str, time: Option<DateTime<Utc>>) {
         let since = self.log.held_since(topic);
