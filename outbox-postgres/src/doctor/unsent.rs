@@ -17,12 +17,25 @@ pub(super) async fn unsent(
 ) -> Result<[Finding; 3], StoreError> {
     let row = desk.query(DOCTOR_UNSENT).fetch_one(tx).await;
     let row = row.or_store(CONTEXT)?;
-    let missing: Vec<String> = row.try_get(1).or_store(CONTEXT)?;
+    let unguarded: Vec<String> = row.try_get(1).or_store(CONTEXT)?;
+    let missing: Vec<String> = row.try_get(2).or_store(CONTEXT)?;
     Ok([
-        protection_finding(row.try_get(0).or_store(CONTEXT)?),
+        protection(row.try_get(0).or_store(CONTEXT)?, &unguarded),
         partitions_missing(desk, &missing),
-        inbox_index(desk, row.try_get(2).or_store(CONTEXT)?),
+        inbox_index(desk, row.try_get(3).or_store(CONTEXT)?),
     ])
+}
+
+fn protection(is_wanted: bool, unguarded: &[String]) -> Finding {
+    if !is_wanted || unguarded.is_empty() {
+        return protection_finding(is_wanted);
+    }
+    let text = format!(
+        "the triggers that protect unsent messages are missing or disabled on {}",
+        unguarded.join(", ")
+    );
+    let hint = "run `outbox protect`, or `outbox protect --remove`";
+    bad(Severity::Warning, "protection", text, hint)
 }
 
 fn partitions_missing(desk: &Desk<'_>, missing: &[String]) -> Finding {
@@ -44,19 +57,25 @@ fn partitions_missing(desk: &Desk<'_>, missing: &[String]) -> Finding {
     bad(Severity::Error, check, text, hint)
 }
 
-/// The migration leaves out the index of a large inbox. Pruning works without it, so the check passes.
+/// The migration leaves out the index of a large inbox. Pruning works without it, so that passes.
 fn inbox_index(desk: &Desk<'_>, is_valid: Option<bool>) -> Finding {
-    let schema = desk.quoted();
-    let text = match is_valid {
-        Some(true) => "the inbox is indexed for pruning".to_owned(),
-        Some(false) => format!(
-            "the inbox's index for pruning is incomplete. Unless it is being built, run `reindex \
-             index concurrently {schema}.inbox_accepted_idx`"
+    let (check, schema) = ("inbox_index", desk.quoted());
+    match is_valid {
+        Some(true) => ok(check, "the inbox is indexed for pruning"),
+        Some(false) => bad(
+            Severity::Warning,
+            check,
+            "the inbox's index for pruning is incomplete",
+            format!(
+                "unless it is being built, run `reindex index concurrently {schema}.inbox_accepted_idx`"
+            ),
         ),
-        None => format!(
-            "pruning reads the whole inbox. To avoid that, run `create index concurrently \
-             inbox_accepted_idx on {schema}.inbox (consumer, accepted_at)`"
+        None => ok(
+            check,
+            format!(
+                "pruning reads the whole inbox. To avoid that, run `create index concurrently \
+                 inbox_accepted_idx on {schema}.inbox (consumer, accepted_at)`"
+            ),
         ),
-    };
-    ok("inbox_index", text)
+    }
 }

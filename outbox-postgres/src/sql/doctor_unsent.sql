@@ -1,7 +1,8 @@
 -- Caller: doctor. Locks: none. Index: none, catalogs and a row for each unread partition.
--- Whether every table with messages has the triggers of `outbox protect`; the missing partitions; and whether
+-- Whether `outbox protect` was run; the tables that lack its triggers; the missing partitions; and whether
 -- the inbox's index for pruning is valid, or null if there is none.
-select not exists (select from {schema}.unguarded_tables()),
+select exists (select from pg_trigger t where t.tgfoid = '{schema_in_text}.keep_unsent()'::regprocedure),
+       array(select t::text from {schema}.unguarded_tables() t),
        array(select format('%s (seqs %s to %s)', m.name, m.first_seq, m.last_seq)
                from {schema}.missing_partitions() m),
        (select i.indisvalid from pg_index i
