@@ -49,6 +49,7 @@ impl Database for MySql {
                                where constraint_schema = database())
           from information_schema.columns
          where table_schema = database() and coalesce(generation_expression, '') = ''
+           and table_name <> 'outbox_message_status'
          group by table_name order by cast(table_name as binary)";
     const MESSAGES: &str = "select hex(id), n from outbox_message";
     const RECORDS: &str = "select destination, message_key, seq, state from outbox_delivery";

@@ -128,6 +128,17 @@ impl Tamper for MySqlFixture {
     async fn clear(&self, table: &str) {
         self.db.run(&format!("delete from outbox_{table}")).await;
     }
+
+    async fn execute(&self, sql: &str) -> Result<(), String> {
+        let done = self.db.pool().execute(AssertSqlSafe(sql.to_owned())).await;
+        done.map(drop).map_err(|error| error.to_string())
+    }
+
+    async fn texts(&self, sql: &str) -> Vec<String> {
+        let rows = self.db.pool().fetch_all(AssertSqlSafe(sql.to_owned()));
+        let rows = rows.await.expect(sql);
+        rows.iter().map(|row| row.get_unchecked(0)).collect()
+    }
 }
 
 /// Returns a visitor with the default settings.

@@ -29,6 +29,7 @@ mod heartbeat;
 mod inbox;
 mod migrating;
 mod prepared;
+mod protecting;
 mod reading;
 mod roles;
 mod sequencer;

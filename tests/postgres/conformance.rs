@@ -141,6 +141,22 @@ impl Tamper for PostgresFixture {
         let cleared = sqlx::query(AssertSqlSafe(truncate)).execute(self.database.pool());
         cleared.await.expect("truncate");
     }
+
+    async fn execute(&self, sql: &str) -> Result<(), String> {
+        let query = sqlx::query(AssertSqlSafe(sql.replace("outbox_", "outbox.")));
+        let done = query.execute(self.database.pool()).await;
+        done.map(drop).map_err(|error| error.to_string())
+    }
+
+    async fn texts(&self, sql: &str) -> Vec<String> {
+        let query = sqlx::query_scalar(AssertSqlSafe(sql.replace("outbox_", "outbox.")));
+        query.fetch_all(self.database.pool()).await.expect(sql)
+    }
+
+    async fn end_partition(&self) {
+        let advanced = self.execute("select setval('outbox_message_seq', 1000000)");
+        advanced.await.expect("setval");
+    }
 }
 
 #[async_trait]

@@ -1,5 +1,7 @@
 //! Retention is kept whatever the traffic: nothing that is needed goes, and nothing else stays.
 
+mod unsent;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 

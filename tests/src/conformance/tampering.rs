@@ -3,11 +3,14 @@
 //! A store's tests implement [`Tamper`] and call
 //! [`tampering_conformance!`](crate::tampering_conformance).
 
+mod unsent;
+
 use async_trait::async_trait;
 use outbox_core::{DeliveryState, PageLimit, Pending, Session, Settlement};
 
 use super::Fixture;
 use super::stage::*;
+pub use unsent::*;
 
 /// A DBA's access to the store's tables.
 #[async_trait]
@@ -17,6 +20,18 @@ pub trait Tamper: Fixture {
 
     /// Deletes every row of `message`, `delivery`, `parked_key`, `route`, `progress` or `lease`.
     async fn clear(&self, table: &str);
+
+    /// Runs a statement that names tables as `outbox_…`.
+    ///
+    /// # Errors
+    /// The database's message.
+    async fn execute(&self, sql: &str) -> Result<(), String>;
+
+    /// Returns the first column of such a query.
+    async fn texts(&self, sql: &str) -> Vec<String>;
+
+    /// Advances the sequence out of the first partition, so that retention can empty it.
+    async fn end_partition(&self) {}
 }
 
 /// Makes these cases tests. `$fixture` names an async function that returns a new [`Tamper`].
@@ -32,6 +47,11 @@ macro_rules! tampering_conformance {
                 deleted_blocker_frees_its_key,
                 deleted_marker_is_written_again,
                 records_of_deleted_messages_are_reported_until_adopted,
+                view_has_the_status_of_each_routed_message,
+                guard_rejects_the_deletion_of_each_unsent_message,
+                guard_lets_a_store_without_destinations_be_emptied,
+                blocked_key_keeps_only_its_own_messages,
+                what_holds_retention_back_is_named,
             }
         }
     };

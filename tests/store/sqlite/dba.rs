@@ -36,7 +36,7 @@ async fn table_without_its_key_stops_delivery_until_it_is_adopted() {
     run(
         &f,
         "CREATE TABLE copy AS SELECT * FROM outbox_message WHERE seq = 1; DROP TABLE outbox_message;
-         ALTER TABLE copy RENAME TO outbox_message",
+         DROP VIEW outbox_message_status; ALTER TABLE copy RENAME TO outbox_message",
     )
     .await;
     f.enqueue(messages("new", 3)).await.expect("enqueue");
@@ -49,6 +49,22 @@ async fn table_without_its_key_stops_delivery_until_it_is_adopted() {
     assert_eq!(severity(&f, "structure").await, Severity::Ok);
     let all = read(&mut *lead(&f.store, "d", "second").await, 3).await;
     assert_eq!(payloads(&all), ["0", "1", "2"]);
+    run(&f, "SELECT * FROM outbox_message_status").await;
+}
+
+#[tokio::test]
+async fn file_whose_tables_were_all_dropped_is_migrated_again() {
+    let f = fixture().await;
+    let drops = "SELECT 'PRAGMA foreign_keys = off;' || group_concat('DROP TABLE ' || name, ';')
+          FROM sqlite_schema WHERE type = 'table' AND name LIKE 'outbox%'";
+    let drops: String = sqlx::query_scalar(drops)
+        .fetch_one(&f.pool)
+        .await
+        .expect("list");
+    let dropped = sqlx::raw_sql(sqlx::AssertSqlSafe(drops)).execute(&f.pool);
+    dropped.await.expect("drop");
+    f.store.migrate().await.expect("migrate");
+    run(&f, "SELECT * FROM outbox_message_status").await;
 }
 
 #[tokio::test]

@@ -156,6 +156,17 @@ impl Tamper for SqliteFixture {
         let cleared = sqlx::query(delete).execute(&self.pool).await;
         cleared.expect("delete");
     }
+
+    async fn execute(&self, sql: &str) -> Result<(), String> {
+        let query = sqlx::query(sqlx::AssertSqlSafe(sql.to_owned()));
+        let done = query.execute(&self.pool).await;
+        done.map(drop).map_err(|error| error.to_string())
+    }
+
+    async fn texts(&self, sql: &str) -> Vec<String> {
+        let query = sqlx::query_scalar(sqlx::AssertSqlSafe(sql.to_owned()));
+        query.fetch_all(&self.pool).await.expect(sql)
+    }
 }
 
 #[async_trait]

@@ -1,0 +1,58 @@
+//! `outbox protect`, and what `init` and `doctor` do about it.
+
+use outbox_tests::postgres::TestDb;
+use sqlx::AssertSqlSafe;
+
+use crate::harness::Place;
+
+const SUGGESTION: &str = "run `outbox protect`";
+
+#[tokio::test]
+async fn init_protects_only_a_new_store_and_doctor_suggests_it() {
+    let (place, database) = (Place::new(), TestDb::new().await);
+    let init = [
+        "init",
+        "--json",
+        "--store",
+        database.url(),
+        "--broker",
+        "log:./log",
+    ];
+    assert_eq!(place.run(&init).ended_with(0).json()["protected"], true);
+    assert!(!place.run(&["doctor"]).stdout.contains(SUGGESTION));
+    let run = async |sql: &'static str| sqlx::raw_sql(sql).execute(database.pool()).await;
+    run("select outbox.enqueue('t', '1')")
+        .await
+        .expect("enqueue");
+    run("truncate outbox.message").await.expect_err("unsent");
+
+    let removed = place.run(&["protect", "--remove", "--json"]);
+    let expected = serde_json::json!({ "protected": false, "changed": true });
+    assert_eq!(removed.ended_with(0).json(), expected);
+    assert_eq!(place.run(&init).ended_with(0).json()["protected"], false);
+    assert!(place.run(&["doctor"]).stdout.contains(SUGGESTION));
+
+    place.run(&["protect"]).ended_with(0);
+    place.run(&["relay", "--once"]).ended_with(0);
+    run("truncate outbox.message").await.expect("all are sent");
+}
+
+#[tokio::test]
+async fn reader_runs_the_manuals_queries_of_the_view() {
+    const MANUAL: &str = include_str!("../../docs/reference/message-status.md");
+    let (place, database) = (Place::new(), TestDb::new().await);
+    let init = ["init", "--store", database.url(), "--broker", "log:./log"];
+    place.run(&init).ended_with(0);
+    let enqueue = sqlx::raw_sql("select outbox.enqueue('orders', '1', 'order-7')");
+    enqueue.execute(database.pool()).await.expect("enqueue");
+    let reader = database.login("outbox_reader").await.expect("login");
+    let reader = sqlx::PgPool::connect(&reader).await.expect("connect");
+    let (_, rest) = MANUAL.split_once("```sql\n").expect("a block");
+    let (block, _) = rest.split_once("```").expect("its end");
+    let mut rows = Vec::new();
+    for query in block.split_terminator(";\n") {
+        let found = sqlx::query(AssertSqlSafe(query)).fetch_all(&reader).await;
+        rows.push(found.expect(query).len());
+    }
+    assert_eq!(rows, [1, 0, 1, 1]);
+}
