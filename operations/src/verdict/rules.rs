@@ -4,7 +4,7 @@ use chrono::{DateTime, SecondsFormat, TimeDelta, Utc};
 use outbox_core::store_rules::{finding, unknown_finding, unrouted_finding};
 use outbox_core::{
     ConsumerFailures, ConsumerHealth, ConsumerStatus, DestinationStatus, Figure, Finding,
-    FiringAlert, Severity, Status, Tally,
+    FiringAlert, Severity, Status, Tally, waiting_text,
 };
 
 use super::{Check, Observed, ObservedInbox, Retrying, State, visited};
@@ -44,7 +44,8 @@ pub(super) fn checks(observed: &Observed) -> Vec<Check> {
             let new = alerts
                 .iter()
                 .filter(|alert| !is_listed(alert, &checks, observed));
-            let new: Vec<_> = new.map(alert).collect();
+            let tallies = observed.tallies();
+            let new: Vec<_> = new.filter_map(|one| current(one, &tallies)).collect();
             checks.extend(new);
         }
         Err(error) => checks.push(unknown(
@@ -263,6 +264,21 @@ fn is_listed(alert: &FiringAlert, checks: &[Check], observed: &Observed) -> bool
     let related = checks.iter().filter(|c| names.contains(&&*c.finding.check));
     let mut subjects = related.flat_map(|c| c.destination.iter().chain(&c.consumer));
     subjects.any(|subject| Some(subject) == alert.subject.as_ref())
+}
+
+/// Returns the check for a firing alert. The figures of `lag` are those of now, not of when it fired.
+fn current(firing: &FiringAlert, tallies: &[Tally]) -> Option<Check> {
+    let is_subject = |tally: &&Tally| Some(&tally.destination) == firing.subject.as_ref();
+    let Some(tally) = tallies
+        .iter()
+        .find(is_subject)
+        .filter(|_| firing.kind == "lag")
+    else {
+        return Some(alert(firing));
+    };
+    let mut check = alert(firing);
+    check.finding.text = format!("{}: it is lagging", waiting_text(tally));
+    (tally.waiting > 0).then_some(check)
 }
 
 /// Only a destination that the store lacks, and a loss that a broker has reported, are errors. Other

@@ -197,6 +197,16 @@ fn an_alert_is_listed_only_if_no_check_reports_it() {
 }
 
 #[test]
+fn a_lag_alert_has_the_current_figures() {
+    let mut observed = healthy();
+    alert(&mut observed, AlertKind::Lag, Some("orders"), "900 wait");
+    assert_eq!(judge(&observed, &[]).state, State::Ok);
+    orders(&mut observed).parked = 7;
+    let headline = judge(&observed, &[]).headline;
+    assert!(headline.starts_with("7 messages are waiting"), "{headline}");
+}
+
+#[test]
 fn a_stop_is_over_once_any_relay_delivers_the_destination() {
     let mut observed = healthy();
     alert(&mut observed, AlertKind::Stopped, Some("orders"), "stopped");
