@@ -17,7 +17,8 @@ const TIME_STEPS = [
  * @property {number} to
  * @property {number} gap points further apart are not connected
  * @property {number[]} times
- * @property {{name: string, color: string, values: (number | undefined)[]}[]} series
+ * @property {{name: string, color: string, values: (number | undefined)[], marks?: string[]}[]} series
+ *   A mark stands before the value in the legend.
  * @property {(value: number) => string} [format]
  * @property {number} [unit] the axis has round multiples of it
  * @property {number} [cursor] the index of the point to show
@@ -116,12 +117,17 @@ export function chart(chart) {
     cursor !== undefined && h("line.cursor", { x1: x(shownAt), x2: x(shownAt), y1: TOP, y2: y() }),
     lines.reverse(),
   );
-  const legend = series.map(({ name, color, values }) =>
+  const legend = series.map(({ name, color, values, marks }) =>
     h(
       `li.${color}`,
       name,
       " ",
-      h("strong", values[shown] === undefined ? "–" : (format ?? number)(values[shown])),
+      h(
+        "strong",
+        values[shown] === undefined
+          ? "–"
+          : (marks?.[shown] ?? "") + (format ?? number)(values[shown]),
+      ),
     ),
   );
   const when =

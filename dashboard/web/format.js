@@ -9,6 +9,13 @@ const COMPACT = new Intl.NumberFormat("en-US", { notation: "compact", maximumFra
 export const number = (value) =>
   value == null ? "–" : NUMBER.format(value >= 10 ? Math.round(value) : value);
 
+/**
+ * Returns a number, with a mark if it is an estimate.
+ * @param {number | null | undefined} value
+ * @param {boolean} isEstimate
+ */
+export const figure = (value, isEstimate) => (isEstimate ? "~" : "") + number(value);
+
 /** @param {number} value */
 export const compact = (value) => COMPACT.format(value);
 

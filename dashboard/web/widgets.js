@@ -2,7 +2,7 @@
 
 import { reason } from "./api.js";
 import { h, render } from "./dom.js";
-import { label, number, prose } from "./format.js";
+import { figure, label, prose } from "./format.js";
 import { icon } from "./icons.js";
 import { environment, session, store, storeName } from "./session.js";
 
@@ -166,8 +166,12 @@ export function table(columns, rows) {
  * @param {number} value
  * @param {string} url
  */
-export const tally = (value, url, tone = "plain") =>
-  value ? h(`a.tally.${tone}`, { href: url }, number(value)) : h("span.muted", "0");
+export const tally = (value, url, tone = "plain", isEstimate = false) =>
+  h(
+    value ? `a.tally.${tone}` : "span.muted",
+    value ? { href: url } : {},
+    figure(value, isEstimate),
+  );
 
 /** @param {[string, Child][]} pairs */
 export const facts = (pairs) =>

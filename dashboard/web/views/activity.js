@@ -42,6 +42,68 @@ export function filters(page, { destinations, consumers }) {
 }
 
 /**
+ * Returns `history` with the figures of `state` as its last point, so that the legends state what
+ * the rest of the page does.
+ * @param {Api.History} history
+ * @param {Api.Overview} state
+ * @param {URLSearchParams} query
+ * @returns {Api.History}
+ */
+export function endingAt(history, state, query) {
+  const isTotal = !query.has("destination") && !query.has("consumer");
+  const destinations = state.destinations.filter(
+    (d) => isTotal || d.name === query.get("destination"),
+  );
+  const consumers = state.consumers.filter((c) => isTotal || c.name === query.get("consumer"));
+  const last = {
+    at: state.measured_at,
+    enqueued_per_second: state.enqueued_per_second,
+    destinations: total(
+      destinations.map((d) => ({
+        per_second: d.sent_per_second,
+        backlog: d.waiting,
+        dead: d.dead,
+        oldest_seconds: d.oldest_waiting_seconds ?? 0,
+        estimated: d.estimated.map((name) => (name === "waiting" ? "backlog" : name)),
+        unreported: [],
+      })),
+    ),
+    consumers: total(
+      consumers.map((c) => ({
+        per_second: c.applied_per_second ?? 0,
+        backlog: c.waiting ?? 0,
+        dead: 0,
+        oldest_seconds: c.oldest_seconds ?? 0,
+        estimated: [],
+        unreported: [
+          c.applied_per_second == null ? "per_second" : "",
+          c.waiting == null ? "backlog" : "",
+        ],
+      })),
+    ),
+  };
+  const at = Date.parse(last.at);
+  return {
+    ...history,
+    until: at > Date.parse(history.until) ? last.at : history.until,
+    points: [...history.points.filter((point) => Date.parse(point.at) < at), last],
+  };
+}
+
+/** @param {Api.HistoryFigures[]} all */
+const total = (all) =>
+  all.length
+    ? all.reduce((sum, one) => ({
+        per_second: sum.per_second + one.per_second,
+        backlog: sum.backlog + one.backlog,
+        dead: sum.dead + one.dead,
+        oldest_seconds: Math.max(sum.oldest_seconds, one.oldest_seconds),
+        estimated: [...sum.estimated, ...one.estimated],
+        unreported: [...sum.unreported, ...one.unreported],
+      }))
+    : null;
+
+/**
  * @param {Api.History} history
  * @param {number} room
  * @param {number | undefined} cursor
@@ -56,11 +118,17 @@ export function charts({ points, since, until, step_seconds: step }, room, curso
       : Date.parse(since);
   const width = Math.max(200, Math.floor(room > 880 ? (room - 34 - 40) / 3 : room - 34));
   const shared = { width, from, to, times, gap: step * 2500, cursor, onCursor };
-  /** @type {(name: string, color: string, of: "destinations" | "consumers", figure: keyof Api.HistoryFigures) => import("../chart.js").Chart["series"][0]} */
+  /** @type {(name: string, color: string, of: "destinations" | "consumers", figure: "per_second" | "backlog" | "dead" | "oldest_seconds") => import("../chart.js").Chart["series"][0]} */
   const line = (name, color, of, figure) => ({
     name,
     color,
-    values: points.map((point) => point[of]?.[figure]),
+    // A sum without the consumers that report nothing is only a lower bound, and 0 is none.
+    values: points.map(({ [of]: figures }) =>
+      figures?.unreported.includes(figure) ? figures[figure] || undefined : figures?.[figure],
+    ),
+    marks: points.map(({ [of]: figures }) =>
+      figures?.unreported.includes(figure) ? "≥ " : figures?.estimated.includes(figure) ? "~" : "",
+    ),
   });
   const enqueued = {
     name: "Enqueued",
@@ -88,7 +156,7 @@ export function charts({ points, since, until, step_seconds: step }, room, curso
       series: [
         line("Relay", "waiting", "destinations", "backlog"),
         line("Consumers", "ok", "consumers", "backlog"),
-        line("Dead", "error", "destinations", "dead"),
+        line("Dead at the relay", "error", "destinations", "dead"),
       ],
     }),
     chart({

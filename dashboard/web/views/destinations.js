@@ -2,8 +2,9 @@
 
 import { call, href } from "../api.js";
 import { h } from "../dom.js";
-import { count, duration, number, prose } from "../format.js";
+import { count, duration, figure, number, prose } from "../format.js";
 import { refresh } from "../page.js";
+import { retryButton } from "../repair.js";
 import { canAct, readOnlyHint } from "../session.js";
 import { followOverview } from "../state.js";
 import {
@@ -56,6 +57,7 @@ function destination(d) {
           d[state],
           href("messages", { destination: d.name, state }),
           state === "dead" ? "error" : "plain",
+          d.estimated.includes(state),
         ),
       ),
     ),
@@ -67,23 +69,37 @@ function destination(d) {
     });
   return card(
     d.name,
-    [healthBadge(d.health), toggle],
+    [healthBadge(d.health), retryButton(d), toggle],
     h("dl.counts", h("div", h("dt", "Sent/s"), h("dd", number(d.sent_per_second))), counts),
     facts([
       ["State", prose(d.health.summary)],
+      ["Waiting", d.waiting ? waiting(d) : null],
       ["Topics", h("span.mono", d.topics.join(", "))],
       ["Broker", h("span.mono", d.broker)],
       ["Led by", d.relay ?? "No relay"],
-      ["Blocked keys", d.blocked_keys ? number(d.blocked_keys) : null],
+      [
+        "Blocked keys",
+        d.blocked_keys ? figure(d.blocked_keys, d.estimated.includes("blocked_keys")) : null,
+      ],
     ]),
   );
 }
 
 /** @param {Api.Destination} d */
-function confirmToggle({ name, paused, pending }) {
+function waiting(d) {
+  const resending = figure(d.resending, d.estimated.includes("resending"));
+  return [
+    figure(d.waiting, !d.waiting_exact),
+    d.resending > 0 && `, of which ${resending} in a resend`,
+    `, the oldest for ${duration(d.oldest_waiting_seconds)}`,
+  ];
+}
+
+/** @param {Api.Destination} d */
+function confirmToggle({ name, paused, waiting, waiting_exact: isExact }) {
   const verb = paused ? "Resume" : "Pause";
   const text = paused
-    ? `The relay continues where it stopped, with ${count(pending, "pending message")}.`
+    ? `The relay continues where it stopped, with ${isExact ? "" : "about "}${count(waiting, "waiting message")}.`
     : "The relay stops sending within a second. New messages wait, and none is lost.";
   confirm(`${verb} delivery to ${name}?`, text, `${verb} ${name}`, () =>
     call("POST", `destinations/${name}/${verb.toLowerCase()}`).finally(refresh),

@@ -2,11 +2,11 @@
 
 import { get, href } from "../api.js";
 import { h } from "../dom.js";
-import { ago, count, duration, number, prose } from "../format.js";
+import { ago, count, duration, figure, number, prose } from "../format.js";
 import { refresh } from "../page.js";
 import { followOverview } from "../state.js";
 import { card, empty, heading, healthBadge, loading, table, tally } from "../widgets.js";
-import { charts, filters } from "./activity.js";
+import { charts, endingAt, filters } from "./activity.js";
 import { causes, checks, headline } from "./verdict.js";
 
 /** @type {{failures?: Api.FailureList, doctor?: Api.Diagnosis}} Kept, so that a filter does not blank the page. */
@@ -34,17 +34,21 @@ export function overview(page) {
       heading("Overview", subtitle),
       page.problems(),
       headline(state.verdict),
-      failures && causes(failures),
+      failures && causes(failures, state),
       totals(state),
       card(
         "Activity",
         filters(page, state),
-        h("div.charts", history && charts(history, page.root.clientWidth, cursor, onCursor)),
+        h(
+          "div.charts",
+          history &&
+            charts(endingAt(history, state, page.query), page.root.clientWidth, cursor, onCursor),
+        ),
       ),
       destinationTable(state.destinations),
       consumerTable(state.consumers),
       doctor &&
-        checks(doctor, () =>
+        checks(doctor, state.verdict, () =>
           page
             .once(async () => (data.doctor = await get("doctor", { fresh: "true" })))
             .then(refresh),
@@ -64,27 +68,34 @@ export function overview(page) {
 
 /** @param {Api.Overview} state */
 function totals({ enqueued_per_second: enqueued, destinations, consumers }) {
-  const dead = [...destinations, ...consumers].reduce((total, one) => total + one.dead, 0);
   const sum = (/** @type {(d: Api.Destination) => number} */ of) =>
     destinations.reduce((total, d) => total + of(d), 0);
-  const oldest = Math.max(0, ...destinations.map((d) => d.oldest_seconds ?? 0));
-  /** @type {(name: string, value?: number, note?: string, tone?: string) => HTMLElement} */
+  const isEstimate = (/** @type {string} */ name) =>
+    destinations.some((d) => d.estimated.includes(name));
+  const letters = consumers.reduce((total, c) => total + c.dead, 0);
+  const dead = sum((d) => d.dead) + letters;
+  const oldest = Math.max(0, ...destinations.map((d) => d.oldest_waiting_seconds ?? 0));
+  /** @type {(name: string, value: string, note: string, tone?: string) => HTMLElement} */
   const tile = (name, value, note, tone = "plain") =>
-    h(`div.card.${tone}`, h("dt", name), h("dd", number(value), h("small", note)));
+    h(`div.card.${tone}`, h("dt", name), h("dd", value, h("small", note)));
   return h(
     "dl.totals",
-    tile("Enqueued", enqueued, "per second"),
-    tile(
-      "Sent",
-      sum((d) => d.sent_per_second),
-      "per second",
-    ),
+    tile("Enqueued", number(enqueued), "per second"),
+    tile("Sent", number(sum((d) => d.sent_per_second)), "per second"),
     tile(
       "Backlog",
-      sum((d) => d.pending + d.retrying + d.parked),
+      figure(
+        sum((d) => d.waiting),
+        isEstimate("waiting"),
+      ),
       oldest >= 1 ? `oldest ${duration(oldest)}` : "waiting",
     ),
-    tile("Dead", dead, dead === 1 ? "message" : "messages", dead ? "error" : "plain"),
+    tile(
+      "Dead",
+      figure(dead, isEstimate("dead")),
+      letters ? `${number(letters)} at consumers` : dead === 1 ? "message" : "messages",
+      dead ? "error" : "plain",
+    ),
   );
 }
 
@@ -98,10 +109,10 @@ function destinationTable(destinations) {
     h("a.name", { href: href("messages", { destination: d.name }) }, d.name),
     stateCell(d.health),
     number(d.sent_per_second),
-    (d.pending_exact ? "" : "~") + number(d.pending + d.retrying + d.parked),
-    duration(d.oldest_seconds),
+    figure(d.waiting, !d.waiting_exact),
+    duration(d.oldest_waiting_seconds),
     duration(d.empty_in_seconds),
-    tally(d.dead, href("failures", { destination: d.name }), "error"),
+    tally(d.dead, href("failures", { destination: d.name }), "error", d.estimated.includes("dead")),
     d.relay ?? "–",
   ]);
   const columns = [

@@ -2,7 +2,7 @@
 
 import { get } from "../api.js";
 import { h, submit } from "../dom.js";
-import { ago, capital, count, number, prose } from "../format.js";
+import { ago, capital, count, figure, number, prose } from "../format.js";
 import { refresh } from "../page.js";
 import { badge, empty, heading, loading, notice, table } from "../widgets.js";
 
@@ -163,14 +163,15 @@ const outdated = (store) =>
   store.state === "ok" ? { ...store, state: "unknown", headline: "this list is old" } : store;
 
 /** @param {Api.StoreSummary} store */
-function row({ name, server, state, headline, waiting, dead, relays, read_at: at }) {
+function row(store) {
+  const { name, server, state, headline, waiting, dead, relays, read_at: at } = store;
   // Each store has a page of its own, which the target makes the browser load.
   const link = { href: `stores/${encodeURIComponent(name)}/`, target: "_self" };
   return [
     h("div", h("a", link, h("strong", name)), h("div.muted.mono", server)),
     h("div.finding", badge(...STATES[state]), h("span", prose(capital(headline)))),
-    h(waiting ? "span" : "span.muted", number(waiting)),
-    h(dead ? "span.tally.error" : "span.muted", number(dead)),
+    h(waiting ? "span" : "span.muted", figure(waiting, !store.waiting_exact)),
+    h(dead ? "span.tally.error" : "span.muted", figure(dead, !store.dead_exact)),
     relays.length ? relays.map((relay) => h("div.clip", { title: relay }, relay)) : "–",
     h("span.muted", ago(at)),
   ];

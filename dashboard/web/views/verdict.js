@@ -65,8 +65,27 @@ export function headline({ state, headline, problems }) {
   );
 }
 
-/** @param {Api.FailureList} list */
-export function causes({ failures, retrying }) {
+/**
+ * The causes were counted at another time than `state`. Where the two differ, a cause has its share
+ * in place of a number.
+ * @param {Api.FailureList} list
+ * @param {Api.Overview} state
+ */
+export function causes({ failures, retrying, untried }, { destinations, consumers }) {
+  const now = (/** @type {Api.Failure} */ f) =>
+    (f.destination
+      ? destinations.find(({ name }) => name === f.destination)?.[f.retrying ? "retrying" : "dead"]
+      : consumers.find(({ name }) => name === f.consumer)?.dead) ?? 0;
+  const amount = (/** @type {Api.Failure} */ f) => {
+    const then = (f.retrying ? [...retrying, ...untried] : failures)
+      .filter(
+        (g) =>
+          g.destination === f.destination && ("consumer" in g ? g.consumer === f.consumer : true),
+      )
+      .reduce((sum, g) => sum + g.messages, 0);
+    const share = Math.max(1, Math.round((100 * f.messages) / then));
+    return then === now(f) ? count(f.messages) : `${share} % of the messages`;
+  };
   const row = (/** @type {Api.Failure} */ f) => {
     const tone = f.retrying ? "warning" : "error";
     const where = f.destination ? `at ${f.destination}` : `at consumer ${f.consumer}`;
@@ -76,27 +95,36 @@ export function causes({ failures, retrying }) {
       icon(tone),
       h(
         "div.grow",
-        h("strong", `${count(f.messages)} ${f.retrying ? "retrying" : "dead"} ${where}`),
+        h("strong", `${amount(f)} ${f.retrying ? "retrying" : "dead"} ${where}`),
         h("p.mono", f.cause),
       ),
       icon("next"),
     );
   };
-  const largest = [...failures, ...retrying].sort((a, b) => b.messages - a.messages).slice(0, 3);
+  const largest = [...failures, ...retrying]
+    .filter(now)
+    .sort((a, b) => b.messages - a.messages)
+    .slice(0, 3);
   const all = h("a", { href: "failures" }, "Show all");
   return largest.length > 0 && card("Most frequent causes", all, largest.map(row));
 }
 
 /**
+ * The problems are those of `verdict`, which has the same figures as the rest of the page.
  * @param {Api.Diagnosis} diagnosis
+ * @param {Api.Verdict} verdict
  * @param {() => void} onclick
  */
-export function checks({ findings, checked_at: at }, onclick) {
-  const passed = findings.filter(({ state }) => state === "ok");
+export function checks({ findings, checked_at: at }, { problems }, onclick) {
+  const passed = findings.filter(
+    ({ state, check }) =>
+      state === "ok" &&
+      (check === "broker" || !problems.some((problem) => problem.check === check)),
+  );
   return card(
     "Doctor",
     [h("span.muted", "Checked ", ago(at)), button("Check again", "resend", { onclick })],
-    findings.filter(({ state }) => state !== "ok").map(row),
+    problems.map(row),
     passed.length > 0 &&
       h("details.passed", h("summary", `${count(passed.length, "check")} passed`), passed.map(row)),
   );
