@@ -207,6 +207,27 @@ scenarios:
     firing:
       OutboxDestinationLagging: { destination: d }
 
+  a resend or a due delayed message waits, and nothing is sent:
+    series:
+      outbox_relay_sent_total{instance="a",destination="d"}: 5x60
+      outbox_relay_oldest_waiting_seconds{instance="a",destination="d"}: 0+60x60
+    firing:
+      OutboxDestinationStalled: { destination: d }
+
+  messages wait for a dead one at a quiet destination:
+    series:
+      outbox_relay_sent_total{instance="a",destination="d"}: 5x60
+      outbox_relay_oldest_waiting_seconds{instance="a",destination="d"}: 0+60x60
+      outbox_relay_dead_messages{instance="a",destination="d"}: 1x60
+    firing:
+      OutboxDeadMessages: { destination: d }
+
+  reconciliation cannot decide:
+    series:
+      outbox_relay_reconciled_undecided{instance="a",destination="d"}: 20x60
+    firing:
+      OutboxMessagesUndecided: { destination: d }
+
   one topic's messages are held:
     series:
       outbox_relay_lag_seconds{instance="a",destination="d"}: 301x60

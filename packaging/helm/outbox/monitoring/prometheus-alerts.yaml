@@ -140,11 +140,17 @@ groups:
           runbook_url: docs/operations/runbooks.md#the-broker-is-unavailable
 
       # The destination is stopped, paused or without a leader. An outage has its own alert, and
-      # OutboxCheckFailed reports a copied or restored store sooner.
+      # OutboxCheckFailed reports a copied or restored store sooner. Messages that only wait for a dead
+      # one are no stall. Older relays lack the first gauge.
       - alert: OutboxDestinationStalled
         expr: |
           (
             max by (cluster, namespace, job, destination) (
+              max_over_time(outbox_relay_oldest_waiting_seconds{job=~".*outbox.*"}[2m])
+            ) > 300
+            unless on (cluster, namespace, job, destination)
+              max_over_time(outbox_relay_dead_messages{job=~".*outbox.*"}[2m]) > 0
+            or max by (cluster, namespace, job, destination) (
               max_over_time(outbox_relay_oldest_pending_seconds{job=~".*outbox.*"}[2m])
             ) > 300
             or max by (cluster, namespace, job, destination) (
@@ -171,6 +177,9 @@ groups:
         expr: |
           (
             max by (cluster, namespace, job, destination) (
+              max_over_time(outbox_relay_oldest_waiting_seconds{job=~".*outbox.*"}[2m])
+            ) > 300
+            or max by (cluster, namespace, job, destination) (
               max_over_time(outbox_relay_oldest_pending_seconds{job=~".*outbox.*"}[2m])
             ) > 300
             or max by (cluster, namespace, job, destination) (
@@ -350,6 +359,20 @@ groups:
           description: >-
             {{ $value | printf "%.0f" }} messages of destination {{ $labels.destination }} were
             sent, but did not arrive. Resend them before their retention ends.
+          runbook_url: docs/operations/runbooks.md#reconciliation-finds-missing-messages
+
+      - alert: OutboxMessagesUndecided
+        expr: |
+          max by (cluster, namespace, job, destination) (
+            outbox_relay_reconciled_undecided{job=~".*outbox.*"}
+          ) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Reconciliation could not find some messages
+          description: >-
+            {{ $value | printf "%.0f" }} messages of destination {{ $labels.destination }} were
+            sent, but not seen. They were either pruned or lost.
           runbook_url: docs/operations/runbooks.md#reconciliation-finds-missing-messages
 
       - alert: OutboxMessagesUnexpected
