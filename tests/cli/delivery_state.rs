@@ -48,6 +48,12 @@ fn a_backlog_without_a_relay_is_an_error_until_one_runs() {
         destination_of(&place, |d| d["lead"].is_null())
     });
     assert_eq!(destination(&place)["pending"], 2);
+    for args in [&["status", "--json"][..], &["status", "--exact", "--json"]] {
+        let found = place.run(args).json()["destinations"][0].clone();
+        assert_eq!(found["waiting"], 2, "{found}");
+        assert!(found["waiting_exact"] == true && found["counts_exact"] == true);
+        assert!(found["oldest_waiting_seconds"].is_number(), "{found}");
+    }
     let text = place.run(&["status"]).stdout;
     assert!(text.contains("NO RELAY"), "{text}");
     place.run(&["doctor"]).ended_with(1);
@@ -119,6 +125,27 @@ fn an_outage_is_seen_in_the_store_and_its_end_too() {
 }
 
 #[test]
+fn a_single_run_that_leaves_a_resend_reports_what_waits() {
+    const BACKLOG: i32 = 9;
+    let place = Place::new();
+    let lines: String = (0..30).map(|n| format!("{{\"id\":{n}}}\n")).collect();
+    let file = place.write("events.ndjson", &lines);
+    place
+        .run(&["send", "--file", &file, "--topic", "events"])
+        .ended_with(0);
+    place.run(&["relay", "--once"]).ended_with(0);
+    let resend = "resend -d default --since 1h --rate 1 --yes";
+    place
+        .run(&resend.split(' ').collect::<Vec<_>>())
+        .ended_with(0);
+    assert_eq!(destination(&place)["waiting"], 30);
+    let ran = place.run(&["relay", "--once", "--deadline", "4s", "--json"]);
+    let summary = ran.ended_with(BACKLOG).json();
+    assert_eq!(summary["waiting"], destination(&place)["waiting"]);
+    assert!(summary["waiting"].as_u64() > Some(0), "{summary}");
+}
+
+#[test]
 fn a_paused_destination_shows_what_waits_at_it() {
     let place = Place::new();
     place.write(
@@ -130,9 +157,8 @@ fn a_paused_destination_shows_what_waits_at_it() {
     let addr = logged(&place, "serving /livez, /readyz and /metrics addr=");
     wait_for("the gauge", || {
         let metrics = get(&addr, "/metrics");
-        metrics
-            .contains("outbox_relay_pending{destination=\"d\"} 2")
-            .then_some(())
+        let shows = |name| metrics.contains(&format!("outbox_relay_{name}{{destination=\"d\"}} 2"));
+        (shows("pending") && shows("waiting")).then_some(())
     });
     let text = place.run(&["status"]).stdout;
     assert!(text.contains(" paused "), "{text}");

@@ -9,6 +9,7 @@ mod conformance;
 mod connections;
 mod consumers;
 mod copies;
+mod counting;
 mod dba;
 mod doctor;
 mod doctor_server;
