@@ -18,7 +18,7 @@ use crate::rig::Rig;
 pub struct Database {
     pub store: Arc<dyn Store>,
     pub admin: Arc<dyn Admin>,
-    url: String,
+    pub url: String,
     host: Host,
 }
 

@@ -6,7 +6,7 @@
 //! - `lateness`: from a timer's due time until the bundled log has its message, while those wait.
 //! - `enqueue`: transactions per second with `enqueue_once`, and with `enqueue`.
 
-mod database;
+pub mod database;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
