@@ -131,5 +131,7 @@ def alerts(world: World) -> Iterator[str]:
     yield from missing_losses(world)
     is_released_run = world.options.released and world.plan.once
     for notification in [] if is_released_run else firing(world):
-        if about(notification) not in causes(world):
+        # If the relay that saw a broker's loss has ended, the alert resolves only after an hour.
+        is_orphan = notification.cause == "broker" and notification.received_at < world.relay_since
+        if about(notification) not in causes(world) and not is_orphan:
             yield f"its cause has ended, and it has not resolved: {notification}"

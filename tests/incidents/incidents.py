@@ -221,6 +221,17 @@ def resend_of_sent_messages(world: World, random: Random) -> None:
         world.note(f"  {len(chosen)} to {name}")
 
 
+@incident(1, when=lambda world: world.plan.once and world.is_healthy())
+def run_ends_during_a_slow_resend(world: World, random: Random) -> None:
+    messages = [world.message("audit") for _ in range(8)]
+    world.enqueue(messages)
+    settle(world)
+    for message in messages:
+        world.ledger.entries[LOG][message.number].resend()
+    world.outbox.run("resend", "-d", LOG, "--rate", "1", *(str(m.id) for m in messages))
+    world.run_once(deadline=4)
+
+
 @incident(1.5, when=lambda world: world.flows(LOG))
 def broker_retention(world: World, random: Random) -> None:
     settle(world)

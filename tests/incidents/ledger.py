@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 
 from plan import HOOK, LOG, MAX_ATTEMPTS, ROUTES, Plan
 
-OK, TOO_LARGE = 200, 413
+OK, TOO_LARGE, INVALID = 200, 413, 422
 # A delay that no seed outlasts.
 FAR = 3600.0
 
@@ -56,6 +56,7 @@ class Entry:
     end: str | None = None
     rejections: int = 0
     rejected_at: float = 0
+    rejected_with: int | None = None
     resent: bool = False
     # A resend was requested while no relay was there to apply it.
     requested: bool = False
@@ -106,7 +107,7 @@ class Ledger:
             self.passed_at[self.target(entry)] = time.time()
         else:
             entry.rejections += 1
-            entry.rejected_at = time.time()
+            entry.rejected_at, entry.rejected_with = time.time(), status
 
     def ended(self, destination: str, end: str) -> list[Entry]:
         return [entry for entry in self.at(destination) if entry.end == end]
@@ -143,14 +144,15 @@ class Ledger:
 
     def must_die(self, entry: Entry) -> bool:
         """Whether a message that stays rejected has to end as dead."""
-        return entry.answer == TOO_LARGE or self.plan.max_hold is not None
+        return entry.rejected_with == TOO_LARGE or self.plan.max_hold is not None
 
     def may_be_dead(self, entry: Entry) -> bool:
         if entry.end or not entry.rejections:
             return False
         has_evidence = self.passed_at.get(self.target(entry), 0) >= entry.message.enqueued[0]
         counts = self.must_die(entry) or entry.resent or has_evidence
-        return counts and (entry.rejections >= MAX_ATTEMPTS or entry.answer in (TOO_LARGE, 422))
+        is_final = entry.rejected_with in (TOO_LARGE, INVALID)
+        return counts and (is_final or entry.rejections >= MAX_ATTEMPTS)
 
     def statuses(self, destination: str, flows: bool) -> Iterator[tuple[Entry, set[str], bool]]:
         """Each entry with the statuses that it may have, and whether it is waiting."""

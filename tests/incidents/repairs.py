@@ -108,7 +108,7 @@ def resend_losses(world: World, random: Random) -> None:
     # A released binary has no other way to resend what it cannot decide.
     undecided = "--never-pruned" if world.options.released else "--undecided"
     command = reconciliation.command(LOG, "--resend", undecided, "--yes")
-    result = world.outbox.run(*command, codes=(0, 1) if gone - lost else (0,))
+    result = world.outbox.run(*command)
     resent = result.json["resent"] or 0
     if not len(lost) <= resent <= len(gone):
         raise Wrong(f"`reconcile --resend` resends {resent}, and the ledger has {len(lost)} lost")

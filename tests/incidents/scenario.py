@@ -25,7 +25,7 @@ def set_up(world: World, random: Random) -> None:
         topics = random.choices(["orders", "refunds", "audit"], k=20)
         world.enqueue([world.message(topic, age=2 * RETENTION) for topic in topics])
         world.store.jump()
-        world.run_once(seconds=60)
+        world.run_once()
         world.notifications_judged = len(world.pager.notifications)
         world.broker.read()
         for partition in world.broker.partitions:

@@ -94,17 +94,14 @@ class World:
             self.relay_since = time.time()
             self.daemon.start()
 
-    def run_once(self, *arguments: str, seconds: int = 4) -> Result:
+    def run_once(self, *arguments: str, deadline: int | None = None) -> Result:
         """A single run. It must not exit with 0 if a message waits from its start to its end."""
         before = {entry for name in ROUTES for entry in self.ledger.waiting(name)}
-        command, began = ("relay", "--once", "--deadline", f"{seconds}s", *arguments), time.time()
-        result = self.outbox.run(*command, codes=(0, UNREACHABLE, BACKLOG))
+        limit = f"{deadline or self.options.patience / 2:.0f}s"
+        # On a busy machine, a short deadline can pass before the run has connected.
+        codes = (0, BACKLOG, UNREACHABLE) if deadline else (0, BACKLOG)
+        result = self.outbox.run("relay", "--once", "--deadline", limit, *arguments, codes=codes)
         self.refresh()
-        if result.code == UNREACHABLE:
-            # On a busy machine, the deadline can pass before the run has connected.
-            if time.time() - began < seconds / 2 or seconds > self.options.patience:
-                raise Wrong(f"`relay --once` exits with {UNREACHABLE}, and the store is up")
-            return self.run_once(*arguments, seconds=2 * seconds)
         left = [entry for name in ROUTES for entry in self.ledger.waiting(name) if entry in before]
         if left and result.code == 0:
             raise Wrong(f"`relay --once` exits with 0, and {len(left)} wait, such as {left[0]}")
@@ -153,13 +150,13 @@ class World:
         ledger = self.ledger
         for destination in ROUTES:
             for entry in ledger.waiting(destination) if self.flows(destination) else []:
-                is_rejected = destination == HOOK and self.receiver.rejects_with
+                answer = (destination == HOOK and self.receiver.rejects_with) or entry.answer
                 if entry.parked:
                     continue
-                if entry.answer == OK and not is_rejected:
+                if answer == OK:
                     yield f"not delivered: {entry}"
-                elif not entry.rejections:
-                    yield f"never tried: {entry}"
+                elif not entry.rejections or entry.rejected_with != answer:
+                    yield f"not tried: {entry}"
                 elif ledger.must_die(entry):
                     yield f"not dead: {entry}"
 
