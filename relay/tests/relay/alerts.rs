@@ -192,6 +192,12 @@ async fn ledgers_are_compared_when_it_is_time_and_losses_are_told_until_they_are
     let told = firing(&bed, AlertKind::Losses);
     assert_eq!(told.len(), 1, "{told:?}");
     assert!(told[0].text.contains("7 are missing"), "{}", told[0].text);
+    // Only a worse result notifies again.
+    for (missing, notices) in [(7, 1), (5, 1), (9, 2)] {
+        ledgers.missing.store(missing, Ordering::SeqCst);
+        pass(Duration::from_secs(300)).await;
+        assert_eq!(firing(&bed, AlertKind::Losses).len(), notices);
+    }
     ledgers.missing.store(0, Ordering::SeqCst);
     pass(Duration::from_secs(305)).await;
     assert_eq!(resolved(&bed, AlertKind::Losses), 1);
@@ -545,7 +551,7 @@ async fn of_a_paused_destination_nothing_is_told_again_until_it_is_resumed() {
     pass(AN_INTERVAL).await;
     tokio::time::advance(Duration::from_hours(25)).await;
     pass(AN_INTERVAL).await;
-    assert_eq!((told(), resolved(&bed, AlertKind::Outage)), (1, 0));
+    assert_eq!((told(), resolved(&bed, AlertKind::Outage)), (1, 1));
     bed.store.pause("d", false);
     bed.until("it is still so", || told() == 2).await;
     relay.stop().await;

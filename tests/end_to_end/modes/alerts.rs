@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use async_trait::async_trait;
-use outbox_core::{Admin, Answer, Batch, Broker, Capabilities, Stopped};
+use outbox_core::{Admin, Answer, Batch, Broker, Capabilities, CheckError, Stopped};
 
 use super::in_every_mode;
 use super::scene::{Mode, Scene};
@@ -18,6 +18,10 @@ struct Down(Arc<dyn Broker>);
 impl Broker for Down {
     fn capabilities(&self) -> Capabilities {
         self.0.capabilities()
+    }
+
+    async fn check(&self) -> Result<(), CheckError> {
+        Err(CheckError::Unavailable("down".to_owned()))
     }
 
     async fn publish(&self, batch: &Batch) -> Answer {

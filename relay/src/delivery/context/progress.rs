@@ -113,7 +113,8 @@ impl Context {
     /// Returns the threshold of the `lag` alert, if this lead must judge by what it has read.
     pub(crate) fn own_lag_limit(&self) -> Option<Duration> {
         let limit = self.options.alerts.lag_after;
-        limit.filter(|_| !self.progress.history().is_lag_surveyed)
+        // A lead that ends lets go of its messages, which is no recovery.
+        limit.filter(|_| !self.stop.is_cancelled() && !self.progress.history().is_lag_surveyed)
     }
 
     /// Returns whether sessions have failed for so long that another relay should try.
