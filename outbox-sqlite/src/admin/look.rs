@@ -14,11 +14,6 @@ use crate::error::failed;
 use crate::routes::Routes;
 use crate::row::{from_micros, get, message_columns, pending, state, uuid};
 
-const EXCEPTIONS: &str = "SELECT d.destination, d.seq, m.id, d.topic, d.key, d.state, d.attempts, \
-     d.next_attempt, d.last_error, d.blocks_key, m.created_at, d.updated_at \
-     FROM outbox_delivery d CROSS JOIN outbox_message m ON m.seq = d.seq \
-     WHERE d.seq >= ?3 AND (d.seq > ?3 OR d.destination > ?4)";
-
 /// There is no index by id: this reads the log once. It is an operator's question, not a service's.
 const MESSAGE: &str = concat!(
     "SELECT ",
@@ -42,13 +37,22 @@ pub(crate) async fn exceptions(
         check_name(tx, wanted).await?;
     }
     let after = filter.after.as_ref();
-    // No index serves a condition that depends on whether its parameter is null.
-    let conditions = match (&filter.destination, filter.state) {
-        (Some(_), Some(_)) => "d.destination = ?1 AND d.state = ?2",
-        (Some(_), None) => "d.destination = ?1",
-        (None, _) => "(?2 IS NULL OR d.state = ?2)",
+    // Without statistics, the planner prefers the primary key and reads past the other states.
+    let (index, conditions) = match (&filter.destination, filter.state) {
+        (Some(_), Some(_)) => (
+            "INDEXED BY outbox_delivery_state_seq",
+            "d.destination = ?1 AND d.state = ?2",
+        ),
+        (Some(_), None) => ("", "d.destination = ?1"),
+        (None, _) => ("", "(?2 IS NULL OR d.state = ?2)"),
     };
-    let sql = format!("{EXCEPTIONS} AND {conditions} ORDER BY d.seq, d.destination LIMIT ?5");
+    let sql = format!(
+        "SELECT d.destination, d.seq, m.id, d.topic, d.key, d.state, d.attempts, d.next_attempt, \
+         d.last_error, d.blocks_key, m.created_at, d.updated_at \
+         FROM outbox_delivery d {index} CROSS JOIN outbox_message m ON m.seq = d.seq \
+         WHERE {conditions} AND d.seq >= ?3 AND (d.seq > ?3 OR d.destination > ?4) \
+         ORDER BY d.seq, d.destination LIMIT ?5"
+    );
     let rows = sqlx::query(AssertSqlSafe(sql))
         .bind(filter.destination.clone())
         .bind(filter.state.map(|s| s.as_str()))
