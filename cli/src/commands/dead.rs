@@ -115,7 +115,7 @@ fn filter(args: &DeadFilter, state: Option<FailedState>) -> Result<Filter, Probl
     if state == Some(FailedState::Dead) && filter.is_retrying() {
         let text =
             "select dead messages: --group names a group of retrying ones. Hint: omit --state";
-        return Err(Problem::new(Exit::Config, text.to_owned()));
+        return Err(Problem::new(Exit::Config, text));
     }
     Ok(filter)
 }

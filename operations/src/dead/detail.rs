@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Arc;
 
-use outbox_core::Admin;
+use outbox_core::{Admin, WAITING_FOR_TARGET};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -49,7 +49,8 @@ pub(crate) struct Tally {
 impl Tally {
     pub fn count(&mut self, topic: &str, error: Option<&str>) {
         self.is_mixed |= self.topic.get_or_insert_with(|| topic.to_owned()) != topic;
-        if let Some(cause) = error.filter(|error| !error.is_empty()).map(cause)
+        let error = error.filter(|error| !error.is_empty() && *error != WAITING_FOR_TARGET);
+        if let Some(cause) = error.map(cause)
             && (self.causes.len() < CAUSES_MAX || self.causes.contains_key(&cause))
         {
             *self.causes.entry(cause).or_default() += 1;

@@ -157,9 +157,9 @@ pub async fn plan(
                 preview.example.get_or_insert(edited);
                 named.push((message.id, Some(message.seq)));
             }
+            done += 1;
+            progress(Stage::Checking.at(done, all.len() as u64));
         }
-        done += part.len() as u64;
-        progress(Stage::Checking.at(done, all.len() as u64));
     }
     preview.messages = named.len() as u64;
     preview.dry_run = true;
@@ -223,9 +223,9 @@ impl EditPlan {
                     messages += admin.edit(destination, &std::mem::take(&mut batch)).await?;
                     bytes = 0;
                 }
+                done += 1;
+                progress(Stage::Editing.at(done, total));
             }
-            done += part.len() as u64;
-            progress(Stage::Editing.at(done, total));
         }
         if !batch.is_empty() {
             messages += admin.edit(destination, &batch).await?;
