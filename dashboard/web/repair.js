@@ -9,6 +9,8 @@ import { difference, patchEditor } from "./patch.js";
 import { canAct } from "./session.js";
 import { button, checkbox, dialog, field, notice, select } from "./widgets.js";
 
+/** @typedef {Exclude<Api.RepairAction, "retry">} Action What can be done with some messages. */
+
 /**
  * @typedef {object} Subject
  * @property {Partial<Api.RepairRequest>} target
@@ -22,10 +24,10 @@ import { button, checkbox, dialog, field, notice, select } from "./widgets.js";
 
 /**
  * @param {Subject} subject
- * @param {Api.RepairAction[]} actions
+ * @param {Action[]} actions
  */
 export function repairButtons(subject, actions = ["resend", "edit", "discard"]) {
-  const one = (/** @type {Api.RepairAction} */ action) =>
+  const one = (/** @type {Action} */ action) =>
     button(verbOf(action, subject.isRetrying), action, { onclick: () => repair(action, subject) });
   return canAct() && h("div.actions", actions.map(one));
 }
@@ -111,7 +113,7 @@ async function sources(topic) {
 }
 
 /**
- * @param {Api.RepairAction} action
+ * @param {Action} action
  * @param {Subject} subject
  */
 async function repair(action, subject) {

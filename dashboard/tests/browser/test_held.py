@@ -17,9 +17,9 @@ def reject_with(monkeypatch: pytest.MonkeyPatch) -> Any:
     """Sets the status and headers with which the receiver rejects a message."""
 
     def install(status: int, *headers: tuple[str, str]) -> None:
-        def respond(handler: Handler, code: int) -> None:
-            BaseHTTPRequestHandler.send_response(handler, code if code == 200 else status)
-            for header in headers if code != 200 else ():
+        def respond(handler: Handler, code: int, text: str | None = None) -> None:
+            BaseHTTPRequestHandler.send_response(handler, status if code == 413 else code, text)
+            for header in headers if code == 413 else ():
                 handler.send_header(*header)
 
         monkeypatch.setattr(Handler, "send_response", respond)

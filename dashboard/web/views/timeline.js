@@ -8,9 +8,10 @@ import { repairButtons } from "../repair.js";
 import { STATE_TONES, badge } from "../widgets.js";
 
 /** @import { Child } from "../dom.js" */
+/** @import { Action } from "../repair.js" */
 /** @typedef {{at: string, text: string, error?: string | null}} Happening */
 
-/** @type {Record<Api.MessageState, Api.RepairAction[]>} */
+/** @type {Record<Api.MessageState, Action[]>} */
 const ACTIONS = {
   pending: [],
   sent: ["resend"],
