@@ -1,11 +1,11 @@
 //! What an operator is told: dead letters, grouped; outages, once each.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use chrono::Utc;
-use outbox_core::{Alert, AlertKind, AlertSink, AlertState};
+use outbox_core::{Alert, AlertKind, AlertOrigin, AlertSink, AlertState};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -45,7 +45,7 @@ impl Notices {
         let task = Task {
             consumer: consumer.to_owned(),
             sinks,
-            out: BTreeSet::new(),
+            out: BTreeMap::new(),
             dead: Group::default(),
         };
         let teller = None;
@@ -72,8 +72,8 @@ impl Notices {
 struct Task {
     consumer: String,
     sinks: Vec<Arc<dyn AlertSink>>,
-    /// The parts that cannot be used, and by whom.
-    out: BTreeSet<(String, Teller)>,
+    /// The parts that cannot be used, and by whom, with the text of the alert.
+    out: BTreeMap<(String, Teller), String>,
     dead: Group,
 }
 
@@ -112,7 +112,7 @@ impl Task {
     }
 
     fn is_out(&self, part: &str) -> bool {
-        self.out.iter().any(|(out, _)| out == part)
+        self.out.keys().any(|(out, _)| out == part)
     }
 
     async fn take(&mut self, teller: Teller, notice: Notice) {
@@ -123,25 +123,28 @@ impl Task {
             }
             Notice::Outage(part, text) => {
                 let is_known = self.is_out(&part);
-                self.out.insert((part, teller));
+                self.out.insert((part.clone(), teller), text.clone());
                 if !is_known {
-                    self.tell(AlertKind::Outage, AlertState::Firing, text, 1)
-                        .await;
+                    self.tell_outage(&part, AlertState::Firing, text).await;
                 }
             }
             Notice::Recovered(part) => {
                 let out = (part, teller);
-                if self.out.remove(&out) && !self.is_out(&out.0) {
+                if self.out.remove(&out).is_some() && !self.is_out(&out.0) {
                     let text = format!(
                         "consumer {:?} has resumed: {} is available again",
                         self.consumer, out.0
                     );
-                    self.tell(AlertKind::Outage, AlertState::Resolved, text, 1)
-                        .await;
+                    self.tell_outage(&out.0, AlertState::Resolved, text).await;
+                    // A sink that ignores causes must not take this for the end of all.
+                    if let Some(((part, _), text)) = self.out.first_key_value() {
+                        let text = format!("still firing: {text}");
+                        self.tell_outage(part, AlertState::Firing, text).await;
+                    }
                 }
             }
             Notice::Stopped(text) => {
-                self.tell(AlertKind::Stopped, AlertState::Firing, text, 1)
+                self.tell((AlertKind::Stopped, None), AlertState::Firing, text, 1)
                     .await;
             }
         }
@@ -161,11 +164,29 @@ impl Task {
                 self.consumer, group.last
             ),
         };
-        self.tell(AlertKind::Dead, AlertState::Firing, text, group.count)
+        self.tell(
+            (AlertKind::Dead, None),
+            AlertState::Firing,
+            text,
+            group.count,
+        )
+        .await;
+    }
+
+    /// The part is the alert's cause.
+    async fn tell_outage(&self, part: &str, state: AlertState, text: String) {
+        self.tell((AlertKind::Outage, Some(part)), state, text, 1)
             .await;
     }
 
-    async fn tell(&self, kind: AlertKind, state: AlertState, text: String, count: u64) {
+    async fn tell(
+        &self,
+        (kind, cause): (AlertKind, Option<&str>),
+        state: AlertState,
+        text: String,
+        count: u64,
+    ) {
+        let origin = AlertOrigin::new(None, cause);
         let alert = Alert {
             kind,
             state,
@@ -175,16 +196,16 @@ impl Task {
             at: Utc::now(),
         };
         for sink in &self.sinks {
-            deliver(&**sink, &alert).await;
+            deliver(&**sink, &origin, &alert).await;
         }
     }
 }
 
 /// Sends `alert`, and retries after each of [`limits::ALERT_RETRY_DELAYS`] while the sink fails.
-async fn deliver(sink: &dyn AlertSink, alert: &Alert) {
+async fn deliver(sink: &dyn AlertSink, origin: &AlertOrigin, alert: &Alert) {
     let mut delays = limits::ALERT_RETRY_DELAYS.into_iter();
     loop {
-        let error = match timeout(limits::ALERT_SEND_MAX, sink.send(alert)).await {
+        let error = match timeout(limits::ALERT_SEND_MAX, sink.send_from(origin, alert)).await {
             Ok(Ok(())) => return,
             Ok(Err(error)) => error.to_string(),
             Err(_) => {

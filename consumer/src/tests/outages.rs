@@ -7,6 +7,7 @@ use outbox_core::{Alert, AlertKind, AlertSink, AlertState};
 
 use super::*;
 use crate::HandlerError;
+use crate::notices::{Notice, Notices};
 
 /// Keeps what it is told.
 #[derive(Default)]
@@ -109,10 +110,11 @@ async fn a_source_outage_is_waited_for_and_told_once() {
     run.stop().await.expect("clean");
     assert_eq!(world.payloads(), ["a", "b"]);
     let of = |wanted| {
-        told.kinds()
+        let alerts = told.0.lock().expect("no panic");
+        let changes = alerts
             .iter()
-            .filter(|(_, state, _)| *state == wanted)
-            .count()
+            .filter(|a| !a.text.starts_with("still firing"));
+        changes.filter(|alert| alert.state == wanted).count()
     };
     assert_eq!(of(AlertState::Firing), of(AlertState::Resolved));
     assert!(
@@ -201,4 +203,19 @@ async fn dead_letters_are_told_in_groups() {
     assert!(alerts.len() <= 3, "{alerts:?}");
     assert!(alerts.iter().all(|(kind, ..)| *kind == AlertKind::Dead));
     assert_eq!(alerts.iter().map(|(.., count)| count).sum::<u64>(), 50);
+}
+
+#[tokio::test]
+async fn the_end_of_one_outage_does_not_hide_another() {
+    let told = Arc::new(Told::default());
+    let (notices, task) = Notices::new("billing", vec![told.clone()]);
+    for part in ["the inbox", "offsets"] {
+        notices.send(Notice::Outage(part.to_owned(), format!("{part} failed")));
+    }
+    notices.send(Notice::Recovered("offsets".to_owned()));
+    drop(notices);
+    task.await;
+    let last = told.0.lock().expect("no panic").pop().expect("an alert");
+    let expected = (AlertState::Firing, "still firing: the inbox failed");
+    assert_eq!((last.state, last.text.as_str()), expected);
 }
