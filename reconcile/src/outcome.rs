@@ -4,7 +4,7 @@ use std::io;
 
 use outbox_core::Seq;
 
-use crate::report::Report;
+use crate::report::{Report, Verdict};
 use crate::row::LackingRow;
 use crate::sorter::Sorted;
 
@@ -21,9 +21,15 @@ impl Outcome {
     pub fn unseen(&self) -> &Unseen {
         &self.missing.unseen
     }
+
+    /// Records the store's own report that it has lost a partition of messages.
+    pub fn note_dropped_partition(&mut self, note: String) {
+        self.report.notes.push(note);
+        self.missing.unseen.has_dropped_partition = true;
+    }
 }
 
-/// What a reconciliation did not see, and does not count as a problem.
+/// What a reconciliation did not see, apart from the missing and the undecided messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unseen {
@@ -36,9 +42,19 @@ pub struct Unseen {
     pub scheduled: u64,
     /// The window was shortened, because the outbox has nothing from its beginning.
     pub is_shortened: bool,
+    /// A part of the window is absent, and the store reports a partition that was dropped unread.
+    pub has_dropped_partition: bool,
 }
 
 impl Unseen {
+    /// Returns the verdict of `report`, unless that would vouch for a dropped partition.
+    pub fn verdict(&self, report: &Report) -> Verdict {
+        match report.verdict() {
+            Verdict::Well if self.has_dropped_partition => Verdict::Unknown,
+            verdict => verdict,
+        }
+    }
+
     /// Returns the pruned messages, summed over the ledgers.
     pub fn pruned_in_all(&self) -> u64 {
         self.pruned.iter().sum()

@@ -32,7 +32,8 @@ pub(crate) struct Report {
     slices: Vec<ReportSlice>,
 }
 
-/// `failed`: a message is missing, dead or unexpected. `unknown`: a message is undecided.
+/// `failed`: a message is missing, dead or unexpected. `unknown`: a message is undecided, or a
+/// partition of the outbox was dropped.
 #[derive(Clone, Serialize, ToSchema)]
 #[serde(rename_all = "snake_case")]
 enum ReportVerdict {
@@ -104,7 +105,7 @@ impl Report {
             missing: slice.missing,
         });
         Self {
-            verdict: match report.verdict() {
+            verdict: match unseen.verdict(&report) {
                 reconcile::Verdict::Well => ReportVerdict::Ok,
                 reconcile::Verdict::Ill => ReportVerdict::Failed,
                 reconcile::Verdict::Unknown => ReportVerdict::Unknown,

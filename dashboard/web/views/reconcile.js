@@ -181,7 +181,9 @@ function scheduled({ destinations }) {
             : badge("ok", "Nothing missing"),
       ago(last?.at),
       schedule ? h("code", schedule.cron) : "–",
-      ...[last?.committed, last?.missing, last?.undecided, last?.dead, last?.unexpected].map(number),
+      ...[last?.committed, last?.missing, last?.undecided, last?.dead, last?.unexpected].map(
+        number,
+      ),
     ]);
   const columns = [
     "Destination",

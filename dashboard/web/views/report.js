@@ -31,6 +31,8 @@ function verdict({ verdict, outbox, ledgers, missing, undecided, absent_seqs }) 
     ]);
     return ["error", `Of ${all}: ${found}`];
   }
+  if (verdict === "unknown" && !undecided)
+    return ["warning", "A dropped partition may have held unsent messages of this time"];
   if (verdict === "unknown")
     return [
       "warning",

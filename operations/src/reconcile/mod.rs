@@ -91,7 +91,9 @@ pub async fn compare(
     }
     let mut outcome = comparison.compare_with_keys(admin, admin.inspect()).await?;
     if outcome.unseen().absent_seqs > 0 || outcome.unseen().is_shortened {
-        outcome.report.notes.extend(missing_partitions(admin).await);
+        for note in missing_partitions(admin).await {
+            outcome.note_dropped_partition(note);
+        }
     }
     Ok(outcome)
 }
@@ -101,7 +103,7 @@ pub async fn compare(
 async fn missing_partitions(admin: &dyn Admin) -> impl Iterator<Item = String> {
     let findings = admin.doctor().await.unwrap_or_default().into_iter();
     findings
-        .filter(|found| found.check == "partitions_missing" && found.severity != Severity::Ok)
+        .filter(|found| found.check == "partitions_missing" && found.severity == Severity::Error)
         .map(|found| found.text)
 }
 

@@ -181,6 +181,7 @@ impl Said {
         let is_repaired = self.resent.replace(count) <= Some(count)
             && reconcile::resend_repairs(&self.report)
             && (self.undecided == 0 || args.undecided)
+            && !self.unseen.has_dropped_partition
             && !self.found(args).fails_on_pruned();
         match is_repaired {
             true => Exit::Ok,

@@ -6,10 +6,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use outbox_core::{Admin, Reconciled, ReconciledRun};
 use outbox_operations::reconcile;
+use outbox_reconcile::Unseen;
 use outbox_relay::{Reconciler, Reconciling};
 use tokio::sync::watch;
 
-use super::compare;
+use super::{compare, verdict};
 use crate::args;
 use crate::config::{ReconcileSettings, Settings};
 use crate::exit::{Exit, Problem};
@@ -119,22 +120,19 @@ fn arguments(of: &ReconcileSettings, destination: &str) -> args::Reconcile {
 }
 
 impl Scheduled {
-    /// Returns the totals, and how many messages were pruned.
-    async fn compare(&self) -> Result<(ReconciledRun, u64), Problem> {
+    /// Returns the totals, and what was not seen.
+    async fn compare(&self) -> Result<(ReconciledRun, Unseen), Problem> {
         // That is the normal state of a store that has been idle for its whole retention.
         if reconcile::is_emptied(&*self.admin).await? {
             let mut run = ReconciledRun::default();
             run.found.at = chrono::Utc::now();
-            return Ok((run, 0));
+            return Ok((run, Unseen::default()));
         }
         // Nobody watches a progress bar here.
         let output = Output { json: true };
         let settings = self.settings.borrow().clone();
         let outcome = compare(&self.args, &settings, &*self.admin, output).await?;
-        Ok((
-            reconcile::totals(&outcome),
-            outcome.unseen().pruned_in_all(),
-        ))
+        Ok((reconcile::totals(&outcome), outcome.unseen().clone()))
     }
 }
 
@@ -145,7 +143,11 @@ impl Reconciler for Scheduled {
     }
 
     async fn run(&self) -> Result<ReconciledRun, String> {
-        let (run, pruned) = self.compare().await.map_err(|problem| problem.text)?;
+        let (run, unseen) = self.compare().await.map_err(|problem| problem.text)?;
+        if unseen.has_dropped_partition && run.is_well() {
+            return Err(format!("compare every message: {}", verdict::DROPPED));
+        }
+        let pruned = unseen.pruned_in_all();
         let destination = self.args.destination.as_deref().unwrap_or_default();
         let recorded = reconcile::record_run(&*self.admin, destination, &run).await;
         recorded.map_err(|error| error.to_string())?;

@@ -15,7 +15,7 @@ pub(super) struct Found<'a> {
 
 impl Found<'_> {
     pub fn verdict(self) -> Verdict {
-        match self.report.verdict() {
+        match self.unseen.verdict(self.report) {
             Verdict::Well if self.fails_on_pruned() => Verdict::Unknown,
             verdict => verdict,
         }
@@ -85,6 +85,9 @@ impl Found<'_> {
         match self.verdict() {
             Verdict::Well => self.well(),
             Verdict::Ill => format!("problems were found. Hint: {}", self.cures()),
+            Verdict::Unknown if undecided.is_empty() && self.unseen.has_dropped_partition => {
+                DROPPED.to_owned()
+            }
             Verdict::Unknown if undecided.is_empty() => format!(
                 "{} were pruned before they could be seen. Hint: pass a later --since",
                 thousands(self.unseen.pruned_in_all())
@@ -164,3 +167,7 @@ impl Found<'_> {
 /// What to do about undecided messages.
 pub(super) const UNDECIDED: &str = "--resend --undecided also resends the undecided messages, which \
      a consumer applies twice if its inbox has pruned them";
+
+/// What a dropped partition means.
+pub(super) const DROPPED: &str = "a dropped partition may have held unsent messages of this range. \
+     Hint: run `outbox doctor`";

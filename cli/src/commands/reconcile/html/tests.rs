@@ -77,6 +77,10 @@ fn verdict_states_its_numbers() {
     assert!(partial.contains("but 4 were pruned, and not seen; 3 seq(s) have no message"));
     assert!(page_with(&report, &unseen, true).contains("<h2>Unknown: "));
 
+    unseen.has_dropped_partition = true;
+    let dropped = page_with(&report, &unseen, false);
+    assert!(dropped.contains("<h2>Unknown: ") && dropped.contains("a dropped partition"));
+
     report.ledgers[0].unknown = 2;
     assert_eq!(
         verdict_of(&report),
