@@ -12,7 +12,7 @@ from support import STOPPING
 
 LONG_SEEDS = range(100)
 # Short seeds. Together they have both modes, every bound on holding, and the common incidents.
-DEFAULT_SEEDS = {"postgres": (0, 1), "mysql": (0, 1), "sqlite": (0, 1)}
+DEFAULT_SEEDS = {"postgres": (3, 5), "mysql": (10, 33), "sqlite": (12, 30)}
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:

@@ -35,7 +35,7 @@ class Plan:
     @staticmethod
     def draw(store: str, seed: int, released: bool = False) -> "Plan":
         random = Random(f"{store}/{seed}")
-        once = random.random() < 0.35
+        once = random.random() < 0.3
         protected = random.random() < 0.6
         max_hold = random.choice([None, None, "0s", "3s"])
         return Plan(
@@ -49,7 +49,8 @@ class Plan:
             url_per_topic=random.random() < 0.75,
             # Each result takes up to a minute, so few seeds have a schedule.
             scheduled_reconcile=random.random() < 0.08 and not once,
-            rounds=random.choice([1, 2, 2, 3]),
+            # A quiet point costs more than all the incidents before it.
+            rounds=random.choice([1, 1, 1, 2]),
         )
 
     def configuration(self, store_url: str, receiver: int, broker: int, pager: int) -> str:

@@ -59,7 +59,8 @@ def settle(world: World) -> None:
     """Waits until all that can happen has happened, and the store has recorded it."""
     delays = [message.deliver_after or 0 for message in world.ledger.messages]
     pause(max(at for at in delays if at < time.time() + FAR / 2) - time.time())
-    if left := converge(lambda: objections(world, run_for(unsettled)), world.deadline()):
+    poll = functools.partial(objections, world, run_for(unsettled))
+    if left := converge(poll, world.deadline(), 4 if world.plan.once else 1):
         raise Wrong("\n".join(left))
     for name in filter(world.flows, ROUTES):
         for entry in world.ledger.at(name):
@@ -67,7 +68,7 @@ def settle(world: World) -> None:
 
 
 def exit_status(world: World) -> Iterator[str]:
-    result = world.run_once()
+    result = world.last_run or world.run_once()
     waits = any(world.ledger.waiting(name) for name in ROUTES)
     yield from figures.equal("the exit status", result.code, BACKLOG if waits else 0)
     yield from figures.equal("backlog", result.json["backlog"], waits)
@@ -79,7 +80,7 @@ def sources(world: World) -> Iterator[tuple[str, Source, float]]:
     The cheap ones come first. The commands that follow then rarely have to be repeated.
     """
     if world.plan.once and world.has_relay:
-        yield "relay --once", exit_status, 4
+        yield "relay --once", run_for(exit_status), 8
     if world.has_relay:
         yield "alerts", run_for(alerts.alerts), 8 if world.plan.once else 1
     if world.daemon.is_up():

@@ -10,7 +10,7 @@ from random import Random
 
 import alerts
 from incidents import INCIDENTS, traffic
-from plan import ROUTES, Options, Plan
+from plan import HOOK, ROUTES, Options, Plan
 from quiet import compare, settle
 from repairs import REPAIRS, discard_scheduled_messages
 from support import Wrong
@@ -47,7 +47,7 @@ def play_round(world: World, random: Random) -> None:
         step = Random(random.random())
         if step.random() < 0.5:
             repair(world, step)
-    for _ in range(random.randint(2, 4)):
+    for _ in range(random.randint(3, 5)):
         step = Random(random.random())
         possible = [incident for incident in INCIDENTS if incident.is_possible(world)]
         [incident] = step.choices(possible, [incident.weight for incident in possible])
@@ -55,7 +55,8 @@ def play_round(world: World, random: Random) -> None:
         incident.apply(world, step)
         alerts.excuse(world)
     # Good messages pass last, which shows that a receiver does not reject everything.
-    settle(world)
+    if world.ledger.waiting(HOOK):
+        settle(world)
     traffic(world, Random(random.random()))
 
 

@@ -55,6 +55,7 @@ class World:
 
         # Whether the daemon runs, or single runs are being scheduled.
         self.has_relay = False
+        self.last_run: Result | None = None
         # When the daemon last started, or a single run was last killed.
         self.relay_since = time.time()
         # Messages enqueued before this time may have been pruned, if they have ended.
@@ -101,6 +102,7 @@ class World:
         # On a busy machine, a short deadline can pass before the run has connected.
         codes = (0, BACKLOG, UNREACHABLE) if deadline else (0, BACKLOG)
         result = self.outbox.run("relay", "--once", "--deadline", limit, *arguments, codes=codes)
+        self.last_run = result
         self.refresh()
         left = [entry for name in ROUTES for entry in self.ledger.waiting(name) if entry in before]
         if left and result.code == 0:
