@@ -56,6 +56,8 @@ impl Delivery {
                 Read::Parked if self.may_load() && self.keys.has_ready() => {
                     Command::Parked(self.keys.take_ready(records.rows), records)
                 }
+                // No call carries it, and the healthy messages after it wait for every read.
+                Read::Page if may_page && self.is_deferring => Command::Page(self.share),
                 Read::Page if may_page => Command::Page(page),
                 _ => continue,
             };

@@ -145,6 +145,8 @@ pub(super) struct Delivery {
     unsure: Seq,
     /// There may be more right after the last page.
     more: bool,
+    /// The last page went to delivery records at once, because its target fails.
+    is_deferring: bool,
     next_due: Option<DateTime<Utc>>,
     requests_at: Option<Instant>,
     /// All jobs, and those of them that hold the cursor.
@@ -209,6 +211,7 @@ impl Delivery {
             last_seq: 0,
             unsure: 0,
             more: true,
+            is_deferring: false,
             next_due: None,
             requests_at: None,
             jobs: Load::default(),
@@ -309,6 +312,7 @@ impl Delivery {
 
     /// Takes in an event, or only the passing of time.
     pub fn step(&mut self, now: Now, event: Option<Event>) -> Result<(), Ended> {
+        let is_page = matches!(event, Some(Event::Paged(_)));
         match event {
             None | Some(Event::Polled) => {}
             Some(Event::Paged(page)) => self.paged(page, now),
@@ -320,6 +324,9 @@ impl Delivery {
         }
         while let Some(id) = self.targets.next_to_review(now.at) {
             self.review(id, now);
+        }
+        if is_page {
+            self.is_deferring = self.more && self.pending.rows == 0 && !self.held.is_empty();
         }
         self.ledger.close();
         if self.is_idle() && self.held.is_empty() {
