@@ -45,6 +45,8 @@ pub(super) struct Streak {
     pub is_declared: bool,
     /// An earlier relay has held one of its messages for long.
     pub is_old: bool,
+    /// One of its messages had not failed before the last pass.
+    pub has_new_message: bool,
     pub first_messages: Vec<Rejected>,
 }
 
@@ -55,6 +57,7 @@ impl Streak {
             failures: 0,
             is_declared: false,
             is_old: false,
+            has_new_message: false,
             first_messages: Vec::new(),
         }
     }

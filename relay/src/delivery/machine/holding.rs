@@ -34,8 +34,8 @@ pub(super) struct Held {
     outage: Option<(TargetId, Arc<[Rejected]>)>,
     /// Targets that failed during an outage that has ended, and were not called since.
     unproven: BTreeSet<TargetId>,
-    /// The last target at which a message passed.
-    last_pass: Option<Arc<str>>,
+    /// The last target at which a message passed, and when.
+    last_pass: Option<(Arc<str>, Instant)>,
 }
 
 impl Held {
@@ -118,23 +118,31 @@ impl Delivery {
         if now.at - since >= limit.saturating_add(TARGET_GRACE * 2) && !is_outage {
             self.held.stick(&rejected, is_declared);
         }
-        if self.link.down.is_some() || (self.held.is_stuck(message.seq) && !is_declared) {
+        let (last, name) = (
+            self.held.last_pass.as_ref(),
+            self.targets.name(ticket.target),
+        );
+        let passed_at = last.filter(|(last, _)| last == name).map(|(_, at)| *at);
+        // Another message has passed since its first failure, so it shows no outage of the target.
+        let is_passed_over = passed_at.is_some_and(|at| since < at);
+        let is_known = self.held.is_stuck(message.seq) && (!is_declared || is_passed_over);
+        if self.link.down.is_some() || is_known {
             return;
         }
-        let has_passed = self.held.last_pass.as_ref() == Some(self.targets.name(ticket.target));
-        let is_old = !has_passed && self.held_before(message, ticket, now) >= limit;
+        let is_old = passed_at.is_none() && self.held_before(message, ticket, now) >= limit;
         let streak = &mut self.targets[ticket.target].streak;
         let streak = streak.get_or_insert_with(|| Streak::new(now.at));
         streak
             .first_messages
             .retain(|first| self.held.seqs.contains(&first.seq));
         streak.is_old |= is_old;
+        streak.has_new_message |= !is_passed_over;
         streak.add(rejected, is_declared);
     }
 
     /// Books that a message has passed at the target.
-    pub(super) fn passed(&mut self, id: TargetId) {
-        self.held.last_pass = Some(self.targets.name(id).clone());
+    pub(super) fn passed(&mut self, id: TargetId, now: Now) {
+        self.held.last_pass = Some((self.targets.name(id).clone(), now.at));
         self.end_streak(id);
         if self.held.outage.take().is_some() {
             let all = self.targets.all().into_iter();
@@ -166,12 +174,12 @@ impl Delivery {
         let messages = messages.filter(|message| self.held.seqs.contains(&message.seq));
         let (messages, is_declared) = (Vec::from_iter(messages.cloned()), streak.is_declared);
         let count = messages.len() + self.held.stuck_in(&messages.first()?.topic);
-        let is_broad = is_declared || count >= OUTAGE_MESSAGES;
+        let is_broad = streak.has_new_message && (is_declared || count >= OUTAGE_MESSAGES);
         let last = self
             .held
             .last_pass
             .as_ref()
-            .map(|name| self.targets.find(name));
+            .map(|(name, _)| self.targets.find(name));
         match last {
             None if is_broad => self.held.outage = Some((id, messages.into())),
             Some(Some(last)) if is_broad && last == id => {
@@ -190,7 +198,9 @@ impl Delivery {
                     .iter()
                     .for_each(|message| self.held.stick(message, is_declared));
                 // Other messages must fail for long enough themselves.
-                self.targets[id].streak.take_if(|_| !is_declared);
+                self.targets[id]
+                    .streak
+                    .take_if(|_| !(is_declared && is_broad));
             }
         }
         None

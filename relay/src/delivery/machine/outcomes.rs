@@ -307,7 +307,7 @@ impl Delivery {
             }
         }
         if tally.passed {
-            self.passed(id);
+            self.passed(id, now);
         }
         let is_divided = self.is_divided();
         let target = &mut self.targets[id];
