@@ -194,17 +194,17 @@ async fn an_outage_of_a_part_is_over_when_nothing_is_held_any_more_and_not_befor
     let relay = bed.start("a");
     pass(Duration::from_secs(60)).await;
     assert_eq!(told(), (1, 0));
-    // A session that ends, and others that go through, change nothing of it.
+    // Once another message passes, the alert for the held ones replaces the total outage.
     bed.store.tables().broken = 1;
     bed.enqueue("k3");
     pass(Duration::from_secs(60)).await;
-    assert_eq!((bed.broker.seqs(), told()), (vec![3], (1, 0)));
+    assert_eq!((bed.broker.seqs(), told()), (vec![3], (2, 1)));
     holds(&["k2"]);
     pass(Duration::from_secs(120)).await;
-    assert_eq!((bed.broker.seqs(), told()), (vec![3, 1], (1, 0)));
+    assert_eq!((bed.broker.seqs(), told()), (vec![3, 1], (2, 1)));
     bed.store.request("d", RequestAction::Discard, &[2]);
     pass(Duration::from_secs(60)).await;
-    assert_eq!(told(), (1, 1));
+    assert_eq!(told(), (2, 2));
     relay.stop().await;
 }
 

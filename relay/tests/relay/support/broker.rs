@@ -64,6 +64,7 @@ pub struct State {
     /// What `targets` becomes in the next call that fails a message.
     pub divided: Option<Targets>,
     pub retry_after: Option<Duration>,
+    pub max_hold: Option<Duration>,
     script: Script,
     /// What a broker that drops duplicates knows.
     known: HashMap<Place, Uuid>,
@@ -111,6 +112,7 @@ impl ScriptedBroker {
             targets: Targets::default(),
             divided: None,
             retry_after: None,
+            max_hold: None,
             script: Box::new(|_| Fate::Accept),
             known: HashMap::new(),
             highest: HashMap::new(),

@@ -17,7 +17,7 @@ use outbox_core::{
     Alert, AlertKind, AlertSink, AlertState, Broker, Clock, Destination, Message, OnDead, Order,
     RetryPolicy, Start,
 };
-use outbox_relay::{AlertOptions, Bell, Relay, RelayError, RelayOptions};
+use outbox_relay::{AlertOptions, Bell, HoldLimit, Relay, RelayError, RelayOptions};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -162,7 +162,10 @@ impl Bed {
     }
 
     pub fn start_with_bell(&self, options: RelayOptions) -> (Running, Bell) {
-        let broker: Arc<dyn Broker> = Arc::new(self.broker.clone());
+        let mut broker: Arc<dyn Broker> = Arc::new(self.broker.clone());
+        if let Some(limit) = self.broker.state().max_hold {
+            broker = Arc::new(HoldLimit::new(broker, limit));
+        }
         let brokers: BTreeMap<_, _> = self
             .destinations
             .iter()
