@@ -3,8 +3,8 @@
 //! Each benchmark sets up what it needs (its own PostgreSQL with fsync on, its own folders),
 //! measures what it is compared with in the same run, and prints one JSON object last.
 //! `--quick` is a tenth of the size, for trying a change; its figures are not for quoting.
-//! `--messages N` sets the size of `reconcile`, `consume`, `failing-keys`, `mysql`, `ui`, `avro` and
-//! `timers` instead.
+//! `--messages N` sets the size of `reconcile`, `reconcile-since`, `consume`, `failing-keys`, `mysql`,
+//! `ui`, `avro` and `timers` instead.
 //! `--warm` fills the page cache before: see `warm`.
 #![allow(clippy::print_stdout)]
 
@@ -25,12 +25,15 @@ mod idle;
 mod latency;
 mod link;
 mod load;
+mod maintenance;
 mod mysql;
 mod probe;
 mod reconcile;
+mod reconcile_since;
 mod relay_process;
 mod rig;
 mod stats;
+mod status_cost;
 mod stores;
 mod timers;
 mod ui;
@@ -41,7 +44,8 @@ use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
 const NAMES: &str = "debezium delivery destinations drain latency write-cost held-xmin gaps idle \
-     flights reconcile consume adapters broker failing-keys backlog ui mysql stores avro timers";
+     flights reconcile consume adapters broker failing-keys backlog ui mysql stores avro timers \
+     maintenance reconcile-since status-cost";
 
 /// The allocator of `outbox`, for the relays and baselines that run in this process.
 #[global_allocator]
@@ -51,7 +55,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const WITH_FLAGS: [&str; 3] = ["debezium", "delivery", "stores"];
 
 /// Benchmarks that take the names of rows.
-const WITH_ROWS: [&str; 11] = [
+const WITH_ROWS: [&str; 14] = [
     "adapters",
     "avro",
     "broker",
@@ -59,8 +63,11 @@ const WITH_ROWS: [&str; 11] = [
     "debezium",
     "delivery",
     "destinations",
+    "maintenance",
     "mysql",
     "null-broker",
+    "reconcile-since",
+    "status-cost",
     "stores",
     "timers",
 ];
@@ -137,6 +144,7 @@ async fn main() -> anyhow::Result<()> {
                 "avro",
                 "timers",
                 "reconcile",
+                "reconcile-since",
                 "consume",
                 "debezium",
                 "failing-keys",
@@ -158,6 +166,9 @@ async fn main() -> anyhow::Result<()> {
         "delivery" => delivery::run(run, rows).await?,
         "destinations" => destinations::run(run, rows).await?,
         "mysql" => mysql::run(run, rows).await?,
+        "maintenance" => maintenance::run(run, rows).await?,
+        "reconcile-since" => reconcile_since::run(run, rows).await?,
+        "status-cost" => status_cost::run(run, rows).await?,
         "stores" => stores::run(run, rows).await?,
         "drain" => drain::run(run).await?,
         "latency" => latency::run(run).await?,

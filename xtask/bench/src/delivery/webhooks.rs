@@ -34,15 +34,20 @@ const WAIT_MAX: Duration = Duration::from_secs(45);
 pub enum Row {
     /// Steady healthy traffic, before and after some URLs get into trouble.
     Beside(Urls, Trouble),
-    /// One transaction with a few healthy messages among failing ones, then no traffic.
-    Among { healthy: usize, failing: usize },
+    /// One transaction with a few healthy messages after `before` of the failing ones, then no traffic.
+    Among {
+        healthy: usize,
+        failing: usize,
+        before: usize,
+    },
 }
 
 #[rustfmt::skip]
-pub const ROWS: [(&str, Row); 4] = [
+pub const ROWS: [(&str, Row); 5] = [
     ("slow", Row::Beside(Urls::ONE_EACH, |_| SLOW)),
     ("silent", Row::Beside(Urls::ONE_EACH, |_| SILENT)),
-    ("failing", Row::Among { healthy: 20, failing: 2_000 }),
+    ("failing", Row::Among { healthy: 20, failing: 2_000, before: 1_000 }),
+    ("rejected", Row::Among { healthy: 1, failing: 50_000, before: 50_000 }),
     // 4 divides 100, so each URL always responds in the same way.
     ("targets", Row::Beside(Urls { healthy: 9_900, troubled: 100 }, |n| [SLOW, SILENT, SLOW, DOWN][n % 4])),
 ];
@@ -54,7 +59,11 @@ pub async fn run(options: &Options, result: &mut Value) -> Result<()> {
         for _ in 0..options.runs {
             let sides = match row {
                 Row::Beside(urls, trouble) => beside(options, urls, trouble).await,
-                Row::Among { healthy, failing } => among(options, healthy, failing).await,
+                Row::Among {
+                    healthy,
+                    failing,
+                    before,
+                } => among(options, healthy, failing, before).await,
             };
             for (side, figures) in sides.context(name)? {
                 runs.report(options.run, name, side, figures);
@@ -90,10 +99,10 @@ async fn beside(options: &Options, urls: Urls, trouble: Trouble) -> Result<Sides
     Ok(sides)
 }
 
-async fn among(options: &Options, healthy: usize, failing: usize) -> Result<Sides> {
+async fn among(options: &Options, healthy: usize, failing: usize, before: usize) -> Result<Sides> {
     let mut scene = Scene::start(&options.binary, failing, Urls::ONE_EACH).await?;
     let first = scene.arrived();
-    scene.mix(healthy).await?;
+    scene.mix(healthy, before).await?;
     let figures = figures(&mut scene, first..first + healthy).await?;
     Ok(vec![("troubled", figures)])
 }

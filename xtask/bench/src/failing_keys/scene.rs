@@ -86,17 +86,17 @@ impl Scene {
         self.until(|scene| scene.arrived() >= goal).await
     }
 
-    /// Enqueues one message for each failing key, and `healthy` others in their middle, in one
+    /// Enqueues one message for each failing key, and `healthy` others after `before` of them, in one
     /// transaction.
-    pub async fn mix(&self, healthy: usize) -> Result<()> {
-        let (first, half) = (self.receiver.state().healthy.len(), self.keys / 2);
+    pub async fn mix(&self, healthy: usize, before: usize) -> Result<()> {
+        let first = self.receiver.state().healthy.len();
         let unsent = vec![(Instant::now(), None); healthy];
         self.receiver.state().healthy.extend(unsent);
         let mut transaction = self.rig.pool.begin().await?;
         for query in [
-            enqueue(Kind::First, self.urls, 0, half - 1),
+            enqueue(Kind::First, self.urls, 0, before - 1),
             enqueue(Kind::Healthy, self.urls, first, first + healthy - 1),
-            enqueue(Kind::First, self.urls, half, self.keys - 1),
+            enqueue(Kind::First, self.urls, before, self.keys - 1),
         ] {
             query.execute(&mut *transaction).await?;
         }
