@@ -102,6 +102,7 @@ nav:
       - reference/modes.md
       - reference/sql.md
       - reference/sql-mysql.md
+      - reference/message-status.md
       - reference/api.md
       - reference/telemetry.md
       - reference/files.md

@@ -123,6 +123,7 @@ class EmptyMySql(Queries):
     def uninstall(self):
         """Drops the tables and keeps the routines, as tools that reset a database do."""
         self.execute("set foreign_key_checks = 0")
+        self.execute("drop view if exists outbox_message_status")
         for (table,) in self.execute(r"show tables like 'outbox\_%'").fetchall():
             self.execute(f"drop table {table}")
 

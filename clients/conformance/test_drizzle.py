@@ -19,6 +19,10 @@ TABLE = """
 import {{ {kind}Table, varchar }} from "drizzle-orm/{kind}-core";
 export const events = {kind}Table("outbox_events", {{ {columns} }});
 """
+VIEW = """
+import { mysqlView } from "drizzle-orm/mysql-core";
+export const status = mysqlView("outbox_message_status", {}).existing();
+"""
 SETTINGS = {
     "pg": "concat(current_setting('search_path'), current_setting('lock_timeout'),"
     " current_setting('standard_conforming_strings'), pg_backend_pid())",
@@ -46,7 +50,8 @@ class Project:
 
     def set_columns(self, *names: str) -> None:
         columns = ", ".join(f"{name}: varchar({{ length: 999 }})" for name in names)
-        (self.directory / "schema.ts").write_text(TABLE.format(kind=self.kind, columns=columns))
+        schema = TABLE.format(kind=self.kind, columns=columns)
+        (self.directory / "schema.ts").write_text(schema + (VIEW if self.kind == "mysql" else ""))
 
     def shell(self, command: str) -> str:
         binary = variable("OUTBOX_TEST_BINARY")
@@ -87,7 +92,8 @@ class Project:
         if self.kind == "pg":
             self.db.execute("drop schema public, drizzle cascade; create schema public")
         else:
-            tables = [name for (name,) in self.db.execute("show tables").fetchall()]
+            listed = self.db.execute("show full tables").fetchall()
+            tables = [name for name, kind in listed if kind != "VIEW"]
             self.db.execute(f"drop table {', '.join(tables)}")
 
     def install_old_schema(self) -> None:

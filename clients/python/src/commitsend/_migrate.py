@@ -40,8 +40,9 @@ def script(mysql: bool) -> str:
 
 @cache
 def mysql_tables() -> frozenset[str]:
-    """Returns the names of the outbox's tables on MySQL."""
-    return frozenset(re.findall(r"(?m)^create table if not exists (\w+)", script(mysql=True)))
+    """Returns the names of the outbox's tables and views on MySQL."""
+    created = r"(?m)^create (?:table if not exists|or replace [a-z ]+ view) (\w+)"
+    return frozenset(re.findall(created, script(mysql=True)))
 
 
 async def install(db: Bridge) -> None:

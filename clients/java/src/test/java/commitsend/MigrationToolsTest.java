@@ -84,7 +84,7 @@ class MigrationToolsTest {
     assertEquals(
         Outbox.mySqlTables().stream()
             .map(table -> table.substring("outbox_".length()))
-            .collect(Collectors.joining("|", "table:outbox_(", ")")),
+            .collect(Collectors.joining("|", "table:outbox_(", "),view:outbox_message_status")),
         MigrationTool.property("excludeObjects"));
   }
 
