@@ -134,7 +134,7 @@ fn a_single_run_that_leaves_a_resend_reports_what_waits() {
         .run(&["send", "--file", &file, "--topic", "events"])
         .ended_with(0);
     place.run(&["relay", "--once"]).ended_with(0);
-    let resend = "resend -d default --since 1h --rate 1 --yes";
+    let resend = "resend -d log --since 1h --rate 1 --yes";
     place
         .run(&resend.split(' ').collect::<Vec<_>>())
         .ended_with(0);

@@ -116,7 +116,7 @@ async fn metrics_add_up_and_series_end_with_their_store() {
         "outbox_relay_store_failing{store=\"t2\"} 0\n",
     ];
     let text = served.until("/metrics", &all).await;
-    assert_eq!(text.matches("store=\"").count(), 3 * 4, "{text}");
+    assert_eq!(text.matches("store=\"").count(), 3 * 5, "{text}");
 
     served.stores.replace(fleet.first(2));
     let rest = "outbox_relay_dead_messages{destination=\"summed\"} 1\n";
