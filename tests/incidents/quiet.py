@@ -60,8 +60,12 @@ def settle(world: World) -> None:
     delays = [message.deliver_after or 0 for message in world.ledger.messages]
     pause(max(at for at in delays if at < time.time() + FAR / 2) - time.time())
     poll = functools.partial(objections, world, run_for(unsettled))
-    if left := converge(poll, world.deadline(), 4 if world.plan.once else 1):
-        raise Wrong("\n".join(left))
+    waiting = figures.total_waiting(world)
+    while left := converge(poll, world.deadline(), 4 if world.plan.once else 1):
+        # A long queue may take longer, while it shrinks.
+        waiting, before = figures.total_waiting(world), waiting
+        if waiting >= before:
+            raise Wrong("\n".join(left))
     for name in filter(world.flows, ROUTES):
         for entry in world.ledger.at(name):
             entry.requested = False

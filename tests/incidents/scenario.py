@@ -1,5 +1,6 @@
 """One seed from its empty store to its last quiet point, and the report of its failure."""
 
+import os
 import shutil
 import tempfile
 import time
@@ -13,7 +14,7 @@ from incidents import INCIDENTS, traffic
 from plan import HOOK, ROUTES, Options, Plan
 from quiet import compare, settle
 from repairs import REPAIRS, discard_scheduled_messages
-from support import Wrong
+from support import Wrong, wait
 from world import RETENTION, World
 
 
@@ -25,7 +26,7 @@ def set_up(world: World, random: Random) -> None:
         topics = random.choices(["orders", "refunds", "audit"], k=20)
         world.enqueue([world.message(topic, age=2 * RETENTION) for topic in topics])
         world.store.jump()
-        world.run_once()
+        wait("the history's delivery", lambda: world.run_once().code == 0, world.options.patience)
         world.notifications_judged = len(world.pager.notifications)
         world.broker.read()
         for partition in world.broker.partitions:
@@ -90,7 +91,7 @@ def report(world: World, wrong: list[str]) -> str:
     ]
     sections = {
         f"Seed {plan.seed} on {plan.store} is wrong": "\n".join(wrong).splitlines(),
-        "Plan": [str(plan)],
+        "Plan": [str(plan), f"load average {os.getloadavg()[0]:.0f} on {os.cpu_count()} CPU cores"],
         "Incidents": world.story,
         "Alerts": notifications,
         "Ledger": list(map(world.ledger.summary, ROUTES)),
