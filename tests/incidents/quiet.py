@@ -23,7 +23,10 @@ SCHEDULE = 60
 def objections(world: World, source: Source) -> list[str]:
     world.refresh()
     alerts.excuse(world)
-    return list(itertools.islice(source(world), OBJECTIONS_SHOWN))
+    found = list(itertools.islice(source(world), OBJECTIONS_SHOWN))
+    # A single run among the source's steps can have added a cause.
+    alerts.excuse(world)
+    return found
 
 
 def released_records(world: World) -> Iterator[str]:
