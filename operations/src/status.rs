@@ -50,11 +50,16 @@ pub async fn overview_with(admin: &dyn Admin, counting: Counting) -> Result<Over
 /// Messages that were enqueued each second, over a minute.
 async fn arrived(admin: &dyn Admin) -> Result<f64, Error> {
     let now = Utc::now();
-    let first = async |ago| admin.extent(now - TimeDelta::seconds(ago), now).await;
-    let (from, to) = (first(MEASURED + NEWEST).await?, first(NEWEST).await?);
-    let arrived = match admin.inspect() {
-        Some(store) => crate::history::enqueued(store, from.from, to.from - 1).await?,
-        None => (to.from - from.from).max(0).unsigned_abs(),
+    let [since, until] = [MEASURED + NEWEST, NEWEST].map(|ago| now - TimeDelta::seconds(ago));
+    let arrived = if let Some(store) = admin.inspect() {
+        // An extent also looks for the oldest message without a delivery record.
+        let from = *store.seqs_between(Some(since), None).await?.start();
+        let to = *store.seqs_between(Some(until), None).await?.start();
+        crate::history::enqueued(store, from, to - 1).await?
+    } else {
+        let from = admin.extent(since, now).await?.from;
+        let to = admin.extent(until, now).await?.from;
+        (to - from).max(0).unsigned_abs()
     };
     Ok((arrived as f64 / MEASURED as f64 * 10.0).round() / 10.0)
 }

@@ -25,7 +25,8 @@ const OUTLINES: &str = "SELECT d.name, l.owner, p.cursor, \
 
 const MESSAGES: &str = "outbox_message m WHERE m.seq BETWEEN s.lo AND s.hi";
 
-const RECORDS: &str = "outbox_delivery m \
+/// Without statistics, the planner prefers the primary key and reads past the other states.
+const RECORDS: &str = "outbox_delivery m INDEXED BY outbox_delivery_state_seq \
      WHERE m.destination = s.destination AND m.state = s.state AND m.seq BETWEEN s.lo AND s.hi";
 
 const IS_ROUTED: &str = "EXISTS (SELECT 1 FROM outbox_route o WHERE o.destination = s.destination \
@@ -167,7 +168,7 @@ fn sums(part: Part) -> String {
             let keys = ["retrying", "parked", "dead"].map(|state| {
                 format!(
                     "SELECT topic, key FROM (SELECT topic, key, blocks_key FROM outbox_delivery \
-                       WHERE destination = s.destination \
+                       INDEXED BY outbox_delivery_state_seq WHERE destination = s.destination \
                        AND state = '{state}' ORDER BY seq LIMIT ?2) \
                      WHERE key IS NOT NULL AND (blocks_key OR '{state}' <> 'dead')"
                 )
