@@ -25,7 +25,8 @@ def expected_problems(world: World) -> tuple[set[str], set[str], bool]:
     if not world.daemon.is_up():
         must.add("relays")
         may |= {"destinations", "waiting"} if any(waiting.values()) else {"destinations"}
-        is_error = any(waiting.values())
+        # A relay would not send the messages that are parked after a dead one either.
+        is_error = any(not entry.parked for entries in waiting.values() for entry in entries)
     if ledger.ended(HOOK, "dead"):
         must.add("dead")
         may.add("keys_blocked")
