@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
+from alerts import firing
 from plan import HOOK, LOG, ROUTES
 from world import World
 
@@ -47,6 +48,9 @@ def expected_problems(world: World) -> tuple[set[str], set[str], bool]:
         may.add("waiting")
     if ("losses", LOG) in world.excuses:
         may |= {"reconciliation", "alerts"}
+    # A broker's loss stays open for an hour if the relay that saw it has ended.
+    if any(notification.cause == "broker" for notification in firing(world)):
+        may.add("alerts")
     return must, may | must, is_error
 
 

@@ -303,3 +303,27 @@ async fn unchanged_minutes_are_stored_once_an_hour_and_all_read_back() {
     let expected = (5..=100).map(|n| (i64::from(n), f64::from(n / 100)));
     assert_eq!(all, expected.collect::<Vec<_>>());
 }
+
+#[tokio::test]
+async fn loss_that_an_ended_relay_has_reported_stays_in_the_verdict() {
+    use outbox_core::{AlertKind, AlertOrigin, OpenAlert};
+    use outbox_operations::verdict::{judge, observe};
+    let world = World::new().await;
+    let admin = &*world.admin;
+    let reports_loss = async || {
+        let status = admin.status().await.map_err(|error| error.to_string());
+        let verdict = judge(&observe(admin, status, Vec::new()).await, &[]);
+        let mut problems = verdict.problems();
+        problems.any(|check| check.finding.text.contains("\"orders\" reported a loss"))
+    };
+    let (id, origin) = (
+        (AlertKind::Losses, Some(ORDERS.to_owned())),
+        AlertOrigin::new(None, Some("broker")),
+    );
+    let loss = [OpenAlert::new(id, origin, "killed".to_owned(), Utc::now())];
+    let store = admin.open_alerts().expect("a port");
+    store.save_alerts(&loss, &[]).await.expect("saved");
+    assert!(reports_loss().await);
+    store.save_alerts(&[], &loss).await.expect("resolved");
+    assert!(!reports_loss().await);
+}

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_core::{
-    Admin, ConsumerFailures, ConsumerHealth, ConsumerStatus, DeliveryState, ExceptionFilter,
-    ExceptionRow, FiringAlert, InboxAdmin, InboxAdminError, Reading, Served, Status, StoreError,
-    Tally, Visitor,
+    Admin, AlertKind, ConsumerFailures, ConsumerHealth, ConsumerStatus, DeliveryState,
+    ExceptionFilter, ExceptionRow, FiringAlert, InboxAdmin, InboxAdminError, OpenAlert, Reading,
+    Served, Status, StoreError, Tally, Visitor,
 };
 use serde::Serialize;
 
@@ -109,6 +109,38 @@ pub async fn observe_inbox(
     seen
 }
 
+/// Returns the losses that a broker has reported to a relay that has since ended. No other relay
+/// can see their repair, so they stay open for an hour.
+async fn unwatched_losses(admin: &dyn Admin, firing: &[FiringAlert]) -> Vec<FiringAlert> {
+    let Some(store) = admin.open_alerts() else {
+        return Vec::new();
+    };
+    // A login that was granted single tables may lack this one, and still gets its status.
+    let open = store.read_alerts().await.unwrap_or_default();
+    let is_watched = |open: &OpenAlert| {
+        let is_same =
+            |f: &FiringAlert| (&f.subject, &f.cause) == (&open.subject, &open.origin.cause);
+        firing.iter().any(is_same)
+    };
+    let is_loss = |open: &OpenAlert| {
+        (open.kind, open.origin.cause.as_deref()) == (AlertKind::Losses, Some("broker"))
+    };
+    let unwatched = open
+        .into_iter()
+        .filter(|open| is_loss(open) && !is_watched(open));
+    let alert = |open: OpenAlert| {
+        let name = open.subject.as_deref().unwrap_or_default();
+        let text = format!(
+            "the broker of destination {name:?} reported a loss at {}, and its relay ended before \
+             it saw the repair. Hint: run the command in that alert, or `outbox reconcile -d {name} \
+             --since 24h --resend`. This warning ends an hour after the report",
+            open.at.to_rfc3339_opts(SecondsFormat::Secs, true)
+        );
+        FiringAlert::new(open.kind, open.subject, text).with_cause(Some("unwatched"))
+    };
+    unwatched.map(alert).collect()
+}
+
 fn is_withheld(error: &InboxAdminError) -> bool {
     matches!(
         error,
@@ -184,7 +216,9 @@ impl Observed {
                     self.served = Some(admin.destinations().await?);
                 }
                 self.read_waiting(admin).await?;
-                admin.alerts().await
+                let mut alerts = admin.alerts().await?;
+                alerts.extend(unwatched_losses(admin, &alerts).await);
+                Ok::<_, StoreError>(alerts)
             };
             self.alerts = read.await.map_err(|error| error.to_string());
         }
