@@ -67,11 +67,15 @@ impl Watermarks {
         // A floor above the end is from before a loss that is already reported.
         if let Some(floor) = floor.filter(|floor| first < *floor && *floor <= end) {
             let text = format!("{name} went back from offset {floor} to {first}");
-            let loss = place.loss(text, first);
+            let (mut loss, has_lost_all) = (place.loss(text, first), first <= place.offsets.start);
             place.spans.retain(|(end, _)| *end <= first);
             // A part of the span at this offset is still there.
             place.spans.push((offsets.end, loss.since.min(oldest)));
             place.offsets = place.offsets.start.min(first)..offsets.end;
+            if has_lost_all {
+                let spans = self.places.values().flat_map(|place| &place.spans);
+                loss.since = spans.fold(loss.since, |since, (_, oldest)| since.min(*oldest));
+            }
             return self.add(loss);
         }
         place.is_shared |= first != end;
@@ -121,9 +125,11 @@ impl Watermarks {
 }
 
 impl Place {
-    /// Returns the loss of everything from offset `first` on.
+    /// Returns the loss of everything from offset `first` on. It begins at the last span that is
+    /// left, because a restore takes from other places what they got after that.
     fn loss(&self, text: String, first: i64) -> Loss {
-        let lost = self.spans.iter().filter(|(end, _)| *end > first);
+        let left = self.spans.iter().rposition(|(end, _)| *end <= first);
+        let lost = self.spans[left.unwrap_or(0)..].iter();
         let since = lost.map(|(_, oldest)| *oldest).min();
         let mut loss = Loss::new(text, since.unwrap_or_else(Utc::now));
         loss.may_be_older = self.is_shared || first < self.offsets.start;
@@ -177,8 +183,16 @@ mod tests {
             };
             assert!(since <= minute(back_to.max(100)), "{back_to}: {since}");
             assert_eq!(may_be_older, back_to < 100);
-            assert!(back_to != 4_980 || since == minute(4_980), "{since}");
+            assert!(back_to != 4_980 || since == minute(4_970), "{since}");
         }
+    }
+
+    #[test]
+    fn loss_of_a_whole_place_covers_what_other_places_got_before_it() {
+        let mut marks = Watermarks::default();
+        marks.stored("other", None, 0..10, minute(-5));
+        store(&mut marks, [0, 10, 0]);
+        assert_eq!(taken(&mut marks), [(minute(-5), false)]);
     }
 
     #[test]
@@ -195,9 +209,9 @@ mod tests {
     fn gap_in_sequence_numbers_is_a_loss_unless_the_offsets_continue() {
         for (next, expected) in [
             (Some(20), vec![]),
-            (Some(10), vec![(minute(10), false)]),
-            (Some(70), vec![(minute(10), true)]),
-            (None, vec![(minute(10), true)]),
+            (Some(10), vec![(minute(0), false)]),
+            (Some(70), vec![(minute(0), true)]),
+            (None, vec![(minute(0), true)]),
         ] {
             let mut marks = Watermarks::default();
             store(&mut marks, [0, 10]);
