@@ -98,17 +98,32 @@ impl<T> Cached<T> {
     where
         F: Future<Output = Result<T, Problem>>,
     {
+        self.run_within(pace, compute, |_| u64::MAX).await
+    }
+
+    /// Like [`Self::run`]. `longest` returns the seconds to which a slow computation of this result
+    /// extends the pause, because a small result is slow only while the machine is busy.
+    pub async fn run_within<F>(
+        &self,
+        pace: Pace,
+        compute: impl Fn() -> F,
+        longest: fn(&T) -> u64,
+    ) -> Infallible
+    where
+        F: Future<Output = Result<T, Problem>>,
+    {
         loop {
             let (began, at) = (Instant::now(), Utc::now());
             let result = compute().await.map(|value| Arc::new(Dated { at, value }));
             let ended = Instant::now();
             let cost = result.as_ref().map_or(Duration::ZERO, |_| ended - began);
             let cost = cost.saturating_sub(UNCOUNTED);
+            let most = result.as_ref().map_or(0, |dated| longest(&dated.value));
             self.latest.send_replace(Some((began, result)));
             while *lock(&self.valid_from) <= began {
                 let is_watched = lock(&self.requested).elapsed() < WATCHED_FOR;
                 let least = if is_watched { pace.watched } else { pace.idle };
-                let [least, most] = [least, pace.max].map(Duration::from_secs);
+                let [least, most] = [least, pace.max.min(most)].map(Duration::from_secs);
                 tokio::select! {
                     () = sleep_until(ended + (cost * PAUSE_FACTOR).min(most).max(least)) => break,
                     () = self.wake.notified() => {}

@@ -19,6 +19,8 @@ const PACE: Pace = Pace {
     max: 600,
 };
 
+const FAILURES_PER_SECOND_OF_PAUSE: u64 = 100;
+
 /// A group's name is a hash of its cause, so it could confirm a guess of a hidden error. Such a
 /// group's ID is hashed again with this secret key.
 static ID_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
@@ -105,7 +107,8 @@ impl Cause {
 
 pub(crate) async fn run(app: &App) -> Infallible {
     let count = || within(300, "store", count(app));
-    app.causes.run(PACE, count).await
+    let longest = |causes: &Causes| (causes.dead + causes.retrying) / FAILURES_PER_SECOND_OF_PAUSE;
+    app.causes.run_within(PACE, count, longest).await
 }
 
 async fn count(app: &App) -> Result<Causes, Problem> {
