@@ -106,7 +106,11 @@ fn retrying(tally: &Tally, oldest: Option<&Retrying>) -> Option<Check> {
         "destination {name:?} is retrying {}",
         messages.of("message")
     );
-    if let Some(oldest) = oldest {
+    if tally.waiting > tally.retrying {
+        text += &format!(" ({} waiting in all)", tally.count().messages_are());
+    }
+    // The text of a message that was never tried would suggest a cause of its own.
+    if let Some(oldest) = oldest.filter(|oldest| oldest.error != outbox_core::WAITING_FOR_TARGET) {
         let (age, error) = (duration(oldest.oldest_seconds), &oldest.error);
         let topic = &oldest.topic;
         text += &format!(", the oldest (topic {topic:?}) for {age}: {error}");
@@ -118,8 +122,8 @@ fn retrying(tally: &Tally, oldest: Option<&Retrying>) -> Option<Check> {
         }
     }
     let hint = format!(
-        "fix that cause at the broker or receiver, then run `outbox dead retry -d {name}` to retry \
-         now. `outbox dead list --state retrying` shows every error"
+        "`outbox dead groups` shows the errors. Fix the broker or receiver and run `outbox dead \
+         retry -d {name}`, or edit or discard the messages"
     );
     Some(Check {
         topic: oldest.map(|oldest| oldest.topic.clone()),
