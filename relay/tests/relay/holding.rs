@@ -131,6 +131,20 @@ async fn outage_of_several_topics_is_one_alert_and_its_end_starts_no_other() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn topic_that_rejects_everything_alerts_once() {
+    let bed = Bed::new(ScriptedBroker::overlapping());
+    rejects(&bed, is_refund);
+    bed.enqueue("a");
+    for n in 0..100 {
+        refund(&bed, &n.to_string());
+    }
+    let relay = start(&bed);
+    pass(400 * SECOND).await;
+    assert_eq!(pages(&bed).len(), 1);
+    relay.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn receiver_with_30_percent_errors_that_keeps_up_pages_nobody() {
     for (seed, millis) in [(1, 50), (2, 500), (3, 2_000), (4, 7_000)] {
         let bed = Bed::new(ScriptedBroker::overlapping());

@@ -72,7 +72,8 @@ impl Held {
     fn stick(&mut self, rejected: &Rejected, is_declared: bool) {
         let has_room = match self.stuck_in(&rejected.topic) {
             0 => BTreeSet::from_iter(self.stuck.iter().map(|s| &s.topic)).len() < STUCK_MAX,
-            count if is_declared => count < NAMED_MAX,
+            // These wait for one cause, so further ids would tell nothing new.
+            count if is_declared || self.seqs.len() > STUCK_MAX => count < NAMED_MAX,
             count => count < STUCK_MAX,
         };
         if has_room && !self.is_stuck(rejected.seq) {
