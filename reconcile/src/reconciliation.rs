@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use chrono::{DateTime, TimeDelta, Utc};
@@ -52,8 +52,8 @@ pub struct Reconciliation {
     committed: Sorter<CommittedRow>,
     topics: HashMap<Arc<str>, Topic>,
     ledgers: Vec<Sorted<SightingRow>>,
-    /// For each of the ledgers, itself if it was handed over.
-    witnesses: Vec<Option<Witness>>,
+    /// For each of the ledgers, itself if it was handed over. The mutex only keeps this type `Sync`.
+    witnesses: Mutex<Vec<Option<Witness>>>,
     tally: Tally,
     notes: Vec<String>,
     unseen: Unseen,
@@ -231,7 +231,7 @@ impl Reconciliation {
             committed: Sorter::new(),
             topics: HashMap::new(),
             ledgers: Vec::new(),
-            witnesses: Vec::new(),
+            witnesses: Mutex::default(),
             tally: Tally::new(rules, Strangers::new(since, extent.retained_since)),
             notes,
             unseen: Unseen {
@@ -425,7 +425,8 @@ impl Reconciliation {
     ) -> Result<(), ReconcileError> {
         let (held_since, notes) = self.held_since(name, ledger);
         self.ledgers.push(sorter.sorted()?);
-        self.witnesses.push(None);
+        let witnesses = self.witnesses.get_mut();
+        witnesses.unwrap_or_else(PoisonError::into_inner).push(None);
         self.tally.sides.push(Side {
             at_once,
             held_since,
@@ -441,7 +442,11 @@ impl Reconciliation {
 
     /// Keeps the ledger that was added last.
     fn keep(&mut self, ledger: Box<dyn Ledger>, needs_keys: bool) {
-        if let Some((side, witness)) = self.tally.sides.last_mut().zip(self.witnesses.last_mut()) {
+        let witnesses = self
+            .witnesses
+            .get_mut()
+            .unwrap_or_else(PoisonError::into_inner);
+        if let Some((side, witness)) = self.tally.sides.last_mut().zip(witnesses.last_mut()) {
             (side.is_witness, side.skipped) = (true, ledger.skipped());
             *witness = Some(Witness { ledger, needs_keys });
         }
@@ -499,7 +504,7 @@ impl Reconciliation {
             ledgers,
             mut tally,
             topics,
-            mut witnesses,
+            witnesses,
             mut notes,
             ..
         } = self;
@@ -520,6 +525,9 @@ impl Reconciliation {
             never_pruned: self.plan.never_pruned,
             tally: &mut tally,
         };
+        let mut witnesses = witnesses
+            .into_inner()
+            .unwrap_or_else(PoisonError::into_inner);
         inquiry.run(&mut witnesses).await?;
         let strangers = tally
             .strangers
