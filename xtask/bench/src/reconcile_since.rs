@@ -123,7 +123,10 @@ async fn fill_outbox(rig: &Rig, count: u64) -> Result<()> {
 
 async fn fill_log(address: &str, count: u64) -> Result<()> {
     let (log, created_at) = (connect(address).await?, Utc::now() - AGE);
+    // An id of today on an old record would look like a slow clock, and refute the seek.
+    let id = (created_at.timestamp_millis() as u128) << 80 | 0x7000_8000 << 48;
     let message = |seq: i64| Pending {
+        id: Uuid::from_u128(id | seq as u128),
         payload: PAYLOAD.into(),
         created_at,
         ..pending(seq, TOPIC, Some(&format!("key-{}", seq % 1_000)))
