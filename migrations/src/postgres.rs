@@ -357,6 +357,8 @@ mod tests {
     fn additive_migrations_create_no_trigger() {
         for (version, _, text) in POSTGRES.iter().filter(|m| is_additive(m.0)) {
             let text = text.to_lowercase().replace("or replace ", "");
+            // Functions create these, and only once an operator has run `outbox protect`.
+            let text = text.replace("format('create trigger keep_unsent_", "");
             assert!(!text.contains("create trigger"), "migration {version}");
         }
     }

@@ -163,6 +163,11 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         Some("discard left"),
     ),
     (
+        "execute leave_retry",
+        "select outbox.leave_retry('left', '{8}', null)",
+        Some("resend left"),
+    ),
+    (
         "execute lock_outgoing",
         "select outbox.lock_outgoing('t', 'k')",
         None,
@@ -177,6 +182,7 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         "select outbox.pause_destination('d', true)",
         Some("pause d"),
     ),
+    ("execute protect", "select outbox.protect(true)", None),
     (
         "execute record_capture",
         "select outbox.record_capture('public', 'orders')",

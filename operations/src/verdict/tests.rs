@@ -202,6 +202,7 @@ fn a_lag_alert_has_the_current_figures() {
     alert(&mut observed, AlertKind::Lag, Some("orders"), "900 wait");
     assert_eq!(judge(&observed, &[]).state, State::Ok);
     orders(&mut observed).parked = 7;
+    orders(&mut observed).pending_exact = true;
     let headline = judge(&observed, &[]).headline;
     assert!(headline.starts_with("7 messages are waiting"), "{headline}");
 }

@@ -201,10 +201,11 @@ async fn an_outage_of_a_part_is_over_when_nothing_is_held_any_more_and_not_befor
     assert_eq!((bed.broker.seqs(), told()), (vec![3], (2, 1)));
     holds(&["k2"]);
     pass(Duration::from_secs(120)).await;
-    assert_eq!((bed.broker.seqs(), told()), (vec![3, 1], (2, 1)));
+    // It has fired again for the second message, after the rate limit's interval.
+    assert_eq!((bed.broker.seqs(), told()), (vec![3, 1], (3, 1)));
     bed.store.request("d", RequestAction::Discard, &[2]);
     pass(Duration::from_secs(60)).await;
-    assert_eq!(told(), (2, 2));
+    assert_eq!(told(), (3, 2));
     relay.stop().await;
 }
 

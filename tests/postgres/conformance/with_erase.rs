@@ -91,7 +91,8 @@ async fn kept_copies_and_records_without_a_message_are_erased() {
         .execute(f.database.pool())
         .await
         .expect("empty the partition");
-    assert_eq!(f.tables_with(MARKER).await, ["attempt", "delivery", "kept"]);
+    let places = ["attempt", "delivery", "kept", "message_status"];
+    assert_eq!(f.tables_with(MARKER).await, places);
     let erased = f.store.erase(&subjects(json!({"keys": [MARKER]}))).await;
     assert_eq!(erased.expect("erase").unsent, 1);
     assert_eq!(f.tables_with(MARKER).await, [""; 0]);
