@@ -182,7 +182,11 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
         "select outbox.pause_destination('d', true)",
         Some("pause d"),
     ),
-    ("execute protect", "select outbox.protect(true)", None),
+    (
+        "execute protect",
+        "select outbox.protect(true)",
+        Some("protect the store"),
+    ),
     (
         "execute record_capture",
         "select outbox.record_capture('public', 'orders')",

@@ -50,10 +50,10 @@ async fn progress_of_one_destination_is_read_without_that_of_the_others() {
 async fn backlog_samples_shrink_only_while_many_destinations_have_a_large_backlog() {
     let stage = Stage::new().await;
     declare(&stage.store, 40).await;
-    stage.enqueue(messages("t", 5_100)).await;
+    stage.enqueue(messages("t", 6_000)).await;
     let exact = async || {
         let backlogs = stage.store.backlogs().await.expect("backlogs");
-        let waiting = backlogs.iter().filter(|backlog| backlog.pending == 5_100);
+        let waiting = backlogs.iter().filter(|backlog| backlog.pending == 6_000);
         waiting.map(|backlog| backlog.exact).collect::<Vec<_>>()
     };
     assert_eq!(exact().await, [false; 40]);
