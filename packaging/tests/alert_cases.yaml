@@ -18,6 +18,7 @@ healthy:
   outbox_relay_outage{instance="b",destination="d"}: 0x60
   outbox_relay_oldest_pending_seconds{instance="a",destination="d"}: 299x60
   outbox_relay_oldest_pending_seconds{instance="b",destination="d"}: 0x60
+  outbox_relay_oldest_waiting_seconds{instance="a",destination="d"}: 299x60
   outbox_relay_lag_seconds{instance="a",destination="d"}: 299x60
   outbox_relay_dead_messages{instance="a",destination="d"}: 0x60
   outbox_relay_unrouted_total{instance="a",destination="d"}: 7x60
@@ -27,6 +28,7 @@ healthy:
   outbox_relay_maintenance_total{instance="a",result="failed"}: 0x60
   outbox_relay_default_partition_rows{instance="a"}: 0x60
   outbox_relay_reconciled_missing{instance="a",destination="d"}: 0x60
+  outbox_relay_reconciled_undecided{instance="a",destination="d"}: 0x60
   outbox_relay_reconciled_unexpected{instance="a",destination="d"}: 0x60
   outbox_relay_reconciled_timestamp_seconds{instance="a",destination="d"}: 60x60
   outbox_relay_consumer_unapplied_seconds{instance="a",consumer="c"}: 1199x60
