@@ -5,7 +5,6 @@ import time
 from collections.abc import Iterator
 from typing import Any
 
-from alerts import firing
 from plan import HOOK, LOG, ROUTES
 from world import World
 
@@ -49,7 +48,8 @@ def expected_problems(world: World) -> tuple[set[str], set[str], bool]:
     if ("losses", LOG) in world.excuses:
         may |= {"reconciliation", "alerts"}
     # A broker's loss stays open for an hour if the relay that saw it has ended.
-    if any(notification.cause == "broker" for notification in firing(world)):
+    losses = [n for n in world.pager.notifications if n.cause == "broker"]
+    if losses and losses[-1].state == "firing":
         may.add("alerts")
     return must, may | must, is_error
 
