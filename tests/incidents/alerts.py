@@ -47,6 +47,9 @@ def causes(world: World) -> set[Subject]:
             found.add(("lag", name))
     if not world.receiver.is_flaky:
         found |= {held(world, entry.message.topic) for entry in ledger.rejected()}
+    # A single run has seen no message pass, so it takes several bad ones for an outage.
+    if world.plan.once and len(ledger.rejected()) > FEW:
+        found.add(named(world, REJECTED))
     if world.receiver.throttles:
         found |= any_outage(world)
     if any(entry.end == "dead" or ledger.may_be_dead(entry) for entry in ledger.at(HOOK)):
@@ -106,7 +109,11 @@ def missing_outages(world: World) -> Iterator[str]:
         yield f"no outage is firing, and {HOOK} throttles every message"
     if world.flows(HOOK) and not world.receiver.rejects_with:
         texts = " ".join(n.text for n in world.pager.notifications if n.state == "firing")
-        for entry in world.ledger.rejected():
+        rejected = world.ledger.rejected()
+        # A relay that has seen no message pass takes several bad ones for an outage.
+        if len(rejected) > FEW and named(world, REJECTED) in subjects:
+            return
+        for entry in rejected:
             if held(world, entry.message.topic) not in subjects:
                 yield f"no alert is firing for the held message {entry}"
             elif str(entry.message.id) not in texts:
@@ -132,6 +139,9 @@ def alerts(world: World) -> Iterator[str]:
     is_released_run = world.options.released and world.plan.once
     for notification in [] if is_released_run else firing(world):
         # If the relay that saw a broker's loss has ended, the alert resolves only after an hour.
-        is_orphan = notification.cause == "broker" and notification.received_at < world.relay_since
+        # What fired while the store was down may not be saved, and then only its relay resolves it.
+        is_unsaved = world.pager.notifications.index(notification) in world.during_store_outage
+        needs_its_relay = notification.cause == "broker" or is_unsaved
+        is_orphan = needs_its_relay and notification.received_at < world.relay_since
         if about(notification) not in causes(world) and not is_orphan:
             yield f"its cause has ended, and it has not resolved: {notification}"

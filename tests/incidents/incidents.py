@@ -152,6 +152,7 @@ def store_outage(world: World, random: Random) -> None:
 
     with world.store.unavailable():
         wait("an alert about the store's outage", is_reported, world.options.patience)
+    world.during_store_outage |= set(range(seen, len(world.pager.notifications)))
 
 
 @incident(1.5, when=lambda world: world.has_relay)

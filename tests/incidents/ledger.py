@@ -166,6 +166,9 @@ class Ledger:
                 allowed = {"parked" if entry.parked else "retrying"}
             else:
                 allowed = {"pending", "scheduled", "retrying", "parked"}
+                # It keeps its status until a relay applies the resend.
+                if entry.requested:
+                    allowed |= {"sent", "dead", "expired", "discarded"}
             yield entry, allowed, entry in waiting
 
     def summary(self, destination: str) -> str:

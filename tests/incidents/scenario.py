@@ -119,5 +119,7 @@ def run(plan: Plan, options: Options) -> str | None:
         except Exception:
             wrong.append(traceback.format_exc())
         failure = report(world, wrong) if wrong else None
+    if failure:
+        (directory / "report.txt").write_text(failure)
     shutil.rmtree(world.broker.data if failure else directory)
     return failure

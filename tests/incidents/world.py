@@ -63,6 +63,8 @@ class World:
         # The kinds and destinations of alerts that have had a cause since the last quiet point.
         self.excuses: set[tuple[str, str | None]] = set()
         self.notifications_judged = 0
+        # The notifications that arrived while the store was unavailable, by their index.
+        self.during_store_outage: set[int] = set()
 
     def note(self, event: str) -> None:
         self.story.append(f"{time.time() - self.started_at:6.1f} s  {event}")
