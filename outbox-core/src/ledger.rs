@@ -197,16 +197,6 @@ pub enum Absence {
         /// A message that was sent later is undecided.
         sent_by: DateTime<Utc>,
     },
-    /// Its partition begins after it, which the topic's retention does not explain. It counts as
-    /// pruned only if the absent messages account for exactly the removed records.
-    Trimmed {
-        /// Identifies the partition within the ledger.
-        partition: String,
-        /// How many records were removed from the partition's beginning.
-        records: u64,
-        /// A message that was sent later is undecided.
-        sent_by: DateTime<Utc>,
-    },
 }
 
 /// A message in a ledger.

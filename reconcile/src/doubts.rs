@@ -10,7 +10,7 @@ use crate::ReconcileError;
 use crate::compare::{Findings, Seen};
 use crate::limits::PAGE_ROWS;
 use crate::reconciliation::unreadable;
-use crate::row::{CommittedRow, DoubtRow};
+use crate::row::CommittedRow;
 use crate::sorter::Sorter;
 use crate::tally::{Tally, micros};
 
@@ -40,28 +40,12 @@ pub(crate) struct Inquiry<'a> {
 struct Claim {
     message: CommittedRow,
     sent_by: DateTime<Utc>,
-    /// The name of its trimmed partition, and the number of records that were removed there.
-    trimmed: Option<(String, u64)>,
-}
-
-/// The messages of partitions that were trimmed by hand.
-struct Trimmed {
-    rows: Sorter<DoubtRow>,
-    /// For each ledger and partition, its index in `unexplained`.
-    groups: HashMap<(usize, String), u32>,
-    /// The removed records, less the absent messages.
-    unexplained: Vec<i128>,
 }
 
 impl Inquiry<'_> {
     /// `witnesses` has an entry for each ledger of the tally.
     pub async fn run(mut self, witnesses: &mut [Option<Witness>]) -> Result<(), ReconcileError> {
         let mut doubts = std::mem::replace(&mut self.tally.doubts, Sorter::new()).sorted()?;
-        let mut trimmed = Trimmed {
-            rows: Sorter::new(),
-            groups: HashMap::new(),
-            unexplained: Vec::new(),
-        };
         while let Some(at) = doubts.peek().map(|doubt| doubt.ledger as usize) {
             let mut page = Vec::new();
             while page.len() < AT_ONCE && doubts.peek().is_some_and(|d| d.ledger as usize == at) {
@@ -72,20 +56,8 @@ impl Inquiry<'_> {
             };
             let absent = self.look_up(at, witness, page).await?;
             let claims = self.explain(at, witness, absent).await?;
-            for claim in self.sent_in_time(at, claims).await? {
-                match claim.trimmed {
-                    Some(partition) => trimmed.push(at, partition, claim.message)?,
-                    None => self.tally.sides[at].pruned += 1,
-                }
-            }
-        }
-        let mut rows = trimmed.rows.sorted()?;
-        while let Some(row) = rows.next()? {
-            let at = row.ledger as usize;
-            match trimmed.unexplained[row.group as usize] {
-                0 => self.tally.sides[at].pruned += 1,
-                _ => self.tally.undecided(at, &row.message)?,
-            }
+            let pruned = self.sent_in_time(at, claims).await?;
+            self.tally.sides[at].pruned += pruned.len() as u64;
         }
         Ok(())
     }
@@ -164,21 +136,12 @@ impl Inquiry<'_> {
                     ..pending
                 }),
             };
-            let mut claim = |sent_by: DateTime<Utc>, trimmed| {
-                claims.push(Claim {
-                    message,
-                    sent_by: sent_by + skew + SEND_TIME_ERROR,
-                    trimmed,
-                });
-            };
             match absence {
                 Absence::Missing => self.tally.missing(at, &message)?,
-                Absence::Pruned { sent_by } => claim(sent_by, None),
-                Absence::Trimmed {
-                    partition,
-                    records,
-                    sent_by,
-                } => claim(sent_by, Some((partition, records))),
+                Absence::Pruned { sent_by } => claims.push(Claim {
+                    message,
+                    sent_by: sent_by + skew + SEND_TIME_ERROR,
+                }),
                 _ => self.tally.undecided(at, &message)?,
             }
         }
@@ -238,24 +201,5 @@ impl Inquiry<'_> {
             redelivery: 0,
             unreadable: None,
         }
-    }
-}
-
-impl Trimmed {
-    fn push(
-        &mut self,
-        ledger: usize,
-        (partition, records): (String, u64),
-        message: CommittedRow,
-    ) -> std::io::Result<()> {
-        let group = *self.groups.entry((ledger, partition)).or_insert_with(|| {
-            self.unexplained.push(records.into());
-            self.unexplained.len() as u32 - 1
-        });
-        self.unexplained[group as usize] -= 1;
-        self.rows.push(DoubtRow {
-            group,
-            ..DoubtRow::new(ledger, message)
-        })
     }
 }

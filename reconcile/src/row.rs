@@ -54,8 +54,6 @@ pub(crate) struct DoubtRow {
     pub ledger: u32,
     pub seq: Reverse<i64>,
     pub message: CommittedRow,
-    /// The messages that are decided together with it, if any are.
-    pub group: u32,
 }
 
 /// A message that a ledger should have, and does not. Of one seq, a missing one sorts first.
@@ -72,7 +70,6 @@ impl DoubtRow {
             ledger: ledger as u32,
             seq: Reverse(message.seq),
             message,
-            group: 0,
         }
     }
 }
@@ -172,20 +169,16 @@ impl Row for StrangerRow {
 }
 
 impl Row for DoubtRow {
-    const BYTES: usize = 8 + CommittedRow::BYTES;
+    const BYTES: usize = 4 + CommittedRow::BYTES;
 
     fn write(&self, to: &mut Vec<u8>) {
         to.extend(self.ledger.to_le_bytes());
-        to.extend(self.group.to_le_bytes());
         self.message.write(to);
     }
 
     fn read(from: &mut &[u8]) -> Self {
         let ledger = u32::from_le_bytes(take(from));
-        Self {
-            group: u32::from_le_bytes(take(from)),
-            ..Self::new(ledger as usize, CommittedRow::read(from))
-        }
+        Self::new(ledger as usize, CommittedRow::read(from))
     }
 }
 

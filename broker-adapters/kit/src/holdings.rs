@@ -65,7 +65,6 @@ impl Retention {
 /// One topic, as far as it was read.
 #[derive(Debug)]
 pub struct Holdings {
-    name: String,
     /// `None` if the topic's settings cannot be read.
     retention: Option<Retention>,
     partitions: BTreeMap<i32, Partition>,
@@ -92,9 +91,8 @@ struct Partition {
 
 impl Holdings {
     /// Returns a topic of which nothing is read yet.
-    pub fn new(name: &str, retention: Option<Retention>) -> Self {
+    pub fn new(retention: Option<Retention>) -> Self {
         Self {
-            name: name.to_owned(),
             retention,
             partitions: BTreeMap::new(),
             newest: HashMap::new(),
@@ -186,7 +184,7 @@ impl Holdings {
         };
         let is_before_hole = (partition.after_hole).is_some_and(|at| created <= at + CLOCKS_APART);
         let has_older = partition.has_skipped || partition.oldest.is_some_and(|at| at < created);
-        let trimmed = match self.trimmed(number, partition, created) {
+        let trimmed = match self.trimmed(partition, created) {
             // The topic may have had fewer partitions then.
             Absence::Missing if !has_older && self.expired(created).is_some() => Absence::Undecided,
             absence => absence,
@@ -225,7 +223,7 @@ impl Holdings {
     }
 
     /// Returns what the beginning of a partition says about a message of this time.
-    fn trimmed(&self, number: i32, partition: &Partition, created: DateTime<Utc>) -> Absence {
+    fn trimmed(&self, partition: &Partition, created: DateTime<Utc>) -> Absence {
         let oldest = partition.oldest;
         if partition.removed == 0 || oldest.is_some_and(|at| created > at + CLOCKS_APART) {
             return Absence::Missing;
@@ -237,11 +235,7 @@ impl Holdings {
             },
             (None, Some(sent_by)) if is_automatic => Absence::Pruned { sent_by },
             // An emptied partition that loses its next records looks the same once it gets new ones.
-            (None, Some(sent_by)) => Absence::Trimmed {
-                partition: format!("{}/{number}", self.name),
-                records: partition.removed.unsigned_abs(),
-                sent_by,
-            },
+            (None, Some(_)) => Absence::Undecided,
             (None, None) => match partition.leading {
                 (LEADING_RECORDS, Some(newest)) if created > newest => Absence::Missing,
                 _ => Absence::Undecided,
@@ -251,8 +245,8 @@ impl Holdings {
 
     /// A message without a key may have been in any partition.
     fn in_any_partition(&self, created: DateTime<Utc>) -> Absence {
-        let all = self.partitions.iter();
-        let all = all.map(|(number, partition)| self.trimmed(*number, partition, created));
+        let all = self.partitions.values();
+        let all = all.map(|partition| self.trimmed(partition, created));
         let agreed = all.reduce(|one, other| match (one, other) {
             (Absence::Missing, Absence::Missing) => Absence::Missing,
             (Absence::Pruned { sent_by }, Absence::Pruned { sent_by: other }) => Absence::Pruned {
@@ -288,10 +282,7 @@ mod tests {
 
     fn topic(settings: [&'static str; 4]) -> Holdings {
         let at = |name: &str| Retention::SETTINGS.iter().position(|known| *known == name);
-        Holdings::new(
-            "t",
-            Retention::of_settings(|name| Some(settings[at(name)?])),
-        )
+        Holdings::new(Retention::of_settings(|name| Some(settings[at(name)?])))
     }
 
     fn record(partition: i32, offset: i64, key: &str, hours: i64) -> Record {
@@ -321,7 +312,6 @@ mod tests {
         match topic.explain(message, key, |key, _| usize::from(key[0] - b'0')) {
             Absence::Missing => "missing",
             Absence::Pruned { .. } => "pruned",
-            Absence::Trimmed { .. } => "trimmed",
             _ => "undecided",
         }
     }
@@ -338,7 +328,7 @@ mod tests {
             (by_age, Some("1"), 1, "undecided"),
             (by_age, Some("1"), 12, "pruned"),
             (by_age, Some("2"), 1, "missing"),
-            (by_age, Some("2"), 7, "trimmed"),
+            (by_age, Some("2"), 7, "undecided"),
             (by_age, Some("2"), 12, "pruned"),
             (by_age, Some("3"), 1, "missing"),
             (by_age, Some("3"), 12, "undecided"),

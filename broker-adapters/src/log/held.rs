@@ -135,7 +135,7 @@ impl Source for HeldLog {
     ) -> Result<Vec<TopicPartition>, SourceError> {
         let partitions = self.source.partitions(topics).await?;
         for of in partitions.iter().filter(|of| of.partition == 0) {
-            let topic = Holdings::new(&of.topic, self.place.retention(&of.topic).await);
+            let topic = Holdings::new(self.place.retention(&of.topic).await);
             self.topics().insert(of.topic.clone(), topic);
         }
         Ok(partitions)

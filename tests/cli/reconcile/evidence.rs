@@ -120,16 +120,23 @@ fn partition_that_was_pruned_past_a_message_excuses_it() {
         retention_bytes: Some(1 << 30),
         ..TopicOptions::default()
     };
-    for options in [by_size, TopicOptions::default()] {
-        let place = with_topic(options);
-        deliver(&place, "a", 0..20);
-        deliver(&place, "b", 0..2);
-        trim(&place, "a", 18);
-        assert_eq!(found(&place, &[]), ("ok".into(), [0, 0, 18]));
-        let text = reconcile(&place, &[]).stdout.clone();
-        assert!(text.contains("18 were pruned, and not seen"), "{text}");
-        assert_eq!(found(&place, &["--fail-on-unknown"]).0, "unknown");
-    }
+    let place = with_topic(by_size);
+    deliver(&place, "a", 0..20);
+    deliver(&place, "b", 0..2);
+    trim(&place, "a", 18);
+    assert_eq!(found(&place, &[]), ("ok".into(), [0, 0, 18]));
+    let text = reconcile(&place, &[]).stdout.clone();
+    assert!(text.contains("18 were pruned, and not seen"), "{text}");
+    assert_eq!(found(&place, &["--fail-on-unknown"]).0, "unknown");
+}
+
+/// As many records may have been removed for their age, and these messages lost.
+#[test]
+fn partition_that_was_trimmed_by_hand_excuses_nothing() {
+    let place = with_topic(TopicOptions::default());
+    deliver(&place, "a", 0..20);
+    trim(&place, "a", 18);
+    assert_eq!(found(&place, &[]), ("unknown".into(), [0, 18, 0]));
 }
 
 #[tokio::test]

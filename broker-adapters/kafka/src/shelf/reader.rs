@@ -65,7 +65,7 @@ impl Reader {
             left.insert(number, Partition { first, next, end });
         }
         let found = since.and_then(|since| seek(&consumer, &name, ends, seek_time(since)));
-        let mut holdings = Holdings::new(&name, retention);
+        let mut holdings = Holdings::new(retention);
         for (number, partition) in &mut left {
             let found = found.as_ref().and_then(|found| found.get(number)).copied();
             partition.next = holdings.begin(*number, partition.first, found);

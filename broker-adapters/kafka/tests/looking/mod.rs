@@ -36,11 +36,7 @@ pub async fn every_record_is_seen<const ONCE: bool>(stand: &Kafka<ONCE>) {
     let whole = tokio::task::block_in_place(|| stored_last(stand, "seen", FIRST));
     seen.expect_whole_since("seen", Some(whole));
     seen.expect_whole_since("seen.too", None);
-    let absence = seen.explain("seen");
-    assert!(
-        matches!(absence, Absence::Trimmed { records: 50, .. }),
-        "{absence:?}"
-    );
+    assert_eq!(seen.explain("seen"), Absence::Undecided);
     stand.create("sought").await;
     expect_seek_to_skip_only_history(adapter, &address, "sought").await;
     let groups = tokio::task::block_in_place(|| {
