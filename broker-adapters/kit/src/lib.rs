@@ -62,7 +62,7 @@ pub use places::Places;
 pub use properties::{AmqpProperties, time_to_live};
 pub use queue::{Delivery, HELD_MAX, Queue, QueueSource};
 pub use reopening::{CONNECTION_LIFETIME, Reopening};
-pub use shelf::{CLOCKS_APART, Look, Page, Shelf, ShelfSource, is_enqueued_since, seek_time};
+pub use shelf::{Look, Page, Shelf, ShelfSource, is_enqueued_since, seek_time, with_clock_skew};
 pub use side_by_side::side_by_side;
 pub use span::{UNITS, parse_span};
 pub use stranger::stranger;

@@ -17,7 +17,7 @@ use crate::{ConnectError, Naming};
 
 /// How far the clocks of a store and of a broker may be apart: what was removed may have been enqueued so much later than
 /// the broker's own time says.
-pub const CLOCKS_APART: TimeDelta = TimeDelta::seconds(10);
+pub(crate) const CLOCKS_APART: TimeDelta = TimeDelta::seconds(10);
 
 /// A seek aims this long before the window, because it goes by another clock than the store's.
 const SEEK_MARGIN: TimeDelta = TimeDelta::minutes(10);
@@ -25,6 +25,11 @@ const SEEK_MARGIN: TimeDelta = TimeDelta::minutes(10);
 /// Returns the time of storage from which to read the messages that were enqueued from `since` on.
 pub fn seek_time(since: DateTime<Utc>) -> DateTime<Utc> {
     since.max(DateTime::UNIX_EPOCH + SEEK_MARGIN) - SEEK_MARGIN
+}
+
+/// Returns the latest that `time` can be on another machine's clock.
+pub fn with_clock_skew(time: DateTime<Utc>) -> DateTime<Utc> {
+    time + CLOCKS_APART
 }
 
 /// Returns whether the time or the id of `record` says that it was enqueued at or after `since`. If

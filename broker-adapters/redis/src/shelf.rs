@@ -11,7 +11,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
 use futures_util::future::join_all;
-use outbox_broker_kit::{CLOCKS_APART, Look, Page, Shelf, is_enqueued_since, seek_time};
+use outbox_broker_kit::{Look, Page, Shelf, is_enqueued_since, seek_time, with_clock_skew};
 use outbox_core::{Absence, Pending, Record, SourceError, TopicPartition, decode_key};
 use redis::{Cmd, Value, cmd, from_redis_value};
 use tokio::sync::Mutex;
@@ -159,7 +159,7 @@ impl Look for Stream {
         let (state, created) = (&self.state, message.created_at);
         let is_full = (self.servers.options.maxlen).is_some_and(|most| state.length >= most);
         let is_trimmed = is_full || (state.counts_entries && state.has_lost);
-        let may_be_deleted = created <= state.deleted.time() + CLOCKS_APART;
+        let may_be_deleted = created <= with_clock_skew(state.deleted.time());
         let first = state.first.unwrap_or(state.last).time();
         // An id is rounded down to milliseconds.
         let sent_by = first.max(self.oldest.unwrap_or(first)) + TimeDelta::milliseconds(1);

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use async_trait::async_trait;
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_broker::client::{Admin, Client, ClientOptions};
-use outbox_broker_kit::{CLOCKS_APART, Holdings, Retention, partition, seek_time};
+use outbox_broker_kit::{Holdings, Retention, partition, seek_time, with_clock_skew};
 use outbox_core::{Absence, Pending, Source, SourceError, Stretch, TopicPartition, TopicPattern};
 use outbox_log_broker::{Cleanup, Log, TopicOptions};
 
@@ -183,7 +183,7 @@ impl Source for HeldLog {
 
     fn whole_since(&self, topic: &str) -> Option<DateTime<Utc>> {
         let since = self.topics().get(topic).and_then(Holdings::whole_since);
-        Some(since.map_or(DateTime::<Utc>::MIN_UTC, |since| since + CLOCKS_APART))
+        Some(since.map_or(DateTime::<Utc>::MIN_UTC, with_clock_skew))
     }
 
     fn explain(&self, message: &Pending) -> Absence {
