@@ -13,8 +13,8 @@ use crate::Error;
 /// The most messages that one search examines. More finds older messages in one call, and loads
 /// the database for longer.
 const MESSAGES_MAX: u32 = 100_000;
-/// The same for a search by key or id that is continued. The first call stays cheap, and whoever
-/// continues wants that one message, however old.
+/// The same for a continued search by key or id. The first call stays cheap. A user who continues
+/// wants that one message, however old it is.
 const CONTINUED_MAX: u32 = 10_000_000;
 /// The same for a search by payload text, which also reads the payloads.
 const TEXTS_MAX: u32 = 20_000;
