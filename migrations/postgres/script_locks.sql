@@ -9,8 +9,11 @@ declare
         least(interval '400 ms', current_setting('deadlock_timeout')::interval / 2);
     last_attempt constant timestamptz := clock_timestamp() + interval '60 s';
     names text[] := '{}';
+    -- Tables that only get an index, which need not wait for their readers.
+    indexed text[] := '{}';
     deadline timestamptz;
     target regclass;
+    lock_mode text;
 begin
     if {from} < 21 then
         names := array['destination', 'route', 'relay', 'lease', 'session', 'progress_0',
@@ -23,13 +26,17 @@ begin
         names := array['sent_late'];
     end if;
     if {from} < 29 then
+        indexed := case when {from} < 21 then array['progress_history']
+                        when {from} < 28 then array['progress_history', 'delivery']
+                        else array['progress_history', 'delivery', 'audit'] end;
         names := array['request', 'keeping', 'delivery', 'progress_history', 'audit'] || names;
     end if;
     loop
         deadline := clock_timestamp() + budget;
         begin
-            for target in
-                select c.oid from pg_class c
+            for target, lock_mode in
+                select c.oid, case when n.name = any (indexed) then 'share' else 'access exclusive' end
+                  from pg_class c
                   left join pg_inherits i on i.inhrelid = c.oid
                   left join pg_class parent on parent.oid = i.inhparent
                   join unnest(names) with ordinality n(name, place)
@@ -39,7 +46,7 @@ begin
             loop
                 perform set_config('lock_timeout', greatest(1,
                     extract(epoch from deadline - clock_timestamp()) * 1000)::int::text, true);
-                execute format('lock table only %s in access exclusive mode', target);
+                execute format('lock table only %s in %s mode', target, lock_mode);
             end loop;
             exit;
         exception when lock_not_available or deadlock_detected then
