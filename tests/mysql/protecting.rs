@@ -28,7 +28,7 @@ async fn only_the_override_and_a_renumbering_delete_an_unsent_row(flavor: Flavor
     f.store.set_protected(true).await.expect("protect");
     f.db.run(
         "insert into outbox_message (id, topic, created_at, payload) \
-         values (unhex(md5('a')), 't', utc_timestamp(6), ''); call outbox_renumber()",
+         values (repeat('a', 16), 't', utc_timestamp(6), ''); call outbox_renumber()",
     )
     .await;
     assert_eq!(f.db.number("select min(n) from outbox_message").await, 2);
