@@ -159,13 +159,22 @@ fn a_flipped_bit_anywhere_is_never_served() {
         let paths = disk.paths("/log/");
         let path = &paths[chance.below(paths.len() as u64) as usize];
         let what = format!("{what}, {}", path.display());
+        let mut is_other_format = false;
         disk.tamper(path, |bytes| {
             if !bytes.is_empty() {
                 let bit = chance.below(bytes.len() as u64 * 8) as usize;
                 bytes[bit / 8] ^= 1 << (bit % 8);
             }
+            is_other_format = path.ends_with("state") && !bytes.starts_with(b"outbox-log-state 2 ");
         });
-        check_flipped(&disk, &known, &what);
+        if is_other_format {
+            // A flipped digit can name a newer format, which is rejected as such.
+            let error = open(&disk).expect_err(&what);
+            let is_expected = matches!(error, OpenError::State { .. } | OpenError::Newer { .. });
+            assert!(is_expected, "{what}: {error}");
+        } else {
+            check_flipped(&disk, &known, &what);
+        }
     }
 }
 
