@@ -61,6 +61,9 @@ def db(request, url, engine, django_databases):
     """A database, and awaitable functions for the handler's `tx`."""
     kind = request.param
     options = {"connect_args": asyncpg_options(url), "poolclass": sqlalchemy.NullPool}
+    # On asyncpg, SQLAlchemy 2.0.0 ignores the database's default, so an application sets the level.
+    if "serializable" in request.fixturenames and sqlalchemy.__version__ == "2.0.0":
+        options["isolation_level"] = "SERIALIZABLE"
     database = {
         "psycopg": lambda: Database.psycopg(url),
         "psycopg2": lambda: Database.psycopg2(url),
