@@ -123,8 +123,13 @@ impl Literal for [u8] {
         if self.iter().all(is_plain) {
             return write!(out, "_binary'{}'", String::from_utf8_lossy(self));
         }
-        let digits = self.iter().flat_map(|b| [b >> 4, b & 15]);
-        let hex: String = digits.map(|d| char::from(HEX[usize::from(d)])).collect();
+        // An iterator of characters blocks an unoptimized build for seconds on a large payload,
+        // while the connection's `wait_timeout` runs.
+        let mut digits = vec![0; 2 * self.len()];
+        for (pair, &byte) in digits.as_chunks_mut().0.iter_mut().zip(self) {
+            *pair = [HEX[(byte >> 4) as usize], HEX[(byte & 15) as usize]];
+        }
+        let hex = str::from_utf8(&digits).map_err(|_| fmt::Error)?;
         write!(out, "_binary x'{hex}'")
     }
 }
