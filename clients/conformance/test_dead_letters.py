@@ -50,8 +50,10 @@ def test_poison_is_dead_lettered_and_its_key_continues(db, broker, consume):
 @on(databases=["postgres", "mysql"])
 def test_largest_payload_is_retried_applied_and_dead_lettered(db, broker, consume):
     retried, dead = record("k", 0, result="fail", times=1), record("k", 1, result="permanent")
+    # MySQL's message table holds one byte less than a broker can deliver.
+    size = (16 << 20) - (isinstance(broker, Inbox) and db.url.startswith("mysql"))
     for one in (retried, dead):
-        one.payload = one.payload.ljust(16 << 20)
+        one.payload = one.payload.ljust(size)
     if isinstance(broker, Inbox):
         db.execute(f"{db.CALL} outbox.set_payload_limit({16 << 20})")
     broker.publish([retried, dead, record("k", 2)])
