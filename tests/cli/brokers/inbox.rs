@@ -111,7 +111,7 @@ async fn another_database_gets_the_messages(database: Database) {
         place.run_with(&[("BILLING_DATABASE_URL", &url)], &arguments)
     };
     place.write("events", "{}\n{}\n");
-    run("send --file events --topic orders.placed").ended_with(0);
+    run("send --file events --topic orders").ended_with(0);
     let doctor = run("doctor");
     assert_ne!(doctor.code, Some(0), "{doctor:#?}");
     assert!(
