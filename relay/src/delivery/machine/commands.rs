@@ -5,25 +5,32 @@ use outbox_core::PageLimit;
 use super::{Chance, Command, Delivery, Now};
 use crate::limits;
 
-/// The kinds of read. They take turns, so that none starves.
+/// The kinds of read.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Read {
+enum Read {
     Requests,
     Due,
     Parked,
     Page,
 }
 
-impl Read {
-    /// Returns every kind, beginning after `last`.
-    fn turns_after(last: Option<Self>) -> [Self; 4] {
-        use Read::{Due, Page, Parked, Requests};
-        match last {
-            None | Some(Page) => [Requests, Due, Parked, Page],
-            Some(Requests) => [Due, Parked, Page, Requests],
-            Some(Due) => [Parked, Page, Requests, Due],
-            Some(Parked) => [Page, Requests, Due, Parked],
-        }
+/// The order in which a session's reads take turns. A read that must wait keeps its place: due
+/// records exclude parked ones while they are in memory, so a fixed rotation could starve those.
+pub(super) struct Turns {
+    /// The least recently used comes first.
+    order: [Read; 4],
+    has_read: bool,
+}
+
+impl Turns {
+    pub const FIRST: Self = Self {
+        order: [Read::Requests, Read::Due, Read::Parked, Read::Page],
+        has_read: false,
+    };
+
+    fn take(&mut self, index: usize) {
+        self.order[index..].rotate_left(1);
+        self.has_read = true;
     }
 }
 
@@ -34,7 +41,7 @@ impl Delivery {
         let is_many = self.ledger.closed_messages >= limits::UNSETTLED_SETTLE;
         let wants_requests = !self.is_halted()
             && self.requests_at.is_some_and(|at| at <= now.at)
-            && (self.pinned == 0 || self.waits_for_broker() || self.last_read.is_none());
+            && (self.pinned == 0 || self.waits_for_broker() || !self.turns.has_read);
         // Requests need the current cursor, which tells what is still to come.
         let is_owed = !self.ledger.is_empty() && (wants_requests || self.is_halted());
         if self.ledger.is_urgent() || is_many || is_owed || chance.may_settle {
@@ -47,7 +54,7 @@ impl Delivery {
         };
         let may_page =
             chance.may_read && (self.more || chance.may_poll) && self.has_room_for_page();
-        for read in Read::turns_after(self.last_read) {
+        for (index, read) in self.turns.order.into_iter().enumerate() {
             let command = match read {
                 Read::Requests if wants_requests => Command::Requests,
                 Read::Due if self.may_load() && self.next_due.is_some_and(|at| at <= now.wall) => {
@@ -61,7 +68,7 @@ impl Delivery {
                 Read::Page if may_page => Command::Page(page),
                 _ => continue,
             };
-            self.last_read = Some(read);
+            self.turns.take(index);
             return Some(command);
         }
         None

@@ -41,7 +41,7 @@ use tokio::time::Instant;
 
 use self::calls::{Call, Link};
 pub(super) use self::calls::{Publish, Returned};
-use self::commands::Read;
+use self::commands::Turns;
 use self::holding::Held;
 use super::Ended;
 use super::job::Hold;
@@ -173,8 +173,7 @@ pub(super) struct Delivery {
     share: PageLimit,
     phase: Phase,
     settling: Option<(Seq, Released)>,
-    /// `None` before the session's first read.
-    last_read: Option<Read>,
+    turns: Turns,
     #[cfg(debug_assertions)]
     steps_since_recount: usize,
 }
@@ -233,7 +232,7 @@ impl Delivery {
             share: options.page,
             phase: Phase::Running,
             settling: None,
-            last_read: None,
+            turns: Turns::FIRST,
             #[cfg(debug_assertions)]
             steps_since_recount: 0,
             options,
@@ -253,7 +252,7 @@ impl Delivery {
         self.ledger.drop_open();
         self.ledger.take(0);
         (self.more, self.phase) = (true, Phase::Running);
-        (self.settling, self.last_read) = (None, None);
+        (self.settling, self.turns) = (None, Turns::FIRST);
         self.next_due = (opened.waiting > 0).then_some(now.wall);
         self.requests_at = Some(now.at);
         (self.jobs, self.pending, self.pinned) = (Load::default(), Load::default(), 0);

@@ -193,6 +193,32 @@ fn retries_go_in_groups_until_their_target_fails() {
 }
 
 #[test]
+fn parked_messages_are_read_although_retries_are_always_due() {
+    let mut rig = Rig::new();
+    let key = pending(1, Some("a")).key_ref().expect("a key");
+    rig.machine.keys.park(&key, 1, false);
+    rig.machine.requests_at = None;
+    let chance = Chance {
+        share: PageLimit::default(),
+        may_read: true,
+        may_poll: true,
+        may_settle: false,
+    };
+    let next = |rig: &mut Rig| {
+        rig.machine.next_due = Some(rig.now.wall);
+        rig.machine.next_command(rig.now, &chance)
+    };
+    assert!(matches!(next(&mut rig), Some(Command::Due(..))));
+    rig.due([2], 1);
+    // Only a page can be read while the retry is in memory.
+    assert!(matches!(next(&mut rig), Some(Command::Page(_))));
+    rig.step(Some(Event::Polled));
+    rig.deliver(SENT);
+    rig.settle();
+    assert!(matches!(next(&mut rig), Some(Command::Parked(..))));
+}
+
+#[test]
 fn failure_counts_only_for_the_first_message_of_each_key() {
     let mut rig = Rig::new();
     rig.page([(1, "a"), (2, "a"), (3, "b")].map(|(seq, key)| pending(seq, Some(key))));
