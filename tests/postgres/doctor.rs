@@ -130,7 +130,11 @@ async fn each_ailment_is_found_and_has_a_cure() {
 /// does not.
 #[tokio::test]
 async fn a_gap_is_stuck_only_while_somebody_may_fill_it() {
-    let stage = Stage::new().await;
+    let (stage, neighbor) = (Stage::new().await, Stage::new().await);
+    // Clones of one template have the same OIDs, and `pg_locks` shows every database.
+    let oid = "select 'outbox.message'::regclass::oid::int8";
+    assert_eq!(stage.number(oid).await, neighbor.number(oid).await);
+    let _unrelated = neighbor.enqueue_open(messages("t", 1)).await;
     let forgotten = stage.enqueue_open(messages("t", 3)).await;
     stage.enqueue(messages("t", 1)).await;
     let declared = [destination("d", &["*"])];

@@ -3,7 +3,7 @@
 -- from before the last page. Others are closed, whether or not a relay has noted it. The lock table is read
 -- as in holders.sql.
 with locks as materialized (
-    select locktype, relation, mode, pid, virtualtransaction as holder, transactionid
+    select locktype, database, relation, mode, pid, virtualtransaction as holder, transactionid
       from pg_locks where granted)
 select coalesce(sum((select count(*) from unnest(p.gaps))), 0)::int8,
        coalesce(extract(epoch from clock_timestamp() - min(p.gaps_since)), 0)::float8,
@@ -14,6 +14,7 @@ select coalesce(sum((select count(*) from unnest(p.gaps))), 0)::int8,
          from locks m
          join locks x on x.holder = m.holder and x.locktype = 'transactionid' and x.mode = 'ExclusiveLock'
         where m.relation = '{schema_in_text}.message'::regclass and m.mode = 'RowExclusiveLock'
+          and m.database = (select oid from pg_database where datname = current_database())
           and (p.snapshot is null or age(x.transactionid) > age(pg_snapshot_xmax(p.snapshot)::xid))
        having count(*) > 0) w
  where not isempty(p.gaps) and p.gaps_since < clock_timestamp() - interval '1 minute'
