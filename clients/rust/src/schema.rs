@@ -25,6 +25,7 @@ impl Schema {
     }
 
     /// Returns the call that reads the store's payload limit.
+    #[cfg(any(feature = "tokio-postgres", feature = "diesel"))]
     pub(crate) fn payload_limit(&self) -> String {
         format!("{self}.payload_limit()")
     }
