@@ -8,7 +8,7 @@ use anyhow::{Result, ensure};
 use bytes::Bytes;
 use outbox_broker_adapters::connect;
 use outbox_broker_kit::testing::{batch, pending};
-use outbox_core::{Broker, Outcome, Pending, Start, limits};
+use outbox_core::{Broker, Operate, Outcome, Pending, Start, limits};
 use tokio::task::block_in_place;
 use uuid::Uuid;
 
@@ -129,6 +129,8 @@ impl<'a> Stand<'a> {
         relay.broker.wait_for(count).await?;
         let usage = self.meter.usage_since(&start, relay.broker.sent() - first);
         relay.stop().await?;
+        // Each later relay would count what is left of its backlog.
+        self.rig.store().await?.remove(&name).await?;
         Ok(usage)
     }
 
