@@ -94,7 +94,7 @@ async fn idle(run: Run, server: &Server) -> anyhow::Result<Figures> {
         sleep(Duration::from_secs(run.size(60))).await;
         let statements = (stand.meter.statements() - before) as f64;
         let rate = statements / began.elapsed().as_secs_f64();
-        stand.finish().await.map(|()| rate)
+        stand.finish().await.map(|_| rate)
     };
     let (one, hundred) = tokio::try_join!(measure(1), measure(100))?;
     let pairs = [("idle_statements_per_s", [one, hundred])];
@@ -145,8 +145,8 @@ async fn thousand(run: Run, server: &Server, topics: Topics) -> anyhow::Result<F
         ("rows_per_message", stand.rows_per_message().await?),
         ("live_statements_per_s", live.statements_per_s),
         ("live_cpu_percent", live.cpu_percent),
+        ("duplicates", stand.finish().await? as f64),
     ];
-    stand.finish().await?;
     run.say(format!("1,000 destinations, {name}: {figures:.1?}"));
     let named = |(figure, value)| (format!("thousand_{name}_{figure}"), value);
     Ok(figures.map(named).into())

@@ -1,6 +1,6 @@
 //! One run: a database of its own, an `outbox relay` process behind a meter, and its sink.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt::Write;
 use std::fs::File;
 use std::process::Stdio;
@@ -195,8 +195,9 @@ impl Stand {
         Ok(self.meter.rows() as f64 / self.messages().await? as f64)
     }
 
-    /// Stops the relay, and checks that each destination got its messages once, in order per key.
-    pub async fn finish(mut self) -> anyhow::Result<()> {
+    /// Stops the relay, and checks that each destination got its messages, in order per key.
+    /// Returns the number of duplicates. Only a destination that has lost its lease may get any.
+    pub async fn finish(mut self) -> anyhow::Result<usize> {
         let pid = Pid::from_raw(self.pid()?.cast_signed()).context("a pid")?;
         kill_process(pid, Signal::TERM)?;
         let status = self.relay.take().context("a relay")?.wait().await?;
@@ -205,15 +206,23 @@ impl Stand {
         for number in (1..self.next).filter(|number| number % ROLLED_BACK != 0) {
             due[number as usize % self.topics].push(number);
         }
+        let retaken = sqlx::query_scalar("select destination from outbox.lease where epoch > 1");
+        let retaken: Vec<String> = retaken.fetch_all(self.database.pool()).await?;
+        let mut duplicates = 0;
         for n in 0..self.destinations {
             let (mut got, due) = (self.sink.numbers(n)?, &due[n % self.topics]);
+            let (requests, mut seen) = (got.len(), HashSet::new());
+            got.retain(|number| seen.insert(*number));
+            duplicates += requests - got.len();
+            let is_explained = requests == got.len() || retaken.contains(&format!("d{n}"));
+            ensure!(is_explained, "d{n} got duplicates under one lease");
             let mut last = HashMap::new();
             let in_order = |&number: &i64| last.insert(number % KEYS, number) < Some(number);
             ensure!(got.iter().all(in_order), "d{n} got a key out of order");
             got.sort_unstable();
             ensure!(got == *due, "d{n} got {} of {}", got.len(), due.len());
         }
-        Ok(())
+        Ok(duplicates)
     }
 
     fn pid(&self) -> anyhow::Result<u32> {
