@@ -57,7 +57,12 @@ impl Witness {
     /// # Errors
     /// When the server does not let it in.
     pub async fn books(&self) -> Result<PgConnection> {
-        self.server.connect(&self.database).await
+        let mut books = self.server.connect(&self.database).await?;
+        // The joined tables have no index, and no statistics just after they were filled. The
+        // planner may then scan one of them for each row of the other.
+        let setting = sqlx::raw_sql("set enable_nestloop = off");
+        setting.execute(&mut books).await?;
+        Ok(books)
     }
 
     /// Waits until everything that is committed at this moment is delivered. What does not come is
