@@ -44,8 +44,9 @@ class World:
         self.broker = Broker(self.outbox, broker, self.ledger)
         metrics, ui = f"127.0.0.1:{self.metrics_port}", f"127.0.0.1:{self.ui_port}"
         serves = {"OUTBOX_UI_LISTEN": ui, "OUTBOX_UI_ALLOW_ACTIONS": "true"}
+        # The metrics port opens last. Until then, an outage of the store makes the relay exit.
         self.daemon = Process(
-            self.outbox, "relay", "--listen", metrics, port=self.ui_port, **serves
+            self.outbox, "relay", "--listen", metrics, port=self.metrics_port, **serves
         )
         self.doomed_run = Process(self.outbox, "relay", "--once", port=None)
         self.dashboard = Process(self.outbox, "ui", "--listen", ui, port=self.ui_port)
