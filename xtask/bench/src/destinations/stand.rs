@@ -178,7 +178,7 @@ impl Stand {
         let began = Instant::now();
         while !holds().await? {
             if began.elapsed() > TIMEOUT || memory_mib(self.pid()?, "VmRSS").is_none() {
-                let log = std::fs::read_to_string(self.directory.path().join("relay.log"))?;
+                let log = self.log()?;
                 let last: Vec<&str> = log.lines().rev().take(10).collect();
                 bail!("the relay did not finish within {TIMEOUT:?}. It last logged {last:#?}");
             }
@@ -215,7 +215,15 @@ impl Stand {
             got.retain(|number| seen.insert(*number));
             duplicates += requests - got.len();
             let is_explained = requests == got.len() || retaken.contains(&format!("d{n}"));
-            ensure!(is_explained, "d{n} got duplicates under one lease");
+            if !is_explained {
+                let (log, name) = (self.log()?, format!("d{n}"));
+                let names_it = |line: &&str| {
+                    let mut words = line.split(|c: char| !c.is_alphanumeric());
+                    words.any(|word| word == name)
+                };
+                let lines: Vec<&str> = log.lines().filter(names_it).collect();
+                bail!("{name} got duplicates under one lease. The relay logged {lines:#?}");
+            }
             let mut last = HashMap::new();
             let in_order = |&number: &i64| last.insert(number % KEYS, number) < Some(number);
             ensure!(got.iter().all(in_order), "d{n} got a key out of order");
@@ -223,6 +231,10 @@ impl Stand {
             ensure!(got == *due, "d{n} got {} of {}", got.len(), due.len());
         }
         Ok(duplicates)
+    }
+
+    fn log(&self) -> std::io::Result<String> {
+        std::fs::read_to_string(self.directory.path().join("relay.log"))
     }
 
     fn pid(&self) -> anyhow::Result<u32> {
