@@ -11,7 +11,7 @@ use sqlx::{Executor, MySqlConnection};
 use uuid::Uuid;
 
 use crate::enqueue::Outbox;
-use crate::error::{failed, number, other};
+use crate::error::{DEADLOCK, failed, number, other};
 use crate::limits::LIST_MAX;
 use crate::pool::Db;
 use crate::row::{bytes, get};
@@ -20,8 +20,6 @@ use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 
 const CONTEXT: &str = "erase";
-
-const DEADLOCK: u16 = 1213;
 
 /// The condition that the message `m` is erased.
 pub(crate) const IS_ERASED: Sql =

@@ -8,6 +8,7 @@ pub(crate) const MIGRATE: &str = "run `outbox migrate`";
 pub(crate) const ACCESS_DENIED: u16 = 1045;
 pub(crate) const DUPLICATE_KEY: u16 = 1062;
 pub(crate) const LOCK_WAIT_TIMEOUT: u16 = 1205;
+pub(crate) const DEADLOCK: u16 = 1213;
 const READ_ONLY_SESSION: u16 = 1792;
 /// A procedure or a savepoint does not exist.
 pub(crate) const DOES_NOT_EXIST: u16 = 1305;
@@ -33,7 +34,7 @@ pub(crate) fn is_outage(error: &sqlx::Error) -> bool {
     let is_passing = matches!(
         number(error),
         // A conflict with another transaction.
-        Some(1020 | LOCK_WAIT_TIMEOUT | 1213 | 3101)
+        Some(1020 | LOCK_WAIT_TIMEOUT | DEADLOCK | 3101)
             // A table was truncated or rebuilt after the snapshot began.
             | Some(1412)
             // The server is read-only.

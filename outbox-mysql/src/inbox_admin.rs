@@ -9,17 +9,17 @@ use outbox_core::{
     DeadLetterFilter, Erasure, InboxAdmin, InboxAdminError, InboxSelection, LetterEdit,
     QueuedLetter, Sighting, StoreError, Subjects,
 };
-use sqlx::Executor;
-use sqlx::mysql::{MySqlPool, MySqlRow};
+use sqlx::mysql::MySqlRow;
 use uuid::Uuid;
 
-use crate::error::{is_denied, is_missing, is_outage};
 use crate::inbox::MySqlInbox;
 use crate::row::{Columns, get};
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
+mod connections;
 mod queue;
+
+pub use connections::Connections;
 
 const LETTER: Sql = Sql::fixed(
     "d.id, d.consumer, nullif(d.message_id, ''), d.topic, d.record_partition, d.record_offset, \
@@ -28,45 +28,6 @@ const LETTER: Sql = Sql::fixed(
 
 /// Ids that one call of `outbox_prune_inbox` deletes.
 const PRUNE_ROWS: u64 = 10_000;
-
-/// Runs statements outside a transaction.
-#[async_trait]
-pub trait Connections: Send + Sync {
-    async fn rows(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError>;
-}
-
-#[async_trait]
-impl Connections for MySqlPool {
-    async fn rows(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError> {
-        self.fetch_all(sql.into_query()).await.map_err(classify)
-    }
-}
-
-#[async_trait]
-impl Connections for MySqlStore {
-    async fn rows(&self, sql: Sql) -> Result<Vec<MySqlRow>, InboxAdminError> {
-        let mut db = self
-            .db("use the inbox")
-            .await
-            .map_err(|error| match error {
-                StoreError::Outage(cause) => InboxAdminError::Outage(cause),
-                error => InboxAdminError::Other(error.into()),
-            })?;
-        db.try_fetch(sql).await.map_err(classify)
-    }
-}
-
-fn classify(error: sqlx::Error) -> InboxAdminError {
-    if is_outage(&error) {
-        InboxAdminError::Outage(error.into())
-    } else if is_missing(&error) {
-        InboxAdminError::Missing(error.into())
-    } else if is_denied(&error) {
-        InboxAdminError::Denied(error.into())
-    } else {
-        InboxAdminError::Other(error.into())
-    }
-}
 
 impl<P: Connections> MySqlInbox<P> {
     async fn map<T>(

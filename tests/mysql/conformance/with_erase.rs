@@ -1,10 +1,12 @@
 //! Erasure.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use outbox_core::{DeliveryState, Erase, Erased, InboxAdmin, Message, PreparedStore, Subjects};
 use outbox_mysql::{Outbox, Role};
+use outbox_tests::condition::until;
 use outbox_tests::conformance::Fixture;
 use outbox_tests::conformance::erasing::{Erasing, Held, INVALID, MARKER, personal, subjects};
 use outbox_tests::conformance::stage::{lead_all, read, row, settle_rows};
@@ -114,6 +116,11 @@ macro_rules! suites {
             #[tokio::test]
             async fn erasure_of_an_inbox_frees_no_queued_message_for_its_consumer() {
                 free_no_queued_message(store().await).await;
+            }
+
+            #[tokio::test]
+            async fn erasure_of_an_inbox_continues_after_a_deadlock_with_its_consumer() {
+                deadlock_with_a_consumer(store().await).await;
             }
         }
     )*};
@@ -262,5 +269,32 @@ async fn free_no_queued_message(f: MySqlFixture) {
     created.expect("create the trigger");
     let subject = subjects(json!({"keys": [MARKER]}));
     assert_eq!(f.inbox().erase(&subject, false).await.expect("erase"), 4);
+    assert_eq!(f.tables_with(MARKER).await, [""; 0]);
+}
+
+/// The consumer holds the row, and the erasure its entry in the index of ids. The consumer has
+/// written more, so InnoDB rolls the erasure back.
+async fn deadlock_with_a_consumer(f: MySqlFixture) {
+    defer(&f, &personal(), Uuid::max(), Held::Deferred).await;
+    let mut tx = f.db.pool().begin().await.expect("begin");
+    for _ in 0..20 {
+        let write = sqlx::raw_sql("update outbox_inbox_deferred set crashes = crashes + 1");
+        tx.execute(write).await.expect("lock the row");
+    }
+    let consume = async {
+        // `innodb_trx` is not refreshed while other tests poll it.
+        let waiting = "select count(*) from information_schema.processlist \
+             where db = database() and id <> connection_id() and time > 1 \
+               and info like '%outbox_inbox_deferred%'";
+        let waits = async || Ok(f.db.number(waiting).await > 0);
+        let waited = until("the erasure waits", Duration::from_secs(60), waits).await;
+        waited.expect("a lock wait");
+        let delete = sqlx::raw_sql("delete from outbox_inbox_deferred");
+        tx.execute(delete).await.expect("win the deadlock");
+        tx.rollback().await.expect("roll back");
+    };
+    let (inbox, subject) = (f.inbox(), subjects(json!({"keys": [MARKER]})));
+    let (erased, ()) = tokio::join!(inbox.erase(&subject, false), consume);
+    assert_eq!(erased.expect("erase"), 1);
     assert_eq!(f.tables_with(MARKER).await, [""; 0]);
 }
