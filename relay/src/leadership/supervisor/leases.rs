@@ -59,7 +59,7 @@ impl Supervisor<'_> {
                         tracing::warn!(
                             target: logger::SUPERVISOR_LEASES,
                             destination = %name,
-                            "another relay now leads the destination"
+                            "the lease has expired, or another relay now leads the destination"
                         );
                     }
                     led.stop.cancel();
