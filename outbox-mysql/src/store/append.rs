@@ -5,12 +5,11 @@ use outbox_core::{AppendError, AppendRecord, Appended, Fence, InboxAppender};
 use serde_json::{Value, json};
 
 use super::MySqlStore;
-use crate::error::{LOCK_WAIT_TIMEOUT, failed, is_denied, number, other};
+use crate::error::{DEADLOCK, LOCK_WAIT_TIMEOUT, failed, is_denied, number, other};
 use crate::row::Columns;
 use crate::sql::sql;
 
 const DOING: &str = "call outbox_inbox_append";
-const DEADLOCK: u16 = 1213;
 
 impl MySqlStore {
     /// Without a fence, the call writes nothing. The procedure commits by itself.
