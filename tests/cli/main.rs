@@ -1,5 +1,6 @@
 //! The real `outbox` binary, run on temporary folders as a person or a supervisor would.
 
+#[cfg(feature = "test-brokers")]
 mod avro;
 mod bad_config;
 mod bad_store;
@@ -7,6 +8,7 @@ mod blue_green;
 mod broker;
 mod broker_kills;
 mod broker_load;
+#[cfg(feature = "test-brokers")]
 mod brokers;
 mod capture;
 mod cloud;
@@ -36,6 +38,7 @@ mod prepared;
 mod protect;
 mod reconcile;
 mod relay;
+#[cfg(feature = "test-brokers")]
 mod releases;
 mod repair;
 mod rolling_upgrade;

@@ -26,5 +26,6 @@ mod queues;
 mod recipes;
 mod reference;
 mod requests;
+#[cfg(feature = "brokers")]
 mod weak;
 mod world;

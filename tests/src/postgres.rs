@@ -16,12 +16,13 @@
 //!
 //! 1. `OUTBOX_TEST_POSTGRES_URL` (shared server only): a superuser URL, as `with_postgres` sets it;
 //! 2. `OUTBOX_TEST_POSTGRES_BIN`: a folder with `initdb` and `postgres`;
-//! 3. Docker, if it can start the container (a private server prefers the machine's binaries);
+//! 3. Docker, with the feature `docker` (a private server prefers the machine's binaries);
 //! 4. `initdb` and `postgres` on `PATH` or where the distributions put them, newest first;
 //! 5. on Debian and Ubuntu as root: the distribution's package, installed without a cluster.
 
 mod binaries;
 mod database;
+#[cfg_attr(not(feature = "docker"), path = "postgres/no_docker.rs")]
 mod docker;
 pub mod embedded;
 mod meter;

@@ -21,7 +21,12 @@ use crate::{api, chaos, clients, failures, fuzz, pytest, setup, siege};
 /// Test binaries of the tests package that run once more on the newest PostgreSQL, and on any that is asked for.
 const OF_STORE: [&str; 1] = ["postgres"];
 /// Always the whole workspace: another selection would rebuild the dependencies.
-const WORKSPACE: [&str; 3] = ["test", "--workspace", "--no-run"];
+const WORKSPACE: [&str; 4] = [
+    "test",
+    "--workspace",
+    "--no-run",
+    "--features=outbox-cli/test-brokers,outbox-test-features/brokers",
+];
 /// Seconds for each fuzz target in `--all`.
 const FUZZ_SECONDS: u32 = 10;
 /// What `with_postgres` calls the newest PostgreSQL that is supported.

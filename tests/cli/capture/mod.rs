@@ -2,6 +2,7 @@
 
 mod backfill;
 mod installing;
+#[cfg(feature = "test-brokers")]
 mod long_from_debezium;
 mod mapping;
 mod mysql;

@@ -15,6 +15,7 @@ use testcontainers::{ContainerAsync, GenericImage, ImageExt};
 use futures_util::StreamExt;
 
 use super::process::Stop;
+use super::server::{Life, OWNER};
 use crate::servers::free_port;
 
 /// The official image; pulled once.
@@ -54,20 +55,6 @@ if [ -n "$OWNER" ]; then
 fi
 exec postgres -D /tmp/data -c listen_addresses='*' "$@"
 "#;
-
-/// `application_name` of the session that keeps an owned container alive. A value in a static is
-/// never dropped, and a killed process drops nothing: the session ends in either case, and a
-/// minute later the server in the container ends too, which removes it.
-pub(super) const OWNER: &str = "outbox-tests-owner";
-
-/// What ends a container besides its drop.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Life {
-    /// Nothing: it can be stopped and started again.
-    Restartable,
-    /// A minute without a session called [`OWNER`]. It cannot be started again.
-    Owned,
-}
 
 /// One container. It is removed when this is dropped.
 #[derive(Debug)]

@@ -10,7 +10,7 @@ use sqlx::{AssertSqlSafe, Connection};
 use tokio::sync::OnceCell;
 
 use super::Binaries;
-use super::docker::{Container, Life, OWNER};
+use super::docker::Container;
 use super::process::{Process, Stop};
 
 /// URL of a superuser on a server that is there already. `with_postgres` sets it.
@@ -33,6 +33,20 @@ const SETTINGS: [&str; 6] = [
     "max_locks_per_transaction=128",
     "log_statement=none",
 ];
+
+/// `application_name` of the session that keeps an owned container alive. A value in a static is
+/// never dropped, and a killed process drops nothing: the session ends in either case, and a
+/// minute later the server in the container ends too, which removes it.
+pub(super) const OWNER: &str = "outbox-tests-owner";
+
+/// What ends a container besides its drop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Life {
+    /// Nothing: it can be stopped and started again.
+    Restartable,
+    /// A minute without a session called [`OWNER`]. It cannot be started again.
+    Owned,
+}
 
 static SHARED: OnceCell<Server> = OnceCell::const_new();
 static DATABASES: AtomicU32 = AtomicU32::new(0);

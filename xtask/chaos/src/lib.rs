@@ -11,7 +11,7 @@
 //!   back; [`judge`]: the verdict.
 //! - [`mysql`]: the random run on MySQL and MariaDB. [`stores`]: the one with many databases. Both
 //!   are judged by [`ledger`].
-//! - [`siege`]: the broker alone, among attackers and honest users.
+//! - `siege`: the broker alone, among attackers and honest users.
 //! - [`service`]: the Rust programs that `cargo xtask chaos --pairs` runs.
 //! - [`consume`]: a consumer with moods. [`limits`]: every bound.
 
@@ -29,6 +29,7 @@ pub mod rounds;
 pub mod run;
 pub mod scenarios;
 pub mod service;
+#[cfg(feature = "kafka")]
 pub mod siege;
 pub mod stores;
 pub mod trial;

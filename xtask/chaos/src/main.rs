@@ -10,7 +10,9 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Parser;
 use outbox_chaos::options::{Options, Part};
-use outbox_chaos::{consume, report, run, service, siege};
+#[cfg(feature = "kafka")]
+use outbox_chaos::siege;
+use outbox_chaos::{consume, report, run, service};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
@@ -36,6 +38,7 @@ async fn main() -> Result<ExitCode> {
     }
     let work = async {
         match &options.part {
+            #[cfg(feature = "kafka")]
             Some(Part::Siege(arguments)) => besiege(arguments).await,
             _ => try_everything(&options).await,
         }
@@ -76,6 +79,7 @@ async fn try_everything(options: &Options) -> Result<ExitCode> {
 }
 
 /// Lays siege to a broker, prints the verdict, and keeps the folder if there is anything to look into.
+#[cfg(feature = "kafka")]
 async fn besiege(arguments: &siege::Arguments) -> Result<ExitCode> {
     let seed = arguments.seed.unwrap_or_else(rand::random);
     let folder = tempfile::Builder::new().prefix("outbox-siege-").tempdir()?;

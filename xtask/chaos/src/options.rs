@@ -7,7 +7,7 @@ use clap::{Parser, Subcommand, ValueEnum};
 
 use crate::limits::{CONSUMERS, DESTINATIONS, PATIENCE};
 use crate::scenarios::Scenario;
-use crate::{consume, service, siege};
+use crate::{consume, service};
 
 /// Tries to break every promise of the outbox from outside, and judges by a ledger of its own.
 /// Without `--scenario` it writes and breaks at random.
@@ -99,7 +99,8 @@ pub enum Part {
     #[command(subcommand)]
     Service(service::Part),
     /// Hostile clients of every kind against the broker, beside honest ones who must not notice
-    Siege(siege::Arguments),
+    #[cfg(feature = "kafka")]
+    Siege(crate::siege::Arguments),
 }
 
 impl Options {
