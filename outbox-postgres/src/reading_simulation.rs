@@ -29,7 +29,6 @@ mod shared;
 #[path = "reading_simulation/writers.rs"]
 mod writers;
 
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use outbox_core::PageLimit;
@@ -112,24 +111,23 @@ fn from_environment(name: &str) -> Option<u64> {
 
 #[test]
 fn every_committed_message_comes_out_once_and_in_order() {
-    let given = from_environment("OUTBOX_TEST_SEED");
     let steps = from_environment("OUTBOX_SIMULATION_STEPS").unwrap_or(depth(STEPS / 5, STEPS));
-    let fresh = depth(0, RandomState::new().hash_one(0) >> 16);
+    let first = outbox_test_servers::seed();
     let mut sum = Sum::default();
-    for seed in given.unwrap_or(fresh).. {
+    for seed in first.. {
         let one = run(seed, None)
             .unwrap_or_else(|broken| panic!("{broken}\nreplay with OUTBOX_TEST_SEED={seed}"));
         sum.steps += one.steps;
         sum.handed_out += one.handed_out;
         sum.repeated += one.repeated;
         sum.shared += one.shared;
-        if given.is_some() || sum.steps >= steps {
+        if sum.steps >= steps {
             break;
         }
     }
-    let rare = given.is_some() || sum.repeated < sum.handed_out / REPEATED_ONE_IN;
-    assert!(rare, "from seed {fresh}, too many came again: {sum:?}");
-    assert!(given.is_some() || sum.shared > 100, "{sum:?}");
+    let rare = sum.repeated < sum.handed_out / REPEATED_ONE_IN;
+    assert!(rare, "from seed {first}, too many came again: {sum:?}");
+    assert!(sum.shared > 100, "{sum:?}");
 }
 
 #[test]

@@ -146,7 +146,7 @@ fn run_and_crash(url: &str, source: MemorySource, seed: u64, after: usize) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crashes_redelivery_and_failing_handlers_apply_each_record_once_and_in_order() {
     const MESSAGES: usize = 2_000;
-    let seed = rand::random::<u64>();
+    let seed = outbox_tests::servers::seed();
     let db = fresh().await;
     let source = filled(MESSAGES, 50, seed);
     let mut rng = StdRng::seed_from_u64(seed);

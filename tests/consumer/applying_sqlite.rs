@@ -63,7 +63,7 @@ fn keeper(
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn crashes_redelivery_and_failing_handlers_apply_each_record_once_and_in_order() {
     const MESSAGES: usize = 1_500;
-    let seed = rand::random::<u64>();
+    let seed = outbox_tests::servers::seed();
     let dir = tempfile::tempdir().expect("a folder");
     let pool = open(dir.path()).await;
     SqliteInbox::new(pool.clone())

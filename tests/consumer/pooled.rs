@@ -46,7 +46,7 @@ async fn a_consumer_behind_a_pooler_applies_each_record_once_and_in_order() {
     let Some((db, _pooler, pool)) = pooled().await else {
         return;
     };
-    let source = filled(MESSAGES, 40, rand::random());
+    let source = filled(MESSAGES, 40, outbox_tests::servers::seed());
     let inbox = PostgresInbox::new(pool).pooled();
     let consumer = Consumer::new(Arc::new(source.clone()), inbox)
         .name("billing")

@@ -36,7 +36,8 @@ const SEEDS_AT_ONCE: usize = 4;
 /// Returns the range `A..B` in `OUTBOX_DBA_SEEDS`, or the default.
 fn seeds() -> Range<u64> {
     let Ok(text) = std::env::var("OUTBOX_DBA_SEEDS") else {
-        return 0..outbox_tests::servers::depth(1, 8);
+        let first = outbox_tests::servers::seed();
+        return first..first + 8;
     };
     let range = text.split_once("..");
     let range = range.and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));

@@ -52,7 +52,7 @@ pub fn example(name: &str) -> PathBuf {
     let example = profile.join("examples").join(name);
     assert!(
         example.is_file(),
-        "{} is missing: `cargo xtask test SUITE` builds it, as `cargo test --workspace` does",
+        "{} is missing: add it to the `programs` of its suite in tests/suites.toml",
         example.display()
     );
     example

@@ -14,12 +14,9 @@ pub struct Seed {
 }
 
 impl Seed {
-    /// From `OUTBOX_TEST_SEED`, or a fresh one.
+    /// From `OUTBOX_TEST_SEED`, or the fixed one.
     pub fn from_environment() -> Self {
-        let given = std::env::var("OUTBOX_TEST_SEED")
-            .ok()
-            .and_then(|text| text.parse().ok());
-        Self::new(given.unwrap_or_else(rand::random))
+        Self::new(crate::servers::seed())
     }
 
     /// From this seed.

@@ -105,7 +105,7 @@ impl Running {
 pub async fn two_processes_with_the_same_records_apply_each_once_and_in_order<K: Kind>() {
     const MESSAGES: usize = 400;
     let server = block_in_place(K::start).expect("it starts");
-    let (seed, effects) = (rand::random(), Effects::default());
+    let (seed, effects) = (outbox_tests::servers::seed(), Effects::default());
     let source = filled(MESSAGES, 20, seed);
     let first = Running::start(mailer(&source, K::open(server.url()).await, &effects));
     let second = Running::start(mailer(&source, K::open(server.url()).await, &effects));
@@ -157,7 +157,7 @@ pub async fn a_crash_between_effect_and_mark_repeats_the_effect_and_loses_none<K
 pub async fn a_server_that_was_killed_costs_no_attempt_and_repeats_nothing<K: Kind>() {
     const MESSAGES: usize = 300;
     let mut server = block_in_place(K::start).expect("it starts");
-    let (seed, effects) = (rand::random(), Effects::default());
+    let (seed, effects) = (outbox_tests::servers::seed(), Effects::default());
     let source = filled(MESSAGES, 20, seed);
     let running = Running::start(mailer(&source, K::open(server.url()).await, &effects));
     effects.reach(MESSAGES / 3).await;

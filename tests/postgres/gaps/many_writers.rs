@@ -3,6 +3,8 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
+use outbox_tests::seed::Seed;
+use rand::RngExt;
 use sqlx::{Connection, PgConnection};
 use tokio_util::sync::CancellationToken;
 
@@ -50,15 +52,16 @@ async fn twenty_writers_against_a_reader_skip_nothing_and_repeat_nothing() {
 async fn write_at_random(url: String, writer: usize, stop: CancellationToken) -> Vec<String> {
     let mut connection = PgConnection::connect(&url).await.expect("connect");
     let mut committed = Vec::new();
+    let mut rng = Seed::new(outbox_tests::servers::seed() + writer as u64);
     for n in 0.. {
         if stop.is_cancelled() {
             break;
         }
         run(&mut connection, "begin").await;
         let mut own = Vec::new();
-        for part in 0..rand::random_range(1..=5) {
+        for part in 0..rng.random_range(1..=5) {
             let payload = format!("{writer}/{n}/{part}");
-            if rand::random_range(0..10) == 0 {
+            if rng.random_range(0..10) == 0 {
                 run(&mut connection, "savepoint s").await;
                 enqueue(&mut connection, &payload).await;
                 run(&mut connection, "rollback to s").await;
@@ -68,7 +71,7 @@ async fn write_at_random(url: String, writer: usize, stop: CancellationToken) ->
             }
             tokio::task::yield_now().await;
         }
-        if rand::random_range(0..3) == 0 {
+        if rng.random_range(0..3) == 0 {
             run(&mut connection, "rollback").await;
         } else {
             run(&mut connection, "commit").await;

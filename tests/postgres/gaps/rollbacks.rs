@@ -5,6 +5,8 @@ use std::time::{Duration, Instant};
 use outbox_core::{Admin, PageLimit};
 use outbox_tests::conformance::stage::{destination, lead, messages};
 use outbox_tests::postgres::TestDb;
+use outbox_tests::seed::Seed;
+use rand::RngExt;
 use sqlx::{Connection, PgConnection};
 use tokio_util::sync::CancellationToken;
 
@@ -77,10 +79,11 @@ async fn a_rate_of_rollbacks_under_a_held_xmin_leaves_few_gaps_open() {
 async fn roll_back_some(url: String, stop: CancellationToken) -> usize {
     let mut connection = PgConnection::connect(&url).await.expect("connect");
     let mut committed = 0;
+    let mut rng = Seed::from_environment();
     let mut ticks = tokio::time::interval(Duration::from_millis(17));
     while !stop.is_cancelled() {
         ticks.tick().await;
-        let commits = rand::random_range(0..6) > 0;
+        let commits = rng.random_range(0..6) > 0;
         run(&mut connection, "begin").await;
         enqueue(&mut connection, "x").await;
         run(&mut connection, if commits { "commit" } else { "rollback" }).await;

@@ -37,11 +37,12 @@ pub mod redis;
 mod rights;
 pub mod rocketmq;
 mod server;
+pub mod usage;
 mod versions;
 pub mod zookeeper;
 
 pub use cluster::Cluster;
-pub use depth::{SHORT_VARIABLE, depth};
+pub use depth::{SEED_VARIABLE, SHORT_VARIABLE, depth, seed};
 pub use jars::Jars;
 pub use net::{Greeting, free_port, hears, hears_once, poll_interval, until};
 #[cfg(feature = "proxy")]

@@ -37,6 +37,7 @@ impl Reaper {
     /// # Errors
     /// When the shell cannot be started.
     pub fn new(directory: &Path, signal: &str) -> Result<Self> {
+        crate::usage::server(directory)?;
         let shell = Command::new("sh")
             .args(["-c", SCRIPT, "reaper"])
             .arg(directory)

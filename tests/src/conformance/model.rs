@@ -26,10 +26,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Nothing is skipped, nothing comes twice beyond what a crash allows, and the order is by seq.
 pub async fn ten_thousand_messages_through_crashes_and_rollbacks_lose_nothing(f: &dyn Fixture) {
-    let given = std::env::var("OUTBOX_TEST_SEED")
-        .ok()
-        .and_then(|s| s.parse().ok());
-    let seed = Seed(given.unwrap_or_else(rand::random));
+    let seed = Seed(crate::servers::seed());
     f.admin()
         .declare(&[destination("d", &["t.*"])])
         .await

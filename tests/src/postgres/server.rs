@@ -198,6 +198,7 @@ impl Server {
 
     /// The same with all that is in `template`, which nobody may be connected to.
     pub async fn copy_database(&self, template: &str) -> Result<String> {
+        crate::servers::usage::test()?;
         let number = DATABASES.fetch_add(1, Ordering::Relaxed);
         let name = format!(
             "test_{}_{number}_{:08x}",

@@ -21,15 +21,8 @@ const PATIENCE: Duration = Duration::from_secs(24 * 3_600);
 
 #[test]
 fn no_offset_passes_a_record_that_was_not_applied_however_little_a_source_says() {
-    let given = std::env::var("OUTBOX_TEST_SEED").ok();
-    let seeds = match given.and_then(|seed| seed.parse().ok()) {
-        Some(seed) => seed..seed + 1,
-        None => {
-            let first = u64::from(rand::random::<u32>());
-            first..first + outbox_test_servers::depth(WORLDS / 10, WORLDS)
-        }
-    };
-    for seed in seeds {
+    let first = outbox_test_servers::seed();
+    for seed in first..first + outbox_test_servers::depth(WORLDS / 10, WORLDS) {
         let told = world(seed);
         assert_eq!(told.wrong, None, "replay with OUTBOX_TEST_SEED={seed}");
     }
