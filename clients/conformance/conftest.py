@@ -21,16 +21,23 @@ OPTIONS = {
 }
 
 
+@pytest.hookimpl(tryfirst=True)
 def pytest_collection_modifyitems(items):
     # A package's own checks build it, which the other tests then need not do.
     items.sort(key=lambda item: item.originalname != "test_own_checks_pass")
+    # They also replace the driver's files, so that language's scenarios must not run beside them.
+    if items and items[0].originalname == "test_own_checks_pass":
+        for item in items:
+            if "consume" in item.fixturenames:
+                language = item.callspec.params["runtime"].partition("-")[0]
+                item.add_marker(pytest.mark.xdist_group(language))
 
 
 def pytest_generate_tests(metafunc):
     if "consume" in metafunc.fixturenames:
         marker = metafunc.definition.get_closest_marker("on")
         cases = combinations(metafunc.function.__name__, **marker.kwargs if marker else {})
-        metafunc.parametrize("runtime, db, broker", list(cases), indirect=["db", "broker"])
+        metafunc.parametrize("runtime, db, broker", cases, indirect=["db", "broker"])
 
 
 @pytest.fixture(

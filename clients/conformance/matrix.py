@@ -1,33 +1,30 @@
 """Which runtime, database and broker each scenario runs on."""
 
 import itertools
-import math
+import os
 import zlib
-
-import pytest
+from collections.abc import Sequence
 
 LANGUAGES = ["java", "typescript", "python", "go", "rust"]
 # Further runtimes of a language.
 VARIANTS = ["python-asyncio", "rust-driver"]
+RUNTIMES = LANGUAGES + VARIANTS
 DATABASES = ("postgres", "pgbouncer", "mysql")
 # `inbox` is no broker: the relay appends to the consumer's queue in the database.
 BROKERS = ("kafka", "rabbitmq", "inbox")
+SEED = int(os.environ.get("OUTBOX_TEST_SEED", 0))
 
 
-def combinations(scenario, databases=DATABASES, brokers=BROKERS, variants=False):
-    """Every combination, as pytest parameters. Those that the default run skips are long.
+def combinations(
+    scenario: str,
+    databases: Sequence[str] = DATABASES,
+    brokers: Sequence[str] = BROKERS,
+    seed: int = SEED,
+) -> list[tuple[str, str, str]]:
+    """Pairs a scenario with each runtime once, and with each database and broker at least once.
 
-    The default run has a scenario in two languages, or with `variants` in every runtime. The
-    languages, the database and the broker rotate from one scenario to the next.
+    A runtime's database and broker rotate with the scenario and with the seed.
     """
-    first = zlib.crc32(scenario.encode())
-    for turn, runtime in enumerate(LANGUAGES + VARIANTS, first):
-        # Without the shift, lists of equal length would always give the same pairs.
-        shift = turn // math.lcm(len(databases), len(brokers))
-        chosen = (databases[turn % len(databases)], brokers[(turn + shift) % len(brokers)])
-        has_turn = variants or (runtime in LANGUAGES and turn % len(LANGUAGES) < 2)
-        for database, broker in itertools.product(databases, brokers):
-            marks = [pytest.mark.xdist_group(runtime.partition("-")[0])]
-            if (database, broker) != chosen or not has_turn:
-                marks.append(pytest.mark.long)
-            yield pytest.param(runtime, database, broker, marks=marks)
+    pairs = list(itertools.product(databases, brokers))
+    first = zlib.crc32(scenario.encode()) + seed
+    return [(runtime, *pairs[turn % len(pairs)]) for turn, runtime in enumerate(RUNTIMES, first)]

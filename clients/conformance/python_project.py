@@ -14,7 +14,6 @@ PACKAGE = CLIENTS / "python"
 MANUAL = (ROOT / "docs/clients/python.md").read_text()
 # Without cached bytecode, each command spends seconds on its imports.
 CACHED = {"PYTHONDONTWRITEBYTECODE": ""}
-LONG = pytest.mark.long
 # The extras' lower bounds. psycopg 3.2.0 was withdrawn, and psycopg2 has wheels for Python 3.11
 # from 2.9.5 on.
 OLDEST = [
@@ -52,7 +51,7 @@ def oldest_python(tmp_path_factory):
     return directory / "bin/python"
 
 
-@pytest.fixture(params=["pinned", pytest.param("oldest", marks=LONG)])
+@pytest.fixture(params=["pinned", "oldest"])
 def python(request):
     """An interpreter with the package, and the pinned or the oldest supported libraries."""
     if request.param == "oldest":

@@ -76,7 +76,6 @@ def test_recipe_installs_and_stays_out_of_the_diff(alembic, empty):  # noqa: F81
     assert set(dropped) == {"outbox_events"}
 
 
-@pytest.mark.long
 def test_recipe_upgrades_and_installs_again_after_a_reset(alembic, empty, tmp_path):  # noqa: F811
     empty.install_older_schema(tmp_path)
     assert empty.version() < current_version(empty)
@@ -89,7 +88,6 @@ def test_recipe_upgrades_and_installs_again_after_a_reset(alembic, empty, tmp_pa
     assert "No new upgrade operations" in alembic("check")
 
 
-@pytest.mark.long
 def test_offline_script_installs(alembic, empty, tmp_path):  # noqa: F811
     (tmp_path / "offline.sql").write_text(alembic("upgrade", "a", "--sql"))
     empty.run_script(tmp_path / "offline.sql")

@@ -24,7 +24,6 @@ from scenario import (
 from support import outbox, until, variable
 
 
-@on(variants=True)
 def test_duplicates_and_retries_keep_each_key_in_order(db, broker, consume):
     records = [
         record(key, n, result="fail", times=2) if n == index else record(key, n)
@@ -53,7 +52,6 @@ def test_healthy_messages_write_only_their_inbox_rows(db, broker, consume):
     expect_series(db, consume(), 4)
 
 
-@on(variants=True)
 def test_batch_is_split_until_the_failing_message_is_alone(db, broker, consume):
     poison = record(KEYS[0], -1, result="fail")
     records = series(30)
@@ -205,7 +203,6 @@ def test_shutdown_returns_its_messages_before_the_standby_gets_later_ones(db, br
     assert db.by_key() == {"k": list(range(60))}
 
 
-@pytest.mark.long
 def test_handover_to_a_second_process_keeps_order(db, broker, consume, proxy):
     db.close_gate()
     broker.publish(series(40, gate_at=20))

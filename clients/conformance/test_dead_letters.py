@@ -2,8 +2,6 @@
 
 import dataclasses
 
-import pytest
-
 from brokers import Inbox, Record, record
 from scenario import (
     ON_BROKERS,
@@ -46,7 +44,6 @@ def test_poison_is_dead_lettered_and_its_key_continues(db, broker, consume):
     assert metric(consumer, "dead") == 2
 
 
-@pytest.mark.long
 @on(databases=["postgres", "mysql"])
 def test_largest_payload_is_retried_applied_and_dead_lettered(db, broker, consume, monkeypatch):
     retried, dead = record("k", 0, result="fail", times=1), record("k", 1, result="permanent")
@@ -95,7 +92,6 @@ def test_dead_letter_is_applied_only_when_an_operator_sends_it(db, broker, consu
     assert dead_letters(db) == []
 
 
-@on(variants=True)
 def test_block_key_holds_a_key_until_its_letter_is_redriven_or_forgotten(db, broker, consume):
     heads = {key: record(key, 0, result="permanent") for key in ("redriven", "forgotten")}
     followers = [record(key, n) for n in range(1, 15) for key in heads]
@@ -142,7 +138,6 @@ def test_redrive_needs_no_broker_and_reaches_only_its_consumer(db, broker, consu
     assert second.lines("handler") == [str(dead.id)]
 
 
-@pytest.mark.long
 @on(brokers=ON_BROKERS)
 def test_redrive_still_takes_a_broker(db, broker, consume):
     dead = record("k", 0, result="permanent")

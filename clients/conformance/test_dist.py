@@ -14,7 +14,7 @@ import pytest
 from support import CLIENTS, ROOT, run, variable
 from test_packages import dist, owner_url, quickstart  # noqa: F401
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("dist")]
+pytestmark = pytest.mark.xdist_group("dist")
 
 VERSION = tomllib.loads((ROOT / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 

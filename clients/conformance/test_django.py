@@ -158,7 +158,6 @@ def test_suite_runs_in_parallel(manage, empty, tmp_path):  # noqa: F811
     assert "Found 6 test(s)" in manage("test", "--noinput", "--parallel=2")
 
 
-@pytest.mark.long
 def test_suite_runs_with_kept_databases_and_without_migrations(manage, empty, tmp_path):  # noqa: F811
     create_project(tmp_path, settings_of(empty))
     for options in (["--keepdb"], ["--keepdb"], []):  # The last run drops the databases.
@@ -168,7 +167,7 @@ def test_suite_runs_with_kept_databases_and_without_migrations(manage, empty, tm
     assert "Found 6 test(s)" in manage("test", "--noinput")
 
 
-@pytest.mark.parametrize("mode", ["serial", "spawn", pytest.param("fork", marks=pytest.mark.long)])
+@pytest.mark.parametrize("mode", ["serial", "spawn", "fork"])
 def test_one_line_runs_a_suite_on_sqlite(manage, mode, tmp_path):
     create_project(tmp_path, SQLITE, one_line("TEST_RUNNER"))
     # Without the manual's cleanup, only the runner keeps the tests apart.
@@ -179,7 +178,6 @@ def test_one_line_runs_a_suite_on_sqlite(manage, mode, tmp_path):
     assert "Found 6 test(s)" in manage("test", *options, START_METHOD=method)
 
 
-@pytest.mark.long
 def test_one_line_runs_a_pytest_django_suite_on_sqlite(oldest_python, tmp_path):  # noqa: F811
     create_project(tmp_path, SQLITE)
     (tmp_path / "conftest.py").write_text(one_line("pytest_plugins"))
@@ -188,7 +186,6 @@ def test_one_line_runs_a_pytest_django_suite_on_sqlite(oldest_python, tmp_path):
     assert "6 passed" in run(oldest_python, "-m", "pytest", "--ds=settings", cwd=tmp_path, **CACHED)
 
 
-@pytest.mark.long
 def test_migrate_upgrades_and_disturbs_no_other_command(manage, empty, tmp_path):  # noqa: F811
     create_project(tmp_path, settings_of(empty))
     empty.install_older_schema(tmp_path)

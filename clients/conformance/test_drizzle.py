@@ -151,7 +151,6 @@ def test_migration_keeps_the_session_and_push_keeps_the_outbox(project: Project)
     assert project.enqueue() == 2
 
 
-@pytest.mark.long
 @on("postgres", "mysql")
 def test_migration_upgrades_and_runs_again_after_a_reset(project: Project) -> None:
     project.install_old_schema()
@@ -163,7 +162,6 @@ def test_migration_upgrades_and_runs_again_after_a_reset(project: Project) -> No
     assert project.enqueue() == (2 if project.kind == "pg" else 1)
 
 
-@pytest.mark.long
 @on("mysql")
 def test_push_drops_the_outbox_without_the_filter(project: Project) -> None:
     project.shell("drizzle-kit push")
@@ -173,7 +171,6 @@ def test_push_drops_the_outbox_without_the_filter(project: Project) -> None:
     assert "DROP TABLE `outbox_message`" in project.shell("drizzle-kit push --force --verbose")
 
 
-@pytest.mark.long
 @on("mysql")
 def test_push_works_with_a_list_of_own_tables_and_keeps_a_declared_view(project: Project) -> None:
     project.shell("outbox migrate --store $DATABASE_URL")
@@ -192,7 +189,6 @@ def test_push_works_with_a_list_of_own_tables_and_keeps_a_declared_view(project:
     assert project.db.count("message_status") == 0
 
 
-@pytest.mark.long
 @on("postgres")
 def test_excluded_roles_are_hidden(project: Project) -> None:
     """Uses `pull`, because `push` would drop the other roles of the shared server."""

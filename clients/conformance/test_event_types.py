@@ -16,7 +16,7 @@ def types(consumer) -> dict[str, set[str]]:
     return seen
 
 
-@on(brokers=ON_BROKERS, variants=True)
+@on(brokers=ON_BROKERS)
 def test_type_survives_formats_renaming_and_retries(db, broker, consume):
     prefix = "ce_" if isinstance(broker, Kafka) else "cloudEvents:"
     renamed = {f"{prefix}topic": "orders"}

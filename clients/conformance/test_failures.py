@@ -4,8 +4,6 @@ import random
 import signal
 from urllib.parse import urlsplit
 
-import pytest
-
 from brokers import Inbox, RabbitMq, record
 from scenario import (
     HOUR_MS,
@@ -44,7 +42,6 @@ def end_backoffs(db):
         )
 
 
-@on(variants=True)
 def test_every_error_of_a_handler_uses_an_attempt(db, broker, consume):
     results = ["mistake", f"sql {db.OUT_OF_RESOURCES}", f"sql {db.DISCONNECT}", "fail"]
     failing = [record(f"bad-{n}", -1, result=result) for n, result in enumerate(results)]
@@ -66,7 +63,7 @@ def test_ignored_database_error_uses_an_attempt(db, broker, consume):
     assert (db.by_key(), letter_of(db, ignoring)["attempts"]) == ({"k": [0]}, 3)
 
 
-@on(databases=ON_POSTGRES, variants=True)
+@on(databases=ON_POSTGRES)
 def test_role_that_a_handler_sets_lasts_until_its_commit(db, broker, consume):
     # This role has no privilege on the outbox. The trigger runs at the commit.
     role = "set local role pg_database_owner"
@@ -144,7 +141,6 @@ def test_any_number_of_waiting_keys_leaves_the_others_running(db, broker, consum
     assert [runs(one, consumer) for one in failing] == [1] * len(failing)
 
 
-@pytest.mark.long
 def test_retries_that_are_always_due_leave_room_for_new_messages(db, broker, consume):
     # More than a process holds in memory.
     failing = [record(f"bad-{n}", 0, result="fail") for n in range(300)]
@@ -163,7 +159,6 @@ def test_retries_that_are_always_due_leave_room_for_new_messages(db, broker, con
     assert db.by_key() == {key: [0, 1] for key in KEYS} | {one.key: [0] for one in failing}
 
 
-@on(variants=True)
 def test_handler_that_hangs_is_timed_out(db, broker, consume):
     hanging = [record("k", -1, result="hang"), record("k", -1, result=f"sql {db.SLEEP}")]
     broker.publish([*hanging, record("k", 0)])
@@ -174,7 +169,6 @@ def test_handler_that_hangs_is_timed_out(db, broker, consume):
         assert "time" in letter_of(db, one)["error"]
 
 
-@on(variants=True)
 def test_handler_that_commits_gives_a_dead_letter_that_says_so(db, broker, consume):
     results = ["sql commit", "sql-fail commit", "sql commit;;begin", f"sql commit;;{db.DISCONNECT}"]
     ending = [record("k", -1, result=result) for result in results]
@@ -214,7 +208,6 @@ def test_handler_that_rolls_back_gives_a_dead_letter_that_says_so(db, broker, co
         assert runs(one, consumer) == 1
 
 
-@on(variants=True)
 def test_message_that_kills_the_process_is_dead_lettered_alone(db, broker, consume):
     fatal = record(KEYS[0], -1, result="crash")
     records = series(4)
@@ -276,7 +269,7 @@ def test_message_leaves_the_queue_before_the_delivery_limit(db, broker, consume)
     expect_series(db, consumer, 2)
 
 
-@on(brokers=["kafka"], variants=True)
+@on(brokers=["kafka"])
 def test_records_that_kafka_deleted_unread_are_reported(db, broker, consume):
     broker.publish([record("k", 0)])
     first = consume()
@@ -293,7 +286,6 @@ def test_records_that_kafka_deleted_unread_are_reported(db, broker, consume):
     assert "deleted" in second.output()
 
 
-@pytest.mark.long
 def test_ledger_finds_each_effect_once_and_in_order_under_faults(db, broker, consume, proxy):
     chance, count = random.Random(7), 150
     records = [

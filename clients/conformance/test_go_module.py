@@ -39,7 +39,6 @@ def test_fake_does_not_start_outside_a_test() -> None:
         run("go", "run", "-buildvcs=false", "./conformance/testdata/fake", cwd=MODULE, **GO)
 
 
-@pytest.mark.long
 def test_own_tests_pass_with_the_newest_libraries(tmp_path: Path) -> None:
     for name in ("go.mod", "go.sum"):
         shutil.copy(MODULE / name, tmp_path)

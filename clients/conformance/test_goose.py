@@ -87,8 +87,8 @@ def enqueue(database: Database | EmptyMySql) -> None:
     [
         ("postgres", "sh"),
         ("mysql", "go"),
-        pytest.param("postgres", "go", marks=pytest.mark.long),
-        pytest.param("mysql", "sh", marks=pytest.mark.long),
+        ("postgres", "go"),
+        ("mysql", "sh"),
     ],
     indirect=["empty"],
 )
@@ -119,7 +119,6 @@ def install_old_schema(database: Database | EmptyMySql, tmp_path: Path) -> None:
     run("psql", database.url, "--set=ON_ERROR_STOP=1", "--file", tmp_path / "old.sql")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("recipe", ["sh", "go"])
 @pytest.mark.parametrize("empty", ["postgres", "mysql"], indirect=True)
 def test_recipe_upgrades(empty: Database | EmptyMySql, goose: Goose, tmp_path: Path) -> None:

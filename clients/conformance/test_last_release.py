@@ -10,8 +10,6 @@ import pytest
 from support import DOWNLOADS, ROOT, run, variable
 from test_packages import repository  # noqa: F401
 
-pytestmark = pytest.mark.long
-
 RELEASES = ROOT / "tests/releases"
 LAST = re.findall(r"^# release (\w+)", (RELEASES / "api.txt").read_text(), re.MULTILINE)[-1]
 # The tests, and the inputs that they read. Go's other tests are inside the packages that they test.

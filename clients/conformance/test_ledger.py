@@ -37,7 +37,6 @@ def db(server: Server) -> Db:
     return database
 
 
-@pytest.mark.long
 @on(databases=ON_STORES, brokers=["inbox"])
 def test_ledger_survives_kills_of_relay_consumers_and_database(
     server: Server, db: Db, broker: Broker, consume: Start, spawn: Start

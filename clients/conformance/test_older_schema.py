@@ -5,8 +5,6 @@ import re
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import pytest
-
 from brokers import record
 from conftest import OPTIONS
 from database import MySql
@@ -95,7 +93,6 @@ def test_consumer_of_a_broker_works_on_the_released_schema(
     expect_the_released_functions(db, broker, consume)
 
 
-@pytest.mark.long
 @on(databases=["postgres"], brokers=["kafka"])
 def test_postponed_message_uses_no_attempt_while_its_row_is_locked(
     db: Db, broker: Broker, consume: Start, tmp_path: Path
@@ -121,7 +118,6 @@ def test_postponed_message_uses_no_attempt_while_its_row_is_locked(
     assert db.value("select attempt from effect where id = %s", str(locked.id)) == attempts + 1
 
 
-@pytest.mark.long
 @on(brokers=ON_BROKERS)
 def test_consumer_of_a_broker_works_without_the_new_privileges(
     db: Db, broker: Broker, consume: Start
@@ -130,7 +126,6 @@ def test_consumer_of_a_broker_works_without_the_new_privileges(
     expect_the_released_functions(db, broker, consume)
 
 
-@pytest.mark.long
 @on(databases=ON_STORES, brokers=["rabbitmq"])
 def test_messages_deferred_before_the_upgrade_are_in_the_queue(
     db: Db, broker: Broker, consume: Start, tmp_path: Path
@@ -148,7 +143,6 @@ def test_messages_deferred_before_the_upgrade_are_in_the_queue(
     assert db.by_key() == {key: [0, 1, 2] for key in KEYS}
 
 
-@pytest.mark.long
 @on(databases=ON_STORES, brokers=["rabbitmq"])
 def test_released_process_shares_a_consumer_with_a_new_one(
     db: Db, broker: Broker, consume: Start, spawn: Start, tmp_path: Path

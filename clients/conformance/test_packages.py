@@ -109,14 +109,12 @@ def quickstart(owner_url, spawn, tmp_path):
     return follow
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("source", ["package", "git"])
 def test_quickstart_runs(built, source, quickstart, request):
     git = {"OUTBOX_GIT": request.getfixturevalue("repository")} if source == "git" else {}
     quickstart(variable("OUTBOX_TEST_BINARY"), built, source, **git)
 
 
-@pytest.mark.long
 def test_quickstart_runs_with_kafka(built, orders, quickstart):
     quickstart(variable("OUTBOX_TEST_BINARY"), built, "package", broker=orders.url)
     assert orders.unacknowledged(unique("nobody")) == 1

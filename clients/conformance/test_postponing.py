@@ -2,8 +2,6 @@
 
 import time
 
-import pytest
-
 from brokers import record
 from scenario import (
     HOUR_MS,
@@ -13,7 +11,6 @@ from scenario import (
     Start,
     dead_letters,
     metric,
-    on,
     repair,
     runs,
     series,
@@ -23,7 +20,6 @@ from scenario import (
 OUTAGE = "the scenario asked for an outage"
 
 
-@on(variants=True)
 def test_postponed_message_uses_no_attempt_and_holds_only_its_key(
     db: Db, broker: Broker, consume: Start
 ) -> None:
@@ -83,7 +79,6 @@ def test_postponed_batch_is_not_split(db: Db, broker: Broker, consume: Start) ->
     assert (metric(consumer, "postponed"), metric(consumer, "retries")) == (40, 0)
 
 
-@pytest.mark.long
 def test_batches_keep_their_order_through_an_outage(db: Db, broker: Broker, consume: Start) -> None:
     broker.publish(record(key, n, result="unavailable") for n in range(10) for key in KEYS)
     consumer = consume(BATCH_SIZE=16, MAX_ATTEMPTS=1)

@@ -40,7 +40,6 @@ def test_oldest_libraries_are_the_lower_bounds_of_the_extras():
         assert any(each.startswith(bound) for each in tested), requirement
 
 
-@pytest.mark.long
 def test_package_passes_its_tests_with_the_oldest_libraries(oldest_python):  # noqa: F811
     options = ["-p", "no:django", "-p", "no:cacheprovider", "-Wignore::DeprecationWarning"]
     assert " passed" in run(oldest_python, "-m", "pytest", *options, cwd=PACKAGE, **CACHED)
@@ -80,7 +79,6 @@ def migrate_at_once(urls):
     assert [child.returncode for child in children] == [0] * len(urls)
 
 
-@pytest.mark.long
 def test_processes_migrate_their_databases_of_a_new_cluster_at_once(new_cluster):
     with psycopg.connect(f"postgres://{new_cluster}", autocommit=True) as admin:
         roles = "select exists (select from pg_roles where rolname = 'outbox_writer')"
@@ -91,7 +89,6 @@ def test_processes_migrate_their_databases_of_a_new_cluster_at_once(new_cluster)
         assert admin.execute(roles).fetchone() == (True,)
 
 
-@pytest.mark.long
 def test_processes_migrate_their_mysql_databases_at_once():
     with ExitStack() as stack:
         databases = [EmptyMySql() for _ in range(PROCESSES)]

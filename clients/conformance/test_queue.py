@@ -89,7 +89,6 @@ def test_slow_key_with_a_long_backlog_leaves_the_others_running(
     assert db.by_key() == {"slow": list(range(300))} | {key: [0] for key in KEYS}
 
 
-@pytest.mark.long
 @on(brokers=["inbox"])
 def test_keys_of_a_frozen_process_pass_to_another(db: Db, broker: Broker, consume: Start) -> None:
     first = held_at_the_gate(db, broker, consume)
@@ -104,7 +103,6 @@ def test_keys_of_a_frozen_process_pass_to_another(db: Db, broker: Broker, consum
     assert db.by_key() == {"slow": [0, 1]} | {key: [0, 1, 2] for key in KEYS}
 
 
-@pytest.mark.long
 @on(brokers=["inbox"])
 def test_shutdown_releases_its_keys(db: Db, broker: Broker, consume: Start) -> None:
     consumer = held_at_the_gate(db, broker, consume)

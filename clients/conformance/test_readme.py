@@ -11,8 +11,8 @@ import pytest
 from brokers import Kafka
 from pages import blocks, command, patched
 from scenario import Start
-from support import CLIENTS, DOWNLOADS, ROOT, build, run, unique, variable
-from test_packages import BROKER_LIBRARIES, orders, owner_url  # noqa: F401
+from support import DOWNLOADS, ROOT, run, unique, variable
+from test_packages import BROKER_LIBRARIES, orders, owner_url, repository  # noqa: F401
 
 README = "README.md"
 
@@ -26,19 +26,20 @@ def test_first_handler_has_at_most_ten_lines() -> None:
     assert len([line for line in lines if line and not line.startswith(("import ", "from "))]) <= 10
 
 
-@pytest.mark.xdist_group("python")
-def test_example_runs_without_a_broker_and_then_with_kafka(
+@pytest.mark.parametrize("moves", [False, True], ids=["alone", "then-with-kafka"])
+def test_example_runs_without_a_broker(
+    moves: bool,
     owner_url: str,  # noqa: F811
-    orders: Kafka,  # noqa: F811
+    repository: str,  # noqa: F811
     spawn: Start,
     tmp_path: Path,
+    request: pytest.FixtureRequest,
 ) -> None:
-    build(CLIENTS / "python")
-    [wheel] = (CLIENTS / "python/dist").glob("*.whl")
     venv, binary = tmp_path / "venv", Path(variable("OUTBOX_TEST_BINARY"))
     run(sys.executable, "-m", "venv", venv)
     variables = {
         "DATABASE_URL": owner_url,
+        "OUTBOX_GIT": repository,
         "PATH": f"{venv}/bin:{binary.parent}:{os.environ['PATH']}",
         "PYTHONUNBUFFERED": "1",
         "PIP_DISABLE_PIP_VERSION_CHECK": "1",
@@ -57,17 +58,18 @@ def test_example_runs_without_a_broker_and_then_with_kafka(
         consumer.stop()
         relay.stop()
 
-    # The quickstart's test installs from git.
-    shell(re.sub(r'"git\+[^"]*"', str(wheel), command(README, "pip install")))
+    shell(command(README, "pip install"))
     assert [path for name in BROKER_LIBRARIES for path in venv.rglob(name)] == []
     shell(command(README, "outbox init"))
     expect_the_order(example("Consumer("))
-    assert orders.unacknowledged(unique("nobody")) == 0
+    if not moves:
+        return
 
+    topic: Kafka = request.getfixturevalue("orders")
     shell(re.search(r"pip install confluent-kafka", (ROOT / README).read_text())[0])
-    diff = blocks(README, "diff")[0].replace("localhost:9092", urlsplit(orders.url).netloc)
+    diff = blocks(README, "diff")[0].replace("localhost:9092", urlsplit(topic.url).netloc)
     config = tmp_path / "outbox.toml"
     settings, handler = patched(diff, config.read_text(), example("Consumer("))
     config.write_text(settings)
     expect_the_order(handler)
-    assert orders.unacknowledged(unique("nobody")) == 1
+    assert topic.unacknowledged(unique("nobody")) == 1

@@ -13,7 +13,7 @@ import pytest
 from support import CLIENTS, DOWNLOADS, ROOT, run, unique
 from test_packages import dist, orders, owner_url, repository  # noqa: F401
 
-# The long tests share one target directory.
+# The tests that build share one target directory.
 pytestmark = pytest.mark.xdist_group("rust")
 
 TESTS = CLIENTS / "rust/tests/client"
@@ -127,7 +127,7 @@ def shell(repository):  # noqa: F811
         "CARGO_INCREMENTAL": "0",
         "CARGO_PROFILE_DEV_DEBUG": "false",
         "CARGO_PROFILE_DEV_DEBUG_ASSERTIONS": "false",
-        "GNUMAKEFLAGS": "--eval=%.o:CFLAGS+=-O0 --eval=%.o:CFLAGS+=-g0",
+        "MAKEFILES": str(ROOT / ".cargo/debug-build.mk"),
     }
     if subprocess.run(["sh", "-c", "pkg-config --exists openssl"]).returncode == 0:
         variables["OPENSSL_NO_VENDOR"] = "1"
@@ -188,7 +188,6 @@ def quickstart(request, spawn, tmp_path):
     return start
 
 
-@pytest.mark.long
 def test_newest_diesel_and_tokio_postgres_pass_the_tests(shell, tmp_path):
     """Cargo.lock may hold older versions, but a new user gets the newest."""
     shell("cargo new --lib --vcs none drivers", tmp_path)
@@ -206,7 +205,6 @@ def test_newest_diesel_and_tokio_postgres_pass_the_tests(shell, tmp_path):
     assert "test result: ok. 6 passed" in shell("cargo test --lib", crate)
 
 
-@pytest.mark.long
 def test_quickstart_runs_from_a_git_url(shell, quickstart, tmp_path):
     service = new_service(shell, tmp_path)
     shell(command(QUICKSTART, "cargo add"), service)
@@ -219,7 +217,6 @@ def test_quickstart_runs_from_a_git_url(shell, quickstart, tmp_path):
     quickstart(tmp_path / "bin")
 
 
-@pytest.mark.long
 def test_quickstart_runs_from_packages(packages, shell, quickstart, tmp_path):
     service = new_service(shell, tmp_path)
     shutil.copytree(packages["outbox-cli"], service / "cli")

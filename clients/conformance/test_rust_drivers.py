@@ -107,7 +107,6 @@ def locked(name: str) -> Path:
     return DRIVERS / name
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     ("driver", "empty"),
     [
@@ -124,13 +123,11 @@ def test_driver_passes_the_suite(driver, empty):
     cargo("run", "--features", driver, "--", driver, empty, cwd=locked("current"))
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("empty", ["postgres"], indirect=True)
 def test_own_driver_for_sqlx_07_passes_the_suite(empty):
     cargo("run", "--", empty, cwd=locked("sqlx07"))
 
 
-@pytest.mark.long
 def test_lite_runs_with_its_oldest_rust_and_dependencies(repository, tmp_path):  # noqa: F811
     rust, crate = f"rust={MANIFEST['package']['rust-version']}", tmp_path / "oldest"
     create = ["micromamba", "create", "-y", "-p", tmp_path / "rust", "-c", "conda-forge", rust]
@@ -146,6 +143,5 @@ def test_lite_runs_with_its_oldest_rust_and_dependencies(repository, tmp_path): 
     assert cargo("run", "--locked", cwd=crate, **old) == "order 42\n"
 
 
-@pytest.mark.long
 def test_lite_compiles_with_its_oldest_drivers():
     cargo("check", "--features", "drivers", cwd=locked("oldest"))

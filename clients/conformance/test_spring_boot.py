@@ -11,7 +11,7 @@ from brokers import Kafka
 from database import Database
 from support import CLIENTS, DOWNLOADS, ROOT, build, check, outbox, run, variable
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("java")]
+pytestmark = pytest.mark.xdist_group("java")
 
 JAVA = CLIENTS / "java"
 JVM = "-XX:TieredStopAtLevel=1 -XX:+UseSerialGC"

@@ -12,7 +12,7 @@ from node_project import PACKAGE, copy_package, install
 from scenario import expect_series, metric, series
 from support import CLIENTS, ROOT, check, run
 
-pytestmark = [pytest.mark.long, pytest.mark.xdist_group("typescript")]
+pytestmark = pytest.mark.xdist_group("typescript")
 
 TRACED = """
 import { consumeFromMemory, message } from "./test/source.mjs";

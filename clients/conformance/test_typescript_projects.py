@@ -54,7 +54,6 @@ def project(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return project
 
 
-@pytest.mark.long
 @pytest.mark.parametrize(
     "command",
     [
@@ -69,7 +68,6 @@ def test_helpers_work_under_each_runner(project: Path, db, command: str) -> None
     assert db.count("message") == 1
 
 
-@pytest.mark.long
 def test_fake_works_on_sqlite(project: Path) -> None:
     # As in the package's `check`: generating a client does not use the schema engine.
     offline = {"CHECKPOINT_DISABLE": "1", "PRISMA_SCHEMA_ENGINE_BINARY": shutil.which("false")}
@@ -78,7 +76,6 @@ def test_fake_works_on_sqlite(project: Path) -> None:
     assert re.search(r"\bpass 3\b", run("node", "--test", "sqlite.mjs", cwd=project))
 
 
-@pytest.mark.long
 def test_types_compile(project: Path) -> None:
     options = ["--noEmit", "--strict", "--skipLibCheck", "--module", "node16", "--types", "node"]
     assert run(PACKAGE / "node_modules/.bin/tsc", *options, "types.mts", cwd=project) == ""

@@ -91,7 +91,6 @@ def machine(packages, tmp_path):
     shutil.rmtree(machine.root)
 
 
-@pytest.mark.long
 def test_later_commit_is_an_upgrade(packages):
     old, new = (run("dpkg-deb", "--field", package, "Version").strip() for package in packages)
     assert old == run(binary(), "--version").split()[1] + "+20231114221320"

@@ -10,8 +10,6 @@ import pytest
 from chart import ALTERNATIVES, CHART, documented_values, render
 from support import ROOT, attempt, binary, run
 
-pytestmark = pytest.mark.long
-
 RECORDED = re.findall(r"^# release (\w+)", (ROOT / "tests/releases/api.txt").read_text(), re.M)
 FIRST_WITH_CHART = RECORDED.index("52694c99")
 SECRET = "whsec_" + "c2VjcmV0" * 6

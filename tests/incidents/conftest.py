@@ -1,5 +1,6 @@
 """Selects the seeds, and runs them side by side from the start of the session."""
 
+import os
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 
@@ -10,8 +11,9 @@ from plan import STORES, Options, Plan
 from stores import Postgres
 from support import STOPPING
 
-LONG_SEEDS = range(100)
-# Short seeds. Together they have both modes, every bound on holding, and the common incidents.
+FIRST_SEED = int(os.environ.get("OUTBOX_TEST_SEED", 0))
+SEEDS = range(FIRST_SEED, FIRST_SEED + 8)
+# In every run. Together they have both modes, every bound on holding, and the common incidents.
 DEFAULT_SEEDS = {"postgres": (3, 5), "mysql": (10, 33), "sqlite": (12, 30)}
 
 
@@ -38,14 +40,10 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     stores = option.stores.split(",")
     if unknown := set(stores) - set(STORES):
         raise pytest.UsageError(f"unknown stores {unknown}. Hint: choose from {STORES}")
-    plans = []
-    for seed in parse_seeds(option.seeds) if option.seeds else LONG_SEEDS:
-        for store in stores:
-            is_long = not option.seeds and seed not in DEFAULT_SEEDS[store]
-            plan = Plan.draw(store, seed, option.released)
-            marks = [pytest.mark.long] * is_long
-            plans.append(pytest.param(plan, id=f"{store}-{seed}", marks=marks))
-    metafunc.parametrize("plan", plans)
+    given = list(parse_seeds(option.seeds)) if option.seeds else []
+    cases = {(seed, store) for store in stores for seed in given or (*DEFAULT_SEEDS[store], *SEEDS)}
+    plans = [Plan.draw(store, seed, option.released) for seed, store in sorted(cases)]
+    metafunc.parametrize("plan", plans, ids=lambda plan: f"{plan.store}-{plan.seed}")
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -9,7 +9,7 @@ import pytest
 
 import scenario
 from databases import Postgres
-from plan import Plan, covering_plans, default_plans
+from plan import Plan, covering_plans
 from support import STOPPING
 
 PROGRAMS = ("OUTBOX_TEST_BINARY", "OUTBOX_TEST_SERVICE")
@@ -28,6 +28,8 @@ def pytest_configure(config: pytest.Config) -> None:
     if config.option.binary:
         directory = Path(os.environ.get("OUTBOX_TEST_WORKING_DIRECTORY", "."))
         os.environ["OUTBOX_TEST_BINARY"] = str((directory / config.option.binary).resolve())
+    if config.option.collectonly:
+        return
     if unset := [name for name in PROGRAMS + SERVERS if not os.environ.get(name)]:
         raise pytest.UsageError(f"{unset[0]} is not set. Hint: run `cargo xtask chaos --pairs`")
 
@@ -43,12 +45,7 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
         return
     seeds = metafunc.config.option.seeds
     plans = [Plan.draw(seed) for seed in parse_seeds(seeds)] if seeds else covering_plans()
-    short = plans if seeds else default_plans()
-    parameters = [
-        pytest.param(plan, id=str(plan), marks=[pytest.mark.long] * (plan not in short))
-        for plan in plans
-    ]
-    metafunc.parametrize("plan", parameters)
+    metafunc.parametrize("plan", plans, ids=str)
 
 
 @pytest.fixture(scope="session", autouse=True)

@@ -111,12 +111,3 @@ def covering_plans() -> tuple[Plan, ...]:
         chosen.append(best)
         left = {pair for pair in left if not pair <= best.values}
     return tuple(chosen)
-
-
-def default_plans() -> list[Plan]:
-    """The first seed of each of these. Many stores cost three times the CPU of one."""
-    wanted = ("store=postgres mode=many", "store=sqlite mode=many", "store=mysql mode=one")
-    return [
-        next(plan for plan in covering_plans() if combination(text) <= plan.values)
-        for text in (*wanted, "mode=embedded")
-    ]

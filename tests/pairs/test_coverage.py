@@ -2,7 +2,7 @@
 
 from itertools import combinations
 
-from plan import FACTORS, REJECTED, RISKY, Plan, all_pairs, covering_plans, default_plans
+from plan import FACTORS, REJECTED, RISKY, Plan, all_pairs, covering_plans
 
 
 def test_each_pair_is_in_a_seed_or_rejected() -> None:
@@ -15,9 +15,3 @@ def test_each_pair_is_in_a_seed_or_rejected() -> None:
 
 def test_each_risky_combination_is_in_a_seed() -> None:
     assert [r for r in RISKY if not any(r <= plan.values for plan in covering_plans())] == []
-
-
-def test_default_run_has_every_value_of_each_factor_but_the_mode() -> None:
-    values = {value for plan in default_plans() for value in plan.values}
-    wanted = {f"{name}={value}" for name, of in FACTORS.items() if name != "mode" for value in of}
-    assert wanted - values == set()

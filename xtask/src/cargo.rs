@@ -12,10 +12,12 @@ use anyhow::{Context, Result, bail, ensure};
 /// Argument of cargo for a build that is repeated after each edit.
 pub const INCREMENTAL: &str = "--config=build.incremental=true";
 
-/// Makes GNU make compile librdkafka and jemalloc without optimization or debug information; their
-/// makefiles ignore cargo's profile. `CFLAGS` would work too, but cargo would then rebuild every C
-/// library whenever a plain `cargo build` follows.
-const FAST_MAKE: &str = "--eval=%.o:CFLAGS+=-O0 --eval=%.o:CFLAGS+=-g0";
+/// Arguments that give dependencies the same features in every build. See `tests/features`.
+pub const SHARED_FEATURES: [&str; 2] = ["--package=outbox-test-features", "--package=outbox-cli"];
+/// With those, builds the binary and the tests with every adapter.
+pub const BROKERS: &str = "--features=outbox-test-features/brokers,outbox-cli/test-brokers";
+/// With those, lets the tests start PostgreSQL in a container.
+pub const DOCKER: &str = "--features=outbox-test-features/docker";
 
 /// The folder of the workspace.
 pub fn root() -> &'static Path {
@@ -38,8 +40,7 @@ pub fn cargo<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(arguments: I) -> Comman
     }
     with_installed_openssl(&mut command);
     with_huge_pages(&mut command);
-    if command.get_args().next() == Some("test".as_ref()) {
-        command.env("GNUMAKEFLAGS", FAST_MAKE);
+    if command.get_args().all(|argument| argument != "--release") {
         command.envs(installed_jemalloc().map(|library| ("JEMALLOC_OVERRIDE", library)));
     }
     // Incremental state slows a cold build and takes gigabytes. Commands that are repeated after
@@ -95,8 +96,7 @@ fn installed_jemalloc() -> Option<PathBuf> {
     (cfg!(target_os = "linux") && library.exists()).then_some(library)
 }
 
-/// Makes cargo compile the workspace's crates with clippy. The build then reports the lints, and
-/// no separate `cargo clippy` has to check every dependency again.
+/// Makes cargo check the workspace's crates with clippy.
 pub fn with_clippy(command: &mut Command) -> &mut Command {
     command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
 }
@@ -104,21 +104,6 @@ pub fn with_clippy(command: &mut Command) -> &mut Command {
 /// The cargo that runs us, so that a chosen toolchain stays chosen.
 pub fn program() -> PathBuf {
     std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from)
-}
-
-/// The same command in the time that others leave.
-pub fn patiently(command: &Command) -> Command {
-    let mut nice = Command::new("nice");
-    nice.args(["-n", "19"]);
-    nice.arg(command.get_program()).args(command.get_args());
-    for (name, value) in command.get_envs() {
-        match value {
-            Some(value) => nice.env(name, value),
-            None => nice.env_remove(name),
-        };
-    }
-    nice.current_dir(command.get_current_dir().unwrap_or(root()));
-    nice
 }
 
 /// Runs one step to its end, and says how long it took.
@@ -143,11 +128,11 @@ pub fn step(what: &str, command: &mut Command) -> Result<bool> {
 }
 
 /// A program that cargo has built.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Program {
     /// `outbox-cli`.
     pub package: String,
-    /// Of the test binary, the program or, for its unit tests, the library.
+    /// The target's name, or `lib` for a library's unit tests.
     pub name: String,
     /// Whether it runs tests.
     pub is_test: bool,
@@ -157,21 +142,24 @@ pub struct Program {
     pub file: PathBuf,
 }
 
-impl Program {
-    /// Returns `package/name`.
-    pub fn suite(&self) -> String {
-        format!("{}/{}", self.package, self.name)
-    }
+/// Everything that a build has made or found up to date.
+#[derive(Debug, Default)]
+pub struct Built {
+    /// Programs and test executables.
+    pub programs: BTreeSet<Program>,
+    /// The ids of all compiled packages.
+    pub crates: BTreeSet<String>,
+    /// The compiler's warnings. A library and its unit tests report the same ones.
+    pub warnings: BTreeSet<String>,
 }
 
-/// Everything that a build has made.
-#[derive(Debug)]
-pub struct Built(pub Vec<Program>);
-
 impl Built {
-    /// Returns the test binaries.
-    pub fn tests(&self) -> impl Iterator<Item = &Program> {
-        self.0.iter().filter(|program| program.is_test)
+    /// Returns the test executable `PACKAGE:TARGET`.
+    pub fn tests(&self, executable: &str) -> Result<&Program> {
+        let mut tests = self.programs.iter().filter(|program| program.is_test);
+        tests
+            .find(|one| executable.split_once(':') == Some((&one.package, &one.name)))
+            .with_context(|| format!("cargo did not build the tests {executable}"))
     }
 
     /// The file of a program that is not a test.
@@ -179,7 +167,10 @@ impl Built {
     /// # Errors
     /// When the build has not made it.
     pub fn program(&self, name: &str) -> Result<&Path> {
-        let found = self.0.iter().find(|one| !one.is_test && one.name == name);
+        let found = self
+            .programs
+            .iter()
+            .find(|one| !one.is_test && one.name == name);
         let found = found.with_context(|| format!("cargo did not build the program {name}"))?;
         Ok(&found.file)
     }
@@ -190,18 +181,11 @@ impl Built {
 /// # Errors
 /// When cargo could not be started.
 pub fn build(what: &str, arguments: &[&str]) -> Result<Option<Built>> {
-    Ok(run_build(what, &mut cargo(arguments))?.map(|(built, _)| built))
+    run_build(what, &mut cargo(arguments))
 }
 
-/// Builds [`with_clippy`], and also returns the number of warnings.
-///
-/// # Errors
-/// When cargo could not be started.
-pub fn build_linted(what: &str, arguments: &[&str]) -> Result<Option<(Built, usize)>> {
-    run_build(what, with_clippy(&mut cargo(arguments)))
-}
-
-fn run_build(what: &str, command: &mut Command) -> Result<Option<(Built, usize)>> {
+/// The same for a command of [`cargo`].
+pub fn run_build(what: &str, command: &mut Command) -> Result<Option<Built>> {
     eprintln!("xtask: {what}");
     let started = Instant::now();
     let mut child = command
@@ -212,13 +196,15 @@ fn run_build(what: &str, command: &mut Command) -> Result<Option<(Built, usize)>
     let Some(stdout) = child.stdout.take() else {
         bail!("cargo has no output")
     };
-    // A library and its unit tests report the same diagnostics.
-    let (mut built, mut diagnostics) = (Vec::new(), BTreeSet::new());
+    let mut built = Built::default();
     for line in BufReader::new(stdout).lines() {
         let message: serde_json::Value = serde_json::from_str(&line?).unwrap_or_default();
-        built.extend(program_of(&message));
+        built.programs.extend(program_of(&message));
+        built
+            .crates
+            .extend(message["package_id"].as_str().map(str::to_owned));
         if let Some(text) = message["message"]["rendered"].as_str()
-            && diagnostics.insert(text.to_owned())
+            && built.warnings.insert(text.to_owned())
         {
             eprint!("{text}");
         }
@@ -229,7 +215,15 @@ fn run_build(what: &str, command: &mut Command) -> Result<Option<(Built, usize)>
     }
     let seconds = started.elapsed().as_secs_f64();
     eprintln!("xtask: {what}: ok ({seconds:.0} s)");
-    Ok(Some((Built(built), diagnostics.len())))
+    Ok(Some(built))
+}
+
+/// Returns the name in Cargo's description of a target, or `lib` for a library.
+pub fn target_name(target: &serde_json::Value) -> Option<&str> {
+    match target["kind"][0].as_str() {
+        Some("lib") => Some("lib"),
+        _ => target["name"].as_str(),
+    }
 }
 
 /// What one of cargo's messages says to have built, if it is a program.
@@ -244,7 +238,7 @@ fn program_of(message: &serde_json::Value) -> Option<Program> {
     };
     Some(Program {
         package: package.to_owned(),
-        name: message["target"]["name"].as_str()?.to_owned(),
+        name: target_name(&message["target"])?.to_owned(),
         is_test: message["profile"]["test"] == true,
         folder: folder.to_owned(),
         file: file.into(),

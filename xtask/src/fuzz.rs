@@ -66,18 +66,6 @@ pub fn run(only: Option<&str>, seconds: u32) -> Result<Option<Totals>> {
     Ok(Some(totals))
 }
 
-/// The build of all targets, and of nothing else: without a fuzzer nothing can be linked that is made for one.
-///
-/// # Errors
-/// When the compiler cannot be asked for its platform.
-pub fn build_all() -> Result<Command> {
-    let mut build = build(&host()?)?;
-    for (name, _) in TARGETS {
-        build.args(["--bin", name]);
-    }
-    Ok(build)
-}
-
 /// Beside everything else that is built, so that one cache has it all.
 fn built_in() -> Result<PathBuf> {
     Ok(target_folder()?.join("fuzz"))

@@ -1,6 +1,7 @@
 //! The project's own tasks.
 //!
-//! - `cargo xtask test [--quick | --long | --all | --changed | SUITE]`: the tests and their set-up;
+//! - `cargo xtask test [SUITE… | --ci | --all | --changed]`: the suites of `tests/suites.toml`;
+//! - `cargo xtask lint`: rustfmt and clippy;
 //! - `cargo xtask test librdkafka [--listed] [NUMBER]…`: librdkafka's own tests;
 //! - `cargo xtask test [SUITE] --postgres-major N`: the store's suites, or one, on that PostgreSQL;
 //! - `cargo xtask bench NAME [--json]`: one benchmark, in release mode;
@@ -18,18 +19,17 @@
 mod api;
 mod bench;
 mod cargo;
-mod changes;
 mod chaos;
 mod chart;
 mod clients;
 mod dist;
 mod failures;
 mod fuzz;
-mod lanes;
+mod git;
 mod librdkafka;
-mod postgres;
+mod lint;
+mod passed;
 mod processes;
-mod pytest;
 mod record;
 mod release;
 mod runner;
@@ -38,26 +38,24 @@ mod services;
 mod setup;
 mod siege;
 mod simulate;
+mod suites;
 mod test;
-mod tiers;
 mod totals;
 
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask test                  what CI runs: lints, every store and adapter, short chaos
-       cargo xtask test --quick          core, stores and relay; needs only Rust and PostgreSQL
-       cargo xtask test --long           the long suites, the siege and fuzzing
-       cargo xtask test --all            the default run, then --long
+usage: cargo xtask test                  the core: the binary, PostgreSQL, SQLite, relay, consumer
+       cargo xtask test NAME... [-k TEXT] [--postgres-major N]
+                                         suites, packages or test executables; -k selects tests by
+                                         name, and other arguments go to pytest
+       cargo xtask test --ci             what CI runs after the core for this commit
        cargo xtask test --changed [COMMIT]
-                                         the part of --all that changes since COMMIT can affect;
+                                         the core, and the suites whose files differ from COMMIT;
                                          the default is HEAD
-       cargo xtask test SUITE            every test of one test binary or package
-       cargo xtask test [SUITE] --postgres-major N
-                                         the store's suites, or one, on PostgreSQL N (from npm)
-       cargo xtask test clients [-k X]   the client packages and the docs site; arguments go to pytest
-       cargo xtask test dashboard [-k X] the dashboard in Chromium, and its API
-       cargo xtask test packaging [-k X] the Debian package, the Helm chart and the monitoring files
+       cargo xtask test --all            every suite that has not yet passed on the present code
+       cargo xtask test [...] --list     print the suites instead of running them
+       cargo xtask lint                  rustfmt and clippy
        cargo xtask test incidents [--seeds A..B] [--stores NAME,...]
                                          seeded incidents: what the product reports, against a ledger
        cargo xtask test librdkafka       librdkafka's own tests against the broker
@@ -117,24 +115,10 @@ fn main() -> ExitCode {
         }
     }
     let ended = match words[..] {
-        ["test"] => test::run(test::Run::Default, None),
-        ["test", "--long"] => test::run(test::Run::Long, None),
-        ["test", "--all"] => test::run(test::Run::All, None),
-        ["test", "--changed"] => test::run(test::Run::All, Some("HEAD")),
-        ["test", "--changed", commit] if !commit.starts_with('-') => {
-            test::run(test::Run::All, Some(commit))
-        }
-        ["test", "--quick"] => test::quick(),
         ["test", "librdkafka", ref rest @ ..] => librdkafka::run(rest),
-        ["test", suite, ref rest @ ..] if suite == "clients" || pytest::SUITES.contains(&suite) => {
-            test::with_pytest(suite, rest)
-        }
-        ["test", suite] if !suite.starts_with('-') => test::suite(suite, None),
-        ["test", "--postgres-major", major] => test::on_major(major),
-        ["test", suite, "--postgres-major", major] if !suite.starts_with('-') => {
-            test::suite(suite, Some(major))
-        }
-        ["chaos", "--pairs", ref rest @ ..] => test::with_pytest("pairs", rest),
+        ["test", ref rest @ ..] => test::run(rest),
+        ["lint"] => lint::run(),
+        ["chaos", "--pairs", ref rest @ ..] => test::run(&[&["pairs"], rest].concat()),
         ["chaos", ref rest @ ..] => chaos::run(rest),
         ["simulate", ref rest @ ..] => match simulate::settings(rest) {
             Some(settings) => simulate::run(&settings),
@@ -149,7 +133,7 @@ fn main() -> ExitCode {
             Some((target, seconds)) => fuzz_only(target, seconds),
             None => return usage(),
         },
-        ["api"] => api::check(|command| command),
+        ["api"] => api::check(),
         ["schema"] => schema::run(),
         ["release", "add", ref rest @ ..] => release::add(rest),
         ["dist", ref rest @ ..] => dist::run(rest),

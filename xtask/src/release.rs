@@ -8,7 +8,9 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
 
-use crate::cargo::{build_linted, cargo, root, step, with_clippy};
+use crate::cargo::{BROKERS, SHARED_FEATURES, cargo, root, run_build, step};
+use crate::git::git;
+use crate::runner::output;
 use crate::{api, record, schema};
 
 /// Holds the records of all interfaces, and one directory of data per release.
@@ -134,9 +136,7 @@ fn source(commit: &str, work: &Path) -> Result<PathBuf> {
 /// Makes a Cargo command build the workspace in `source`, reusing the dependencies in `target`.
 pub fn build_in(command: &mut Command, source: &Path, target: &Path) {
     command.current_dir(source).env("CARGO_TARGET_DIR", target);
-    if source == root() {
-        with_clippy(command);
-    } else {
+    if source != root() {
         // Cargo would take another commit's artifacts for those of the working tree. It names them
         // differently under a wrapper, and `env` is a wrapper that changes nothing.
         command.env("RUSTC_WORKSPACE_WRAPPER", "env");
@@ -145,8 +145,8 @@ pub fn build_in(command: &mut Command, source: &Path, target: &Path) {
 
 /// Builds `outbox` with every adapter and copies it, because the next build replaces it.
 fn build_binary(source: &Path, target: &Path, work: &Path) -> Result<PathBuf> {
-    // Selecting a test gives the dependencies the same features as in `cargo xtask test`.
-    let mut command = cargo(["test", "--workspace", "--no-run", "--test", "cli"]);
+    let mut command = cargo(["build", "--bin=outbox", BROKERS]);
+    command.args(SHARED_FEATURES);
     build_in(&mut command, source, target);
     ensure!(step("build the release", &mut command)?, "the build failed");
     let copy = work.join("outbox");
@@ -155,11 +155,10 @@ fn build_binary(source: &Path, target: &Path, work: &Path) -> Result<PathBuf> {
 }
 
 fn run_recorders(binary: &Path, source: &Path, into: &Path) -> Result<()> {
-    let arguments = ["test", "--workspace", "--no-run", "--test", "cli"];
-    let built = build_linted("build the recorders", &arguments)?;
-    let (built, _) = built.context("the build failed")?;
-    let tests = built.0.iter().find(|one| one.is_test && one.name == "cli");
-    let tests = tests.context("cargo did not build the test binary cli")?;
+    let mut build = cargo(["test", "--no-run", "--test=cli", BROKERS]);
+    let built = run_build("build the recorders", build.args(SHARED_FEATURES))?;
+    let built = built.context("the build failed")?;
+    let tests = built.tests("outbox-cli:cli")?;
     let mut command = Command::new(&tests.file);
     command
         .arg("releases::recording::")
@@ -175,24 +174,6 @@ fn run_recorders(binary: &Path, source: &Path, into: &Path) -> Result<()> {
         ensure!(into.join(file).exists(), "the recorders wrote no {file}");
     }
     Ok(())
-}
-
-fn git() -> Command {
-    let mut git = Command::new("git");
-    git.current_dir(root());
-    git
-}
-
-fn output(command: &mut Command) -> Result<String> {
-    let output = command.output();
-    let output = output.with_context(|| format!("failed to run {command:?}"))?;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "{command:?} failed: {}",
-        error.trim()
-    );
-    Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::Result;
 
-use crate::cargo::{cargo, step};
+use crate::cargo::{SHARED_FEATURES, cargo, step};
 
 /// Writes the crate's sources, and then what the crate produces when it is compiled from them.
 ///
@@ -21,7 +21,9 @@ pub fn run() -> Result<bool> {
 /// Returns the command that runs one of those tests.
 pub fn test(name: &str) -> Command {
     let mut command = cargo(["test", "--quiet", "--package=outbox-migrations", "--lib"]);
-    command.args([name, "--", "--nocapture"]);
+    command
+        .args(SHARED_FEATURES)
+        .args([name, "--", "--nocapture"]);
     command.stdout(Stdio::null());
     command
 }

@@ -7,11 +7,13 @@
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 /// A program or module that some test uses.
 #[derive(Clone, Copy, Debug)]
-struct Need {
+pub struct Need {
+    /// Its name in a suite's `needs`.
+    name: &'static str,
     /// What it is for.
     used_by: &'static str,
     /// A command that succeeds when it is there.
@@ -22,16 +24,19 @@ struct Need {
 
 const NEEDS: [Need; 18] = [
     Need {
+        name: "mariadb",
         used_by: "the tests with MariaDB",
         probe: &["sh", "-c", "command -v mariadbd && command -v mariadb"],
         packages: &["mariadb-server-core", "mariadb-client-core"],
     },
     Need {
+        name: "chromium",
         used_by: "the tests of the dashboard",
         probe: &["sh", "-c", "command -v chromium"],
         packages: &["chromium", "fonts-dejavu-core"],
     },
     Need {
+        name: "dpkg",
         used_by: "the tests of the Debian package",
         probe: &[
             "sh",
@@ -41,51 +46,61 @@ const NEEDS: [Need; 18] = [
         packages: &["dpkg-dev", "binutils", "procps", "systemd"],
     },
     Need {
+        name: "diesel",
         used_by: "the Diesel tests of the Rust client",
         probe: &["pkg-config", "--exists", "libpq", "libmariadb"],
         packages: &["pkg-config", "libpq-dev", "libmariadb-dev"],
     },
     Need {
+        name: "cc",
         used_by: "the build of SQLite, of the TLS library and of the allocator",
         probe: &["sh", "-c", "cc --version && make --version"],
         packages: &["gcc", "libc6-dev", "make"],
     },
     Need {
+        name: "xz",
         used_by: "the data of earlier releases",
         probe: &["sh", "-c", "tar --version && xz --version"],
         packages: &["tar", "xz-utils"],
     },
     Need {
+        name: "pgbouncer",
         used_by: "the tests behind PgBouncer",
         probe: &["pgbouncer", "--version"],
         packages: &["pgbouncer"],
     },
     Need {
-        used_by: "the Python example and Python's Kafka clients",
+        name: "python",
+        used_by: "the tests in Python",
         probe: &["python3", "-c", "import venv, ensurepip"],
         packages: &["python3", "python3-venv"],
     },
     Need {
+        name: "node",
         used_by: "the Node example and KafkaJS",
         probe: &["npm", "--version"],
         packages: &["nodejs", "npm"],
     },
     Need {
+        name: "kcat",
         used_by: "the tests with Kafka clients",
         probe: &["kcat", "-V"],
         packages: &["kcat"],
     },
     Need {
+        name: "librdkafka",
         used_by: "the build of librdkafka",
         probe: &["sh", "-c", "g++ --version && pkg-config --exists openssl"],
         packages: &["g++", "make", "zlib1g-dev", "pkg-config", "libssl-dev"],
     },
     Need {
+        name: "java",
         used_by: "Apache's Kafka clients, and servers written in Java",
         probe: &["mvn", "-version"],
         packages: &["default-jdk-headless", "maven"],
     },
     Need {
+        name: "rabbitmq",
         used_by: "the tests with RabbitMQ",
         probe: &[
             "sh",
@@ -95,16 +110,19 @@ const NEEDS: [Need; 18] = [
         packages: &["rabbitmq-server"],
     },
     Need {
+        name: "redis",
         used_by: "the tests with Redis",
         probe: &["sh", "-c", "redis-server --version && redis-cli --version"],
         packages: &["redis-server"],
     },
     Need {
+        name: "mosquitto",
         used_by: "the tests with MQTT",
         probe: &["sh", "-c", "command -v mosquitto"],
         packages: &["mosquitto"],
     },
     Need {
+        name: "go",
         used_by: "franz-go's tests, and the servers of NATS and Pub/Sub, built by Go 1.21 or newer",
         probe: &[
             "sh",
@@ -114,11 +132,13 @@ const NEEDS: [Need; 18] = [
         packages: &["golang-go"],
     },
     Need {
+        name: "ruby",
         used_by: "the tests of the Rails recipe",
         probe: &["ruby", "-e", "require 'active_record'; require 'pg'"],
         packages: &["ruby", "ruby-activerecord", "ruby-pg"],
     },
     Need {
+        name: "php",
         used_by: "the tests of the Laravel and Doctrine recipes",
         probe: &[
             "php",
@@ -137,6 +157,7 @@ const NEEDS: [Need; 18] = [
 
 /// Optional: without it, Cargo builds the bundled source.
 const JEMALLOC: Need = Need {
+    name: "jemalloc",
     used_by: "a faster build",
     probe: &["pkg-config", "--exists", "jemalloc"],
     packages: &["libjemalloc-dev"],
@@ -145,11 +166,13 @@ const JEMALLOC: Need = Need {
 /// What librdkafka needs to be built, with its load generator and its own tests.
 const LIBRDKAFKA: [Need; 2] = [
     Need {
+        name: "librdkafka-tools",
         used_by: "librdkafka",
         probe: &["sh", "-c", "c++ --version && make --version && python3 -V"],
         packages: &["g++", "make", "python3"],
     },
     Need {
+        name: "librdkafka-headers",
         used_by: "librdkafka",
         probe: &[
             "sh",
@@ -160,12 +183,21 @@ const LIBRDKAFKA: [Need; 2] = [
     },
 ];
 
-/// Installs what is missing for the tests, or says what to install.
+/// Returns the needs with these names.
+pub fn find(names: &[impl AsRef<str>]) -> Result<Vec<Need>> {
+    let found = names.iter().map(AsRef::as_ref).map(|name| {
+        let need = NEEDS.into_iter().find(|need| need.name == name);
+        need.with_context(|| format!("unknown need {name:?}. Hint: see xtask/src/setup.rs"))
+    });
+    found.collect()
+}
+
+/// Installs a C compiler and the needs `names`, where they are missing.
 ///
 /// # Errors
 /// When something is missing and cannot be installed: in one sentence, all of it.
-pub fn provide() -> Result<()> {
-    provide_all(&NEEDS)?;
+pub fn provide(names: &[impl AsRef<str>]) -> Result<()> {
+    provide_all(&[find(&["cc"])?, find(names)?].concat())?;
     if can_install() && !is_there(&JEMALLOC) {
         install(JEMALLOC.packages);
     }

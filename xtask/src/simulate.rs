@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 
 use crate::cargo::{INCREMENTAL, build, step};
 
@@ -39,11 +39,7 @@ pub fn run(settings: &[(&str, u64)]) -> Result<bool> {
     let Some(built) = build("build the simulation", &BUILD)? else {
         return Ok(false);
     };
-    let test = built
-        .0
-        .iter()
-        .find(|program| program.is_test && program.name == "simulation");
-    let mut command = Command::new(&test.context("cargo built no simulation test")?.file);
+    let mut command = Command::new(&built.tests("outbox-relay:simulation")?.file);
     // The simulations of pipelined calls, of one store and of many.
     command.args([
         "random_runs_keep_the_guarantees",

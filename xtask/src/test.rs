@@ -1,382 +1,203 @@
-//! `cargo xtask test`: the quick loop, the default run, and `--all`.
+//! `cargo xtask test`: turns the command line into suites, runs them, and reports.
 
-use std::collections::BTreeSet;
-use std::process::Command;
-use std::time::Instant;
-
-use anyhow::{Context, Result, bail};
-use outbox_test_servers::isolation::isolate;
-
-use crate::cargo::{
-    Built, INCREMENTAL, Program, build, build_linted, cargo, metadata, patiently, root, step,
-    with_clippy,
-};
-use crate::changes::{self, Scope};
-use crate::lanes::{self, Job, LANES, LONG_LANES};
-use crate::runner::{Ran, Show, run_tests};
-use crate::tiers::{self, LONG, NOT_QUICK, ON_NEWEST, QUICK_BUILD, SAMPLES, Test, Tier};
-use crate::totals::Totals;
-use crate::{api, chaos, clients, failures, fuzz, pytest, setup, siege};
-
-/// Test binaries of the tests package that run once more on the newest PostgreSQL, and on any that is asked for.
-const OF_STORE: [&str; 1] = ["postgres"];
-/// Always the whole workspace: another selection would rebuild the dependencies.
-const WORKSPACE: [&str; 4] = [
-    "test",
-    "--workspace",
-    "--no-run",
-    "--features=outbox-cli/test-brokers,outbox-test-features/brokers",
-];
-/// Seconds for each fuzz target in `--all`.
-const FUZZ_SECONDS: u32 = 10;
-/// What `with_postgres` calls the newest PostgreSQL that is supported.
-const NEWEST: &str = "newest";
-
-/// The result of the steps that have run so far.
-#[derive(Debug, Default)]
-struct Outcome {
-    totals: Totals,
-    failed: bool,
-}
-
-impl Outcome {
-    fn step(&mut self, passed: bool) {
-        self.failed |= !passed;
-    }
-
-    fn tests(&mut self, ran: impl IntoIterator<Item = Ran>) {
-        for ran in ran {
-            self.step(ran.code == Some(0));
-            self.totals += ran.totals;
-        }
-    }
-
-    fn report(self) -> Result<bool> {
-        report(self.totals, !self.failed)
-    }
-}
-
-/// The tests of the core, the PostgreSQL and SQLite stores and the relay. Needs only Rust and PostgreSQL.
-///
-/// # Errors
-/// When a step could not be started; `false` when one failed.
-pub fn quick() -> Result<bool> {
-    let started = Instant::now();
-    let arguments: Vec<&str> = QUICK_BUILD
-        .split_whitespace()
-        .chain([INCREMENTAL])
-        .collect();
-    let Some(built) = build("build the quick tests", &arguments)? else {
-        return report(Totals::default(), false);
-    };
-    let all = tiers::list(built.tests())?;
-    tiers::check(NOT_QUICK, &all)?;
-    let mut jobs = Job::select(&all, |test| test.tier() == Tier::Quick);
-    jobs.iter_mut().for_each(Job::shorten);
-    let mut outcome = Outcome::default();
-    outcome.tests(lanes::run(&built, jobs, LANES)?);
-    let left_out = all.iter().filter(|test| test.tier() > Tier::Quick).count();
-    eprintln!("xtask: {left_out} tests of these suites are left to the longer runs");
-    took("the quick loop", started);
-    outcome.report()
-}
-
-/// What [`run`] runs.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Run {
-    /// What CI runs.
-    Default,
-    /// Only what the default run leaves out.
-    Long,
-    /// Both.
-    All,
-}
-
-/// The default run, the long suites, or both. With `since`, only the suites that the changes since
-/// that commit can affect.
-///
-/// # Errors
-/// When a step could not be started; `false` when one failed.
-pub fn run(which: Run, since: Option<&str>) -> Result<bool> {
-    let started = Instant::now();
-    let changed = since.map(changes::files_since).transpose()?;
-    setup::provide()?;
-    let mut outcome = Outcome::default();
-    outcome.step(check_format()?);
-    let Some((built, warnings)) = build_linted("build and lint the tests", &WORKSPACE)? else {
-        return report(Totals::default(), false);
-    };
-    match warnings {
-        0 => eprintln!("xtask: lints: ok"),
-        _ => {
-            eprintln!("xtask: lints: FAILED ({warnings} warnings above)");
-            failures::note("lints", Vec::new());
-        }
-    }
-    outcome.step(warnings == 0);
-    let mut all = tiers::list(built.tests())?;
-    tiers::check(&[LONG, ON_NEWEST, SAMPLES].concat(), &all)?;
-    let scope = match changed {
-        Some(files) => Scope::affected_by(&files, &built)?,
-        None => Scope::Everything,
-    };
-    eprintln!("xtask: selected: {scope}");
-    all.retain(|test| scope.has_tests(test.program));
-    if which != Run::Long {
-        default_suites(which, &built, &all, &scope, &mut outcome)?;
-        took("the Rust workspace", started);
-        pytest_suites(&built, &pytest::DEFAULT, &scope, &mut outcome)?;
-        took("the default run", started);
-    }
-    if which == Run::Default {
-        let long = all.iter().filter(|test| test.tier() == Tier::Long).count();
-        let on_newest = all.iter().filter(|test| is_on_newest(test)).count();
-        eprintln!(
-            "xtask: left to --all: {long} long tests, the pytest suites' long tests, the chaos \
-             scenarios, the siege, fuzzing, \
-             and all but {on_newest} tests on the newest PostgreSQL"
-        );
-    } else {
-        long_suites(&built, &all, &scope, &mut outcome)?;
-        took("the run with the long suites", started);
-    }
-    outcome.report()
-}
-
-/// Whether the default run repeats `test` on the newest PostgreSQL.
-fn is_on_newest(test: &Test<'_>) -> bool {
-    test.tier() < Tier::Long && test.is_in(ON_NEWEST)
-}
-
-fn took(what: &str, started: Instant) {
-    let seconds = started.elapsed().as_secs();
-    eprintln!("xtask: {what} took {} min {} s", seconds / 60, seconds % 60);
-}
-
-fn check_format() -> Result<bool> {
-    let fuzz = "log-broker/fuzz/Cargo.toml";
-    let workspace = step("format", &mut cargo(["fmt", "--all", "--check"]))?;
-    let mut fuzz = cargo(["fmt", "--manifest-path", fuzz, "--check"]);
-    Ok(step("format of the fuzz targets", &mut fuzz)? && workspace)
-}
-
-/// Every test that is not long, some again on the newest PostgreSQL, the static checks, and a short
-/// chaos run.
-fn default_suites(
-    which: Run,
-    built: &Built,
-    all: &[Test<'_>],
-    scope: &Scope,
-    outcome: &mut Outcome,
-) -> Result<()> {
-    let mut jobs = Job::select(all, |test| test.tier() < Tier::Long);
-    let again = Job::select(all, is_on_newest);
-    jobs.extend(again.into_iter().map(|job| job.on(NEWEST)));
-    if which == Run::Default {
-        jobs.iter_mut().for_each(Job::shorten);
-    }
-    let (ran, (checks_passed, examples)) = beside_tests(built, jobs, LANES, static_checks)?;
-    outcome.step(checks_passed);
-    outcome.tests(ran.into_iter().chain([examples]));
-    if scope.has("chaos") {
-        outcome.step(chaos::run_as_tests(built, chaos::DEFAULT)?);
-    }
-    Ok(())
-}
-
-/// The long tests, the rest of the store's on the newest PostgreSQL, the chaos scenarios, a
-/// short siege of the bundled broker, and each fuzz target.
-fn long_suites(
-    built: &Built,
-    all: &[Test<'_>],
-    scope: &Scope,
-    outcome: &mut Outcome,
-) -> Result<()> {
-    let mut jobs = Job::select(all, |test| test.tier() == Tier::Long);
-    let again = Job::select(all, |test| is_of_store(test.program) && !is_on_newest(test));
-    jobs.extend(again.into_iter().map(|job| job.on(NEWEST)));
-    let build_fuzzers = || {
-        if !scope.has("fuzz") {
-            return Ok(true);
-        }
-        step(
-            "build the fuzz targets",
-            &mut patiently(&fuzz::build_all()?),
-        )
-    };
-    let (ran, fuzzers_built) = beside_tests(built, jobs, LONG_LANES, build_fuzzers)?;
-    outcome.step(fuzzers_built);
-    outcome.tests(ran);
-    pytest_suites(built, &pytest::LONG, scope, outcome)?;
-    if scope.has("chaos") {
-        outcome.step(chaos::run_as_tests(built, chaos::LONG)?);
-        outcome.step(siege::run_short(built)?);
-    }
-    if scope.has("fuzz") {
-        let fuzzed = fuzz::run(None, FUZZ_SECONDS)?;
-        outcome.step(fuzzed.is_some_and(|fuzzed| fuzzed.failed == 0));
-        outcome.totals += fuzzed.unwrap_or_default();
-    }
-    Ok(())
-}
-
-fn pytest_suites(
-    built: &Built,
-    arguments: &[&str],
-    scope: &Scope,
-    outcome: &mut Outcome,
-) -> Result<()> {
-    if scope.has("clients") {
-        outcome.tests([clients::run(built, arguments, Show::Live)?]);
-    }
-    for suite in pytest::SUITES.into_iter().filter(|suite| scope.has(suite)) {
-        outcome.tests([pytest::run(built, suite, arguments, Show::Live)?]);
-    }
-    Ok(())
-}
-
-/// Runs `compile` at the same time as `jobs`, which mostly wait for servers.
-fn beside_tests<T: Send>(
-    built: &Built,
-    jobs: Vec<Job<'_>>,
-    lanes: usize,
-    compile: impl FnOnce() -> Result<T> + Send,
-) -> Result<(Vec<Ran>, T)> {
-    std::thread::scope(|scope| {
-        let compiled = scope.spawn(compile);
-        let ran = lanes::run(built, jobs, lanes);
-        let compiled = compiled.join();
-        let compiled = compiled.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        Ok((ran?, compiled?))
-    })
-}
-
-/// Docs, the Rust API and doc tests, one at a time: cargo locks its target directory.
-fn static_checks() -> Result<(bool, Ran)> {
-    let passed = api::check(|docs| patiently(&docs))?;
-    let mut doc_tests = cargo(["test", "--workspace", "--no-fail-fast", "--doc"]);
-    let examples = run_tests(
-        "examples in the documentation",
-        &mut patiently(with_clippy(&mut doc_tests)),
-        Show::SuiteBySuite,
-    )?;
-    Ok((passed, examples))
-}
-
-/// One suite: a test binary such as `cli`, or a package such as `core`. On the machine's own PostgreSQL, or on that of
-/// another `major` version.
-///
-/// # Errors
-/// When there is no such suite, or something could not be started; `false` when a test failed.
-pub fn suite(name: &str, major: Option<&str>) -> Result<bool> {
-    let (known, name) = (suites()?, without_prefix(name));
-    if !known.contains(name) {
-        let known: Vec<String> = known.into_iter().collect();
-        bail!(
-            "there is no suite {name:?}; there are: {}",
-            known.join(", ")
-        );
-    }
-    setup::provide()?;
-    let Some(built) = build_tests()? else {
-        return report(Totals::default(), false);
-    };
-    let selected = built
-        .tests()
-        .filter(|tests| tests.name == name || without_prefix(&tests.package) == name);
-    one_by_one(&built, selected, major)
-}
-
-/// The random DBA test with the range `seeds`, on every server.
-///
-/// # Errors
-/// When something could not be started; `false` when a seed failed.
-pub fn dba(seeds: &str) -> Result<bool> {
-    setup::provide()?;
-    let mut outcome = Outcome::default();
-    let Some(built) = build_tests()? else {
-        return report(Totals::default(), false);
-    };
-    let test = built.tests().find(|tests| tests.name == "dba");
-    let test = test.context("cargo built no dba test")?;
-    let server = lanes::own_server(&built)?;
-    let mut command = Command::new(&test.file);
-    command.arg("--nocapture").env("OUTBOX_DBA_SEEDS", seeds);
-    server.serve(isolate(&mut command).current_dir(&test.folder));
-    outcome.tests([run_tests("DBA operations", &mut command, Show::Live)?]);
-    outcome.report()
-}
-
-/// The client packages and the docs site, or one of [`pytest::SUITES`]. `arguments` go to pytest.
-///
-/// # Errors
-/// When something could not be started; `false` when a test failed.
-pub fn with_pytest(suite: &str, arguments: &[&str]) -> Result<bool> {
-    setup::provide()?;
-    let mut outcome = Outcome::default();
-    match build_tests()? {
-        Some(built) => outcome.tests([match suite {
-            "clients" => clients::run(&built, arguments, Show::Live)?,
-            _ => pytest::run(&built, suite, arguments, Show::Live)?,
-        }]),
-        None => outcome.step(false),
-    }
-    outcome.report()
-}
-
-/// The store's suites on another `major` version of PostgreSQL.
-///
-/// # Errors
-/// When something could not be started; `false` when a test failed.
-pub fn on_major(major: &str) -> Result<bool> {
-    setup::provide()?;
-    match build_tests()? {
-        Some(built) => one_by_one(&built, of_store(&built), Some(major)),
-        None => report(Totals::default(), false),
-    }
-}
-
-fn one_by_one<'a>(
-    built: &Built,
-    selected: impl Iterator<Item = &'a Program>,
-    major: Option<&str>,
-) -> Result<bool> {
-    let (mut totals, mut passed) = (Totals::default(), true);
-    let own = match major {
-        None => Some(lanes::own_server(built)?),
-        Some(_) => None,
-    };
-    for tests in selected {
-        let job = Job::new(tests);
-        let ran = match &own {
-            Some(server) => Some(lanes::run_one(&job, server, "", Show::Live)?),
-            None => lanes::run_on(built, &job, major.unwrap_or(NEWEST), Show::Live)?,
-        };
-        passed &= ran.is_some_and(|ran| ran.code == Some(0));
-        totals += ran.map_or_else(Totals::default, |ran| ran.totals);
-    }
-    report(totals, passed)
-}
-
-/// The build for single suites, which is repeated after each edit.
-fn build_tests() -> Result<Option<Built>> {
-    let arguments = [&WORKSPACE[..], &[INCREMENTAL]].concat();
-    build("build the tests", &arguments)
-}
-
-fn of_store(built: &Built) -> impl Iterator<Item = &Program> {
-    built.tests().filter(|tests| is_of_store(tests))
-}
-
-fn is_of_store(tests: &Program) -> bool {
-    tests.package == "outbox-tests" && OF_STORE.contains(&tests.name.as_str())
-}
-
-/// The runner's own summary, last and alone on its line.
-#[allow(
+#![allow(
     clippy::print_stdout,
     reason = "the summary is what this program is for"
 )]
+
+use std::hash::{BuildHasher, RandomState};
+use std::time::Instant;
+
+use anyhow::{Context, Result, bail, ensure};
+use outbox_test_servers::SEED_VARIABLE;
+use outbox_test_servers::downloads::target_folder;
+
+use crate::passed::Passed;
+use crate::suites::run::{self, Options};
+use crate::suites::{CORE, Suite, Suites};
+use crate::totals::Totals;
+use crate::{failures, git};
+
+/// The turn passes to the next suite with each hour of the commit's time.
+const TURN_SECONDS: usize = 3600;
+/// CI counts a file as changed for this long before the commit's time.
+const CHANGED_SECONDS: usize = 6 * 3600;
+
+/// What one command runs.
+#[derive(Default)]
+struct Plan<'a> {
+    suites: Vec<Suite>,
+    options: Options<'a>,
+    /// Whether the seeded suites get a new seed.
+    has_new_seeds: bool,
+    /// Whether a package or an executable was named, so that a suite may be incomplete.
+    has_parts: bool,
+}
+
+/// Runs what `words` select, or with `--list` prints it. Returns whether everything passed.
+pub fn run(words: &[&str]) -> Result<bool> {
+    let all = Suites::read()?;
+    let selection: Vec<_> = words.iter().copied().filter(|w| *w != "--list").collect();
+    if selection.len() == words.len() {
+        return Plan::parse(&all, words)?.run(&all);
+    }
+    let suites = match selection[..] {
+        [] => all.all,
+        _ => Plan::parse(&all, &selection)?.suites,
+    };
+    println!("{:20} CPU minutes", "suite");
+    for suite in suites {
+        println!("{:20} {:2}  {}", suite.name, suite.minutes, suite.about);
+    }
+    Ok(true)
+}
+
+/// Runs the random DBA test with the range `seeds`, on every server.
+pub fn dba(seeds: &str) -> Result<bool> {
+    let all = Suites::read()?;
+    let mut plan = Plan::parse(&all, &["dba"])?;
+    plan.options.env = vec![("OUTBOX_DBA_SEEDS", seeds), ("RUST_TEST_NOCAPTURE", "1")];
+    plan.run(&all)
+}
+
+impl<'a> Plan<'a> {
+    fn parse(all: &Suites, words: &[&'a str]) -> Result<Self> {
+        let mut plan = Self::default();
+        let seed = std::env::var(SEED_VARIABLE).ok().map(|text| text.parse());
+        plan.options.seed = seed
+            .transpose()
+            .with_context(|| format!("{SEED_VARIABLE} is not a number"))?;
+        match *words {
+            [] => plan.suites = all.find(CORE)?,
+            ["--ci"] => {
+                let time = git::commit_time()?;
+                let changed = git::files_committed_since(time.saturating_sub(CHANGED_SECONDS))?;
+                let chosen = all.for_ci(&changed, time / TURN_SECONDS);
+                plan.suites.extend(chosen.into_iter().cloned());
+            }
+            [flag @ ("--all" | "--long")] => {
+                let (passed, code) = (passed()?, git::working_tree()?);
+                let wanted = all.all.iter().filter(|s| flag == "--all" || s.name != CORE);
+                let (done, left): (Vec<_>, _) =
+                    wanted.cloned().partition(|s| passed.has(&s.name, &code));
+                eprintln!(
+                    "xtask: {} suites have passed on this code, and {} remain",
+                    done.len(),
+                    left.len()
+                );
+                (plan.suites, plan.has_new_seeds) = (left, true);
+            }
+            ["--changed"] | ["--changed", _] => {
+                let changed = git::files_since(words.get(1).unwrap_or(&"HEAD"))?;
+                let chosen = all
+                    .all
+                    .iter()
+                    .filter(|s| s.name == CORE || s.covers(&changed));
+                plan.suites.extend(chosen.cloned());
+            }
+            ["--quick"] => plan.add_named(all, &[CORE])?,
+            ["--postgres-major", _] => {
+                plan.add_named(all, &[&["outbox-tests:postgres"], words].concat())?
+            }
+            [flag, ..] if flag.starts_with('-') => {
+                bail!("unexpected arguments {words:?}. Hint: run cargo xtask for the usage")
+            }
+            _ => plan.add_named(all, words)?,
+        }
+        Ok(plan)
+    }
+
+    /// Reads `NAME… [-k TEXT] [--postgres-major N] [ARGUMENT OF PYTEST]…`.
+    fn add_named(&mut self, all: &Suites, words: &[&'a str]) -> Result<()> {
+        let mut words = words.iter().copied().peekable();
+        while let Some(name) = words.next_if(|word| !word.starts_with('-')) {
+            self.suites.extend(all.find(name)?);
+            self.has_parts |= !all.all.iter().any(|suite| suite.name == name);
+        }
+        while let Some(word) = words.next() {
+            let mut value = || {
+                words
+                    .next()
+                    .with_context(|| format!("{word} needs a value"))
+            };
+            match word {
+                "-k" => self.options.filter = Some(value()?),
+                "--postgres-major" => self.options.postgres = Some(value()?),
+                _ if self.suites.iter().any(Suite::has_pytest) => self.options.pytest.push(word),
+                _ => bail!("unexpected argument {word:?}. Hint: select tests with -k TEXT"),
+            }
+        }
+        self.options.is_incremental = true;
+        Ok(())
+    }
+
+    fn run(&self, all: &Suites) -> Result<bool> {
+        let (mut totals, mut passed) = (Totals::default(), true);
+        for suite in &self.suites {
+            passed &= self.run_suite(all, suite, &mut totals)?;
+        }
+        ensure!(
+            !passed || totals.passed > 0 || self.suites.is_empty(),
+            "the arguments select no test"
+        );
+        if !self.has_new_seeds && !self.options.is_incremental {
+            let names = all.all.iter().map(|suite| suite.name.as_str());
+            let left: Vec<_> = names
+                .filter(|name| self.suites.iter().all(|s| s.name != *name))
+                .collect();
+            eprintln!("xtask: left out: {}", left.join(", "));
+            eprintln!("xtask: run one with `cargo xtask test NAME`; --list describes them");
+        }
+        report(totals, passed)
+    }
+
+    fn run_suite(&self, all: &Suites, suite: &Suite, totals: &mut Totals) -> Result<bool> {
+        let (name, started) = (&suite.name, Instant::now());
+        let mut options = self.options.clone();
+        if suite.seeded && self.has_new_seeds {
+            options
+                .seed
+                .get_or_insert(RandomState::new().hash_one(name) >> 32);
+        }
+        // An archive of the sources has no repository, and its runs are not recorded.
+        let code = git::working_tree().ok();
+        eprintln!("xtask: suite {name}: {}", suite.about);
+        let succeeded = run::run(all, suite, &options, totals).unwrap_or_else(|error| {
+            failures::note(&format!("{error:#}"), Vec::new());
+            false
+        });
+        let (verdict, seconds) = (
+            if succeeded { "ok" } else { "FAILED" },
+            started.elapsed().as_secs(),
+        );
+        eprintln!(
+            "xtask: suite {name}: {verdict} ({} min {} s)",
+            seconds / 60,
+            seconds % 60
+        );
+        // For `--all`, a seeded suite must pass with a new seed, and any other with the fixed ones.
+        let counts =
+            options.is_whole() && !self.has_parts && suite.seeded == options.seed.is_some();
+        if !succeeded {
+            let seed = options.seed.map(|seed| format!("{SEED_VARIABLE}={seed} "));
+            let repeat = format!("{}cargo xtask test {name}", seed.unwrap_or_default());
+            failures::note(
+                &format!("suite {name}. Hint: repeat it with `{repeat}`"),
+                Vec::new(),
+            );
+            passed()?.set(name, None)?;
+        } else if counts && code == git::working_tree().ok() {
+            passed()?.set(name, code.as_deref())?;
+        }
+        Ok(succeeded)
+    }
+}
+
+fn passed() -> Result<Passed> {
+    Ok(Passed(target_folder()?.join("passed")))
+}
+
+/// Prints the failures again, and then the summary, alone on its line.
 pub fn report(totals: Totals, passed: bool) -> Result<bool> {
     failures::repeat();
     println!("{totals}");
@@ -384,27 +205,4 @@ pub fn report(totals: Totals, passed: bool) -> Result<bool> {
         eprintln!("xtask: FAILED");
     }
     Ok(passed)
-}
-
-/// What [`suite`] can run: the packages, without `outbox-`, and their test binaries.
-fn suites() -> Result<BTreeSet<String>> {
-    let metadata = metadata(root())?;
-    let mut names = BTreeSet::new();
-    for package in metadata["packages"].as_array().into_iter().flatten() {
-        names.extend(
-            package["name"]
-                .as_str()
-                .map(|name| without_prefix(name).to_owned()),
-        );
-        for target in package["targets"].as_array().into_iter().flatten() {
-            if target["kind"][0] == "test" {
-                names.extend(target["name"].as_str().map(str::to_owned));
-            }
-        }
-    }
-    Ok(names)
-}
-
-fn without_prefix(package: &str) -> &str {
-    package.strip_prefix("outbox-").unwrap_or(package)
 }

@@ -30,7 +30,7 @@ def page(browser: Browser) -> Iterator[Page]:
     assert [error for error in errors if "Failed to load resource" not in error] == []
 
 
-@pytest.fixture(params=[pytest.param("sqlite", marks=pytest.mark.long), "postgres"])
+@pytest.fixture(params=["sqlite", "postgres"])
 def stand(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Stand]:
     stand = Stand(request.param, tmp_path)
     yield stand

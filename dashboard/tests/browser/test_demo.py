@@ -24,7 +24,6 @@ def demo(tmp_path: Path) -> Iterator[str]:
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.long
 def test_a_new_user_finds_and_fixes_the_failures_and_proves_it(page: Page, demo: str) -> None:
     responses = []
     page.on("response", lambda response: responses.append(response))

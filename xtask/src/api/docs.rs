@@ -1,12 +1,11 @@
 //! Runs rustdoc and loads its JSON output.
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 
-use crate::cargo::{cargo, metadata, root, step};
+use crate::cargo::{BROKERS, DOCKER, cargo, metadata, root, step, with_clippy};
 
 /// Oldest version of rustdoc's JSON format that can be read (Rust 1.95). Newer versions are read
 /// too; an item or type of an unknown kind is an error.
@@ -79,9 +78,9 @@ pub fn rustdoc() -> std::path::PathBuf {
 }
 
 /// Documents the workspace in `source`. Returns `None` if rustdoc reports an error or a warning.
-pub fn build(source: &Path, wrap: impl FnOnce(Command) -> Command) -> Result<Option<Vec<Library>>> {
+pub fn build(source: &Path) -> Result<Option<Vec<Library>>> {
     let target = target_directory()?;
-    let output = target.join("api");
+    let output = target.join("doc");
     let metadata = metadata(source)?;
     let packages = list(&metadata["packages"]);
     let top = Path::new(text(&metadata["workspace_root"]));
@@ -92,23 +91,15 @@ pub fn build(source: &Path, wrap: impl FnOnce(Command) -> Command) -> Result<Opt
     let public: Vec<_> = public
         .filter_map(|package| Some((package, targets(package, "lib").next()?)))
         .collect();
-    if output.exists() {
-        std::fs::remove_dir_all(&output)?;
-    }
 
-    // `cargo doc` would check every dependency again. For doc tests, cargo hands rustdoc the
-    // libraries that the tests were built with, and our rustdoc documents instead of testing.
-    let mut command = cargo(["test", "--workspace", "--doc", "--no-fail-fast"]);
-    crate::release::build_in(&mut command, source, &target);
-    let directory = output.to_string_lossy();
-    let flags = JSON_FLAGS
-        .split(' ')
-        .chain(["-Dwarnings", "-o", &directory]);
-    let flags = flags.collect::<Vec<_>>().join("\x1f");
+    // With an example, Cargo enables the features of dev-dependencies, and reuses clippy's work.
+    let mut command = cargo(["doc", "--workspace", "--no-deps", "--keep-going", "--lib"]);
+    command.args(["--example=order-service", BROKERS, DOCKER]);
+    crate::release::build_in(with_clippy(&mut command), source, &target);
     command
         .env("RUSTDOC", rustdoc())
-        .env("CARGO_ENCODED_RUSTDOCFLAGS", flags);
-    if !step("docs", &mut wrap(command))? {
+        .env("RUSTDOCFLAGS", format!("{JSON_FLAGS} -Dwarnings"));
+    if !step("docs", &mut command)? {
         return Ok(None);
     }
 

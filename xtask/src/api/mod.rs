@@ -12,7 +12,6 @@ mod tests;
 mod types;
 
 use std::path::Path;
-use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
 
@@ -26,19 +25,18 @@ pub const SNAPSHOT: &str = "api.txt";
 
 /// Documents the workspace with warnings denied, then compares its API with every release.
 ///
-/// `wrap` can wrap the cargo command, for example to lower its priority. Returns `false`
-/// if rustdoc fails or the API is incompatible.
+/// Returns `false` if rustdoc fails or the API is incompatible.
 ///
 /// # Errors
 /// If Cargo cannot be started, or the record or rustdoc's output cannot be read.
-pub fn check(wrap: impl FnOnce(Command) -> Command) -> Result<bool> {
+pub fn check() -> Result<bool> {
     let path = root().join(crate::release::DIRECTORY).join(SNAPSHOT);
     let record = std::fs::read_to_string(&path)
         .with_context(|| format!("failed to read {}", path.display()))?;
     let sections = crate::record::sections(&record);
     let count: usize = sections.iter().map(|(_, facts)| facts.len()).sum();
     ensure!(count > 0, "{} is empty", path.display());
-    let Some(libraries) = docs::build(root(), wrap)? else {
+    let Some(libraries) = docs::build(root())? else {
         return Ok(false);
     };
     let api = Api::of(&libraries)?;
@@ -65,6 +63,6 @@ pub fn check(wrap: impl FnOnce(Command) -> Command) -> Result<bool> {
 /// # Errors
 /// If rustdoc fails or its output cannot be read.
 pub fn snapshot(source: &Path) -> Result<String> {
-    let libraries = docs::build(source, |command| command)?.context("rustdoc failed")?;
+    let libraries = docs::build(source)?.context("rustdoc failed")?;
     Ok(Api::of(&libraries)?.snapshot())
 }

@@ -9,8 +9,6 @@ use crate::cargo::{Built, root};
 
 /// Program of the tests package that runs a command with a server at hand.
 const WITH_POSTGRES: &str = "with_postgres";
-/// Its exit status when that server cannot be had.
-const UNAVAILABLE: i32 = 69;
 /// Tells how the server is found, and then keeps it until its own input ends.
 const TELL_AND_WAIT: &str = "env | grep ^OUTBOX_TEST_POSTGRES_ && echo && exec cat";
 
@@ -22,12 +20,11 @@ pub struct Postgres {
 }
 
 impl Postgres {
-    /// The machine's own version, or another one (`"17"`, `"newest"`). `None` when that cannot be had here, which
-    /// has been said.
+    /// The machine's own version, or another one (`"17"`, `"newest"`).
     ///
     /// # Errors
     /// When the server does not start.
-    pub fn start(built: &Built, major: Option<&str>) -> Result<Option<Self>> {
+    pub fn start(built: &Built, major: Option<&str>) -> Result<Self> {
         let mut command = Command::new(built.program(WITH_POSTGRES)?);
         if let Some(major) = major {
             command.args(["--major", major]);
@@ -45,14 +42,11 @@ impl Postgres {
         for line in BufReader::new(said).lines() {
             let line = line?;
             let Some((name, value)) = line.split_once('=') else {
-                return Ok(Some(Self { holder, variables }));
+                return Ok(Self { holder, variables });
             };
             variables.push((name.to_owned(), value.to_owned()));
         }
-        match holder.wait()?.code() {
-            Some(UNAVAILABLE) => Ok(None),
-            code => bail!("with_postgres ended with {code:?}"),
-        }
+        bail!("failed to start PostgreSQL ({})", holder.wait()?)
     }
 
     /// Has `command` use this server.
