@@ -1,7 +1,6 @@
 //! The store and the inbox on MySQL and MariaDB.
 
-/// Runs each named function, which takes a `Flavor`, on both servers. `--all` adds the oldest and
-/// the newest MySQL.
+/// Runs each named function, which takes a `Flavor`, on MariaDB and on three versions of MySQL.
 macro_rules! on_each_server {
     ($($case:ident,)*) => {
         on_each_server!(@mysql MYSQL $($case)*);

@@ -34,7 +34,7 @@ pub enum Flavor {
 }
 
 impl Flavor {
-    /// The MySQL of the default run.
+    /// The MySQL of most suites.
     pub const MYSQL: Self = Self::MySql(versions::MYSQL);
     /// The oldest MySQL that is tested.
     pub const OLDEST: Self = Self::MySql(versions::MYSQL_OLDEST);
