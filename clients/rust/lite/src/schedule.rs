@@ -17,6 +17,14 @@ use days::Days;
 /// The most that clocks skip for daylight saving time.
 const SKIP_MAX: TimeDelta = TimeDelta::hours(2);
 
+/// The names and the values of the fields from the minute to the month.
+const FIELDS: [(&str, &str); 4] = [
+    ("minute", "0 to 59"),
+    ("hour", "0 to 23"),
+    ("day of month", "1 to 31"),
+    ("month", "1 to 12 or JAN to DEC"),
+];
+
 /// Five fields: minute, hour, day of month, month, day of week; or `@hourly`, `@daily`, `@weekly`,
 /// `@monthly` or `@yearly`. In UTC, or the zone that was named.
 ///
@@ -226,8 +234,18 @@ fn compile(fields: [&str; 4]) -> Result<cron::Schedule, String> {
     if let Some(field) = fields.into_iter().find(is_open) {
         return Err(format!("a value is missing in {field:?}"));
     }
-    let expression = format!("0 {} * *", fields.join(" "));
-    cron::Schedule::from_str(&expression).map_err(|e| e.to_string())
+    let parse = |fields: [&str; 4]| format!("0 {} * *", fields.join(" ")).parse().ok();
+    // The crate's own error draws an expression of seven fields, which the user has not written.
+    parse(fields).ok_or_else(|| {
+        let is_wrong = |at: &usize| {
+            let mut alone = ["*"; 4];
+            alone[*at] = fields[*at];
+            parse(alone).is_none()
+        };
+        let at = (0..fields.len()).find(is_wrong).unwrap_or_default();
+        let ((name, values), field) = (FIELDS[at], fields[at]);
+        format!("{name} {field:?} is not *, N or A-B within {values}, with an optional /STEP")
+    })
 }
 
 #[cfg(test)]
@@ -299,7 +317,16 @@ mod tests {
         assert!(message("0 0 * * 8").contains("day of week 8 is out of range"));
         assert!(message("0 0 * * */0").contains("is 0"));
         assert!(message("0 0 * * x").contains("neither a number nor a day name"));
-        assert!(message("61 0 * * *").contains("61"));
+        for (text, field) in [
+            ("61 0 * * *", r#"minute "61""#),
+            ("0 ? * * *", r#"hour "?""#),
+            ("0 0 1,32 * *", r#"day of month "32""#),
+            ("0 0 * SUN *", r#"month "SUN""#),
+        ] {
+            let message = message(text);
+            assert!(message.contains(&format!(": {field} is not")), "{message}");
+            assert!(!message.contains('\n'), "{message}");
+        }
     }
 
     /// In 2024 Berlin's clocks went from 2:00 to 3:00 on 31 March, and from 3:00 to 2:00 on 27 October.
@@ -399,6 +426,16 @@ mod tests {
             let schedule = schedule.in_zone(zone.parse().expect("a zone"));
             let start = Utc.with_ymd_and_hms(2024, 3, 1, 0, 0, 0).unwrap();
             assert_eq!(schedule.next_after(start), expected.parse().ok(), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_rare_day_is_found_from_every_day_before_it() {
+        let schedule: Schedule = "* * 1 * */7".parse().expect("valid");
+        let sunday = Utc.with_ymd_and_hms(2027, 8, 1, 0, 0, 0).unwrap();
+        for days in 0..270 {
+            let start = sunday - TimeDelta::days(days) - TimeDelta::milliseconds(1);
+            assert_eq!(schedule.next_after(start), Some(sunday), "{start}");
         }
     }
 
