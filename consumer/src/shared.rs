@@ -119,7 +119,7 @@ impl<I: Inbox> Shared<I> {
             dead.attempts,
             dead.error
         );
-        tracing::error!("{text}");
+        tracing::error!("{}", one_line(&text));
         self.notices.send(Notice::Dead(text));
         let Some(callback) = &self.options.on_dead_letter else {
             return;
@@ -128,6 +128,7 @@ impl<I: Inbox> Shared<I> {
         match timeout(self.applier.attempt_timeout, called).await {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
+                let error = one_line(&error.to_string());
                 tracing::error!(consumer, %id, %error, "the dead-letter callback failed");
             }
             Err(_) => tracing::error!(consumer, %id, "the dead-letter callback timed out"),
@@ -151,7 +152,24 @@ impl<I: Inbox> Shared<I> {
 
 fn place(record: &Record) -> String {
     let (of, offset) = (&record.partition, record.offset);
-    format!("{} partition {} offset {offset}", of.topic, of.partition)
+    format!(
+        "{} partition {} offset {offset}",
+        one_line(&of.topic),
+        of.partition
+    )
+}
+
+/// Escapes control characters. A handler's error can quote a payload, which must not forge a line
+/// of the log output.
+fn one_line(text: &str) -> String {
+    let mut line = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') {
+            true => line.extend(c.escape_default()),
+            false => line.push(c),
+        }
+    }
+    line
 }
 
 /// Limits the rate of all workers together.
@@ -173,5 +191,13 @@ impl SharedPacer {
         let mut pacer = self.pacer.lock().unwrap_or_else(PoisonError::into_inner);
         let count = records.min(pacer.burst());
         (count, pacer.grant(count, self.began.elapsed()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn logged_error_has_no_control_characters() {
+        assert_eq!(super::one_line("é\x1b[2J\r\n\"a\""), r#"é\u{1b}[2J\r\n"a""#);
     }
 }

@@ -41,6 +41,7 @@ from commitsend.consumer import (
 from commitsend.consumer._job import Job, deferred_job, envelope, reference
 from commitsend.consumer._runtime import Threads
 from commitsend.consumer._scheduler import Scheduler
+from commitsend.consumer._state import State
 from commitsend.testing import capture
 
 INSERT = "insert into effect (note) values ('{}')"
@@ -556,3 +557,13 @@ def test_invalid_option_is_rejected(database, options, text):
 def test_asyncio_consumer_rejects_a_blocking_database(database):
     with pytest.raises(TypeError, match="AsyncDatabase"):
         AsyncConsumer("c", done, broker="kafka://127.0.0.1", source="t", database=database)
+
+
+def test_logged_error_has_no_control_characters(caplog):
+    text = "é\x1b[2J\r\nforged"
+    with pytest.raises(ValueError, match="forged") as raised:
+        raise ValueError(text) from OSError(text)
+    State("billing").warn(text, raised.value)
+    assert caplog.text.count(r"é\x1b[2J\r\nforged") == 3
+    assert '\n  File "' in caplog.text
+    assert caplog.records[0].exc_info[1] is raised.value

@@ -242,3 +242,13 @@ describe("consumer", { timeout }, () => {
     }
   });
 });
+
+it("logs a handler's error without control characters", { timeout }, async () => {
+  const lines = [];
+  const [letter] = await consumeAll([message()], {
+    logger: { warn() {}, error: (line) => lines.push(line) },
+    handler: () => Promise.reject(new Error("é\x1b[2J\nforged")),
+  });
+  assert.ok(lines[0].endsWith(String.raw`é\u001b[2J\nforged`), lines[0]);
+  assert.equal(letter.error, "é\x1b[2J\nforged");
+});

@@ -142,7 +142,7 @@ export function settingsOf<Tx>({
   if (inboxRetentionMs !== undefined) {
     checkInteger("inboxRetentionMs", inboxRetentionMs, 1, Number.MAX_SAFE_INTEGER);
   }
-  const prefix = `consumer "${name}": `;
+  const line = (message: string): string => oneLine(`consumer "${name}": ${message}`);
   return {
     name,
     database,
@@ -167,15 +167,22 @@ export function settingsOf<Tx>({
     inboxRetentionMs,
     idHeader: idHeader === undefined ? undefined : checkText("idHeader", idHeader),
     logger: {
-      warn: (message) => logger.warn(prefix + message),
-      error: (message) => logger.error(prefix + message),
+      warn: (message) => logger.warn(line(message)),
+      error: (message) => logger.error(line(message)),
       info(message) {
         // `console.info` would write into the application's standard output.
-        if (logger.info && logger !== console) logger.info(prefix + message);
-        else logger.warn(prefix + message);
+        if (logger.info && logger !== console) logger.info(line(message));
+        else logger.warn(line(message));
       },
     },
   };
+}
+
+/** An error can quote a payload, which must not forge a line of the log output. */
+function oneLine(text: string): string {
+  return text.replace(/[\p{Cc}\u2028\u2029]/gu, (found) =>
+    found === "\n" ? "\\n" : `\\u${found.charCodeAt(0).toString(16).padStart(4, "0")}`,
+  );
 }
 
 export function forOne<Tx>(handler: Handler<Tx>): Settings<Tx>["batchHandler"] {

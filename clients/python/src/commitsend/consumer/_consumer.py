@@ -13,7 +13,7 @@ from typing import Any, ClassVar, Literal, TypeVar
 from .._message import require_text
 from ._database import AsyncDatabase, Database
 from ._engine import Engine
-from ._errors import log
+from ._log import log
 from ._policy import Policy
 from ._received import DeadLetter, ReceivedMessage
 from ._runtime import Runtime, Tasks, Threads

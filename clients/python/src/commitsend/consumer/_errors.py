@@ -1,10 +1,7 @@
-"""The consumer's errors and its logger."""
+"""The consumer's errors."""
 
-import logging
 import traceback
 from datetime import timedelta
-
-log = logging.getLogger("commitsend")
 
 
 class Permanent(Exception):  # noqa: N818 (the name is the same in every language)

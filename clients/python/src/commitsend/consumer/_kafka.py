@@ -10,8 +10,9 @@ from uuid import UUID, uuid5
 from confluent_kafka import Consumer, KafkaError, KafkaException, Message, TopicPartition
 
 from .._envelope import KAFKA_PREFIX, open_envelope, parse_id, text_headers
-from ._errors import ConsumerError, describe, log
+from ._errors import ConsumerError, describe
 from ._job import Handover, Job
+from ._log import log
 from ._received import ReceivedMessage, broker_time
 from ._source import CHUNK, POLL_SECONDS, Feed, Subscription
 

@@ -4,7 +4,8 @@ import threading
 from enum import StrEnum
 from uuid import uuid4
 
-from ._errors import describe, log
+from ._errors import describe
+from ._log import log
 from ._metrics import Metrics
 
 

@@ -13,8 +13,9 @@ from .._inbox import HandlerKindError
 from .._sql import IN_FAILED_TRANSACTION
 from .._tracing import trace_context
 from ._calls import call, defer, ended_transaction
-from ._errors import CommitError, Permanent, RetryAfter, Unavailable, describe, log
+from ._errors import CommitError, Permanent, RetryAfter, Unavailable, describe
 from ._job import Handover, Job, reference
+from ._log import log
 from ._maintenance import Maintenance
 from ._policy import Policy, backoff
 from ._received import DeadLetter

@@ -43,11 +43,11 @@ record Settings(
   }
 
   void info(String text) {
-    LOG.log(System.Logger.Level.INFO, prefix() + text);
+    LOG.log(System.Logger.Level.INFO, line(text));
   }
 
   void warn(String problem) {
-    LOG.log(System.Logger.Level.WARNING, prefix() + problem);
+    LOG.log(System.Logger.Level.WARNING, line(problem));
   }
 
   void warn(String problem, Throwable cause) {
@@ -56,10 +56,10 @@ record Settings(
 
   /** {@code cause} may be null. */
   void error(String problem, Throwable cause) {
-    LOG.log(System.Logger.Level.ERROR, prefix() + problem, cause);
+    LOG.log(System.Logger.Level.ERROR, line(problem), LogText.printable(cause));
   }
 
-  private String prefix() {
-    return "consumer \"" + inbox.consumer + "\": ";
+  private String line(String text) {
+    return LogText.oneLine("consumer \"" + inbox.consumer + "\": " + text);
   }
 }
