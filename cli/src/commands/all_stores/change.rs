@@ -18,6 +18,7 @@ use crate::args::Command;
 use crate::commands::{Opened, ask};
 use crate::config::Settings;
 use crate::exit::{Exit, Problem};
+use crate::input::listed;
 use crate::output::{Printed, thousands};
 
 /// What the stores have planned.
@@ -53,6 +54,9 @@ pub async fn run(command: &Command, change: &Change<'_>, all: &All<'_>) -> Resul
     if may_ask && is_ambiguous && !planned.plans.is_empty() {
         confirm(change, &planned, &done, all)?;
     }
+    if change.consent.yes && is_ambiguous && !planned.plans.is_empty() {
+        warn_of_scope(&change.doing, planned.plans.keys());
+    }
     let mut affected = listing.stores.clone();
     affected.retain(|name, _| planned.plans.contains_key(name));
     let plans = RefCell::new(planned.plans);
@@ -74,6 +78,15 @@ pub async fn run(command: &Command, change: &Change<'_>, all: &All<'_>) -> Resul
     }
     done.extend(executed);
     each::print(&listing, done, &unknown, all)
+}
+
+/// Names the stores that `--yes` is about to change, because a script may have forgotten `--store`.
+pub fn warn_of_scope<'a>(doing: &str, names: impl ExactSizeIterator<Item = &'a String>) {
+    let (count, names) = (stores(names.len()), listed(names));
+    tracing::warn!(
+        "without --store, --yes applies to every store: about to {doing} in {count}, including \
+         {names}. Hint: pass --store NAME to change only one"
+    );
 }
 
 fn name(one: &Settings) -> String {

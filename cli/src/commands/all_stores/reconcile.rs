@@ -137,8 +137,9 @@ pub async fn run(args: &Reconcile, all: &All<'_>) -> Result<Exit, Problem> {
     let collisions = shared_ids.collisions().map_err(ReconcileError::Disk)?;
     let lost = lost.into_inner();
     if !lost.is_empty() {
-        if !args.consent.yes {
-            confirm(&lost, args.undecided, output)?;
+        match args.consent.yes {
+            true => super::change::warn_of_scope("resend messages", lost.keys()),
+            false => confirm(&lost, args.undecided, output)?,
         }
         resend(args, sweep, &listing.stores, lost, &mut done).await;
     }

@@ -73,7 +73,12 @@ async fn dead_messages_of_all_stores_are_listed_and_resent_after_one_confirmatio
     run(&place, "relay --once").ended_with(0);
     assert_eq!(counts(&place, "dead"), [1, 0, 2]);
 
-    run(&place, &format!("{resend} --yes")).ended_with(0);
+    let resent = run(&place, &format!("{resend} --yes --json"));
+    let warning = &resent.ended_with(0).stderr;
+    assert!(
+        warning.contains(r#"in 2 stores, including "eu", "us""#),
+        "{warning}"
+    );
     run(&place, "relay --once").ended_with(0);
     assert_eq!(counts(&place, "dead"), [0, 0, 0]);
     assert_eq!(ids(&place).len(), 6);
