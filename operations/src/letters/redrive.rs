@@ -62,7 +62,8 @@ pub struct PutBack {
     pub message_id: Uuid,
     /// The topic.
     pub topic: String,
-    /// Where the record is now; null if the broker does not report it.
+    /// Where the record is now; null if the broker does not report it. A queued record keeps the
+    /// position of its letter.
     pub partition: Option<i32>,
     /// The offset in that partition.
     pub offset: Option<i64>,
@@ -214,8 +215,8 @@ impl RedrivePlan {
                         id,
                         message_id,
                         topic,
-                        partition: None,
-                        offset: None,
+                        partition: Some(content.letter.partition),
+                        offset: Some(content.letter.offset),
                         queued: true,
                     });
                     progress(Stage::Redriving.at(count, self.ids.len() as u64));

@@ -224,7 +224,8 @@ async fn letters_are_redriven_and_forgotten_without_a_broker(flavor: Option<Flav
     let redriven = shop.json(&format!("dead redrive {}", id(0)), 0);
     assert_eq!(redriven["redriven"][0]["queued"], true, "{redriven}");
     // The flag is accepted, and its broker is not needed.
-    shop.json("dead redrive --all --broker log:./log", 0);
+    let put = &shop.json("dead redrive --all --broker log:./log", 0)["redriven"][0];
+    assert_eq!(json!([put["partition"], put["offset"]]), json!([0, 5]));
     assert!(!shop.place.path().join("log").exists());
     assert_eq!(shop.json("dead letters", 0)["letters"], json!([]));
     assert_eq!(shop.reconcile("", 1), json!([0, 4, 1, 0]));
