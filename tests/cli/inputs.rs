@@ -262,16 +262,16 @@ fn ambiguous_delimiter_is_rejected_unless_quotes_or_the_name_decide() {
 }
 
 #[test]
-fn header_of_one_column_is_not_taken_for_a_title() {
+fn title_that_could_name_the_only_column_is_skipped_with_a_warning() {
     let (place, tags) = (Place::new(), "tags\nred;green\nblue;black\n");
     for content in [
         tags,
         "tags\nred\nblue;black\nwhite;grey\n",
-        "name\nLee, Ann\n",
+        "Customer export\nname,email\nAnn,ann@example.com\n",
     ] {
-        send(&place, "a.csv", content, &["--dry-run"])
-            .ended_with(INPUT)
-            .complained("line 1: the header is ambiguous");
+        let ran = send(&place, "a.csv", content, &["--dry-run"]);
+        let warning = &ran.ended_with(0).stderr;
+        assert!(warning.contains("could name the only column"), "{warning}");
     }
     let (one, two) = (
         r#"{"tags":"red;green"}"#,
@@ -280,6 +280,7 @@ fn header_of_one_column_is_not_taken_for_a_title() {
     for (content, flags, expected) in [
         (tags, &["--delimiter", "tab"][..], one),
         (tags, &["--key-field", "tags"], one),
+        (tags, &[], two),
         (tags, &["--header-line", "2"], two),
         (tags, &["--key-field", "red"], two),
         ("tags;\nred;green\nblue;black\n", &[], two),

@@ -10,6 +10,15 @@ use super::{InputError, listed, quoted, same_name, similar_name};
 
 const HEADER_HINT: &str = "if the column names are on another line, pass --header-line";
 
+/// Which columns are read, and so need proper names.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Scope {
+    /// Each is a field of the payload.
+    All,
+    /// Only those that flags name.
+    Wanted,
+}
+
 /// The column names of a table.
 #[derive(Debug)]
 pub struct Columns {
@@ -24,6 +33,7 @@ impl Columns {
     pub fn read(
         table: &mut Table,
         wanted: &[&str],
+        scope: Scope,
         line: Option<u64>,
     ) -> Result<Option<Self>, InputError> {
         let first = table.sample().first().map(|row| row.line);
@@ -39,12 +49,15 @@ impl Columns {
         };
         let wrong = |problem: String| InputError::new(problem).at(start);
         let value = header.cells.iter().find(|cell| is_value(cell));
-        if let Some(value) = value.filter(|_| line.is_none()) {
+        if let Some(value) = value.filter(|_| line.is_none() && scope == Scope::All) {
             let problem = format!("expected column names, found the value {}", quoted(value));
             return Err(wrong(problem).hint("add a header row, or pass its line as --header-line"));
         }
         let mut seen = HashSet::new();
-        let mut names = header.cells.iter().filter(|name| !name.is_empty());
+        let mut names = header.cells.iter().filter(|name| match scope {
+            Scope::All => !name.is_empty(),
+            Scope::Wanted => wanted.iter().any(|wanted| same_name(name, wanted)),
+        });
         if let Some(name) = names.find(|name| !seen.insert(*name)) {
             return Err(wrong(format!("two columns are named {}", quoted(name))).hint(HEADER_HINT));
         }
@@ -57,10 +70,15 @@ impl Columns {
         {
             warn_of_row(first, "units");
         }
-        Ok(Some(Self {
+        Ok(Some(Self::of(header)))
+    }
+
+    /// Returns the columns that `header` names.
+    pub fn of(header: Row) -> Self {
+        Self {
             names: header.cells,
-            line: start,
-        }))
+            line: header.line,
+        }
     }
 
     /// Returns the header's line.

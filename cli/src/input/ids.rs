@@ -49,7 +49,7 @@ enum Purpose {
     Ledger,
     /// A selection of messages.
     List,
-    /// A selection that cannot be undone, so a guess is an error instead of a warning.
+    /// A selection that cannot be undone, so a row whose values have moved is an error.
     Erasure,
 }
 
@@ -125,7 +125,7 @@ impl Ids {
         Self::open_for(path, columns, Purpose::List)
     }
 
-    /// Like [`Self::open_list`], but rejects a file in which other values could be the IDs.
+    /// Like [`Self::open_list`], but rejects a file in which the ID column is not in one place.
     pub fn open_unambiguous(path: &Path, columns: &IdColumns) -> Result<Self, String> {
         Self::open_for(path, columns, Purpose::Erasure)
     }
@@ -258,10 +258,6 @@ fn json_entry(
     if let Some((name, first)) = uuids.next()
         && uuids.any(|(_, other)| other != first)
     {
-        if purpose == Purpose::Erasure {
-            let names: Vec<_> = texts.iter().map(|(name, _)| (*name).to_owned()).collect();
-            return Err(choice("fields", &names).at(record.line));
-        }
         static WARNED: Once = Once::new();
         WARNED.call_once(|| warn_of_choice("fields", name));
     }
@@ -342,8 +338,10 @@ fn layout(sample: &[Row], columns: &IdColumns, purpose: Purpose) -> Result<Layou
         _ => uuid_column(&rows)?,
     };
     let names = header.map(|row| row.cells.clone()).unwrap_or_default();
-    if purpose == Purpose::Erasure {
-        check_unambiguous(&rows, &names, id, columns.id.is_some())?;
+    let same = names.iter().filter(|name| Some(*name) == names.get(id));
+    if purpose == Purpose::Erasure && columns.id.is_some() && same.count() > 1 {
+        let problem = format!("two columns are named {}", quoted(&names[id]));
+        return Err(InputError::new(problem).hint("rename one"));
     }
     let has_choice = rows.iter().any(|row| uuid_columns(row).len() > 1);
     if has_choice && columns.id.is_none() {
@@ -367,32 +365,6 @@ fn layout(sample: &[Row], columns: &IdColumns, purpose: Purpose) -> Result<Layou
         id,
         time,
     })
-}
-
-/// Rejects a table in which another column than `id` could be meant.
-fn check_unambiguous(
-    rows: &[&Row],
-    names: &[String],
-    id: usize,
-    is_named: bool,
-) -> Result<(), InputError> {
-    let same = names.iter().filter(|name| Some(*name) == names.get(id));
-    if is_named && same.count() > 1 {
-        let problem = format!("two columns are named {}", quoted(&names[id]));
-        return Err(InputError::new(problem).hint("rename one"));
-    }
-    let wide = rows.iter().find(|row| uuid_columns(row).len() > 1);
-    let Some(row) = wide.filter(|_| !is_named) else {
-        return Ok(());
-    };
-    let name = |column: usize| names.get(column).unwrap_or(&row.cells[column]).clone();
-    let names: Vec<_> = uuid_columns(row).into_iter().map(name).collect();
-    Err(choice("columns", &names).at(row.line))
-}
-
-fn choice(among: &str, names: &[String]) -> InputError {
-    InputError::new(format!("several {among} hold UUIDs: {}", listed(names)))
-        .hint("pass --id-column with the header of the message IDs")
 }
 
 fn warn_of_choice(among: &str, name: &str) {
@@ -455,7 +427,10 @@ fn uuid_column<'a>(rows: &[&'a Row]) -> Result<(Option<&'a Row>, usize), InputEr
     }
     let names = &header.unwrap_or(rows[first]).cells;
     let names = found.iter().filter_map(|&column| names.get(column));
-    Err(choice("columns", &names.cloned().collect::<Vec<_>>()).at(rows[first].line))
+    let error = InputError::new(format!("several columns hold UUIDs: {}", listed(names)));
+    Err(error
+        .at(rows[first].line)
+        .hint("pass --id-column with the header of the message IDs"))
 }
 
 fn no_column(name: &str, rows: &[&Row]) -> InputError {

@@ -1,17 +1,17 @@
-//! Reads a list of message keys: one on each line, or a field of CSV or JSON records.
+//! Reads a list of message keys: one on each line, or a field of a table or of JSON records.
 //!
-//! Any text can be a key, and an erasure cannot be undone. So this rejects some rows of which
-//! `outbox send` only warns.
+//! Any text can be a key, and an erasure cannot be undone. So this rejects a row in which
+//! another value could be taken for the key.
 
 use std::path::Path;
 
 use outbox_core::limits::KEY_BYTES_MAX;
 
-use super::columns::{Columns, is_totals, is_value};
+use super::columns::{Columns, Scope, is_totals, is_value};
 use super::json::{Json, JsonReader};
 use super::records::{Dialect, Records};
 use super::table::{Row, Table};
-use super::{Format, InputError, Text, delimiter, listed, quoted, same_name};
+use super::{Format, InputError, Text, delimiter, listed, printed, quoted, same_name};
 
 /// The keys of a file, and where they were.
 #[derive(Debug, Default)]
@@ -42,12 +42,17 @@ pub fn read(
         most,
         ..Keys::default()
     };
+    let sample = text.peek(|_| false)?;
+    let is_printed =
+        dialect.delimiter.is_none() && dialect.header_line.is_none() && printed::is_table(sample);
+    let has_object_keys = has_object_keys(sample);
     match column {
-        None if dialect.format(&mut text, path)? == Format::Json => {
+        _ if is_printed => keys.read_printed(text, column)?,
+        None if !has_object_keys && dialect.format(&mut text, path)? == Format::Json => {
             keys.read_json(JsonReader::new(text)?, None)?;
         }
         None => keys.read_lines(text, dialect.delimiter)?,
-        Some(name) => match Records::new(text, path, dialect, &[name])? {
+        Some(name) => match Records::new(text, path, dialect, &[name], Scope::Wanted)? {
             Records::Json(json) => keys.read_json(json, column)?,
             Records::Table(_, None) => {}
             Records::Table(table, Some(columns)) => {
@@ -88,6 +93,31 @@ impl Keys {
         Ok(())
     }
 
+    fn read_printed(&mut self, mut text: Text, name: Option<&str>) -> Result<(), InputError> {
+        let Some(columns) = printed::row(&mut text)?.map(Columns::of) else {
+            return Ok(());
+        };
+        let at = match (name, columns.names()) {
+            (Some(name), _) => columns.position(name)?,
+            (None, [_]) => 0,
+            (None, names) => {
+                let error = InputError::new("the table has several columns").at(columns.line());
+                return Err(error.hint(format!("pass --key-column with one of {}", listed(names))));
+            }
+        };
+        self.column = Some(columns.names()[at].clone());
+        self.header_line = Some(columns.line());
+        while let Some(row) = printed::row(&mut text)? {
+            if row.cells.len() != columns.names().len() {
+                return Err(columns.misfit(&row).hint("export the table as CSV"));
+            }
+            if row.cells != columns.names() {
+                self.push(&row.cells[at], row.line)?;
+            }
+        }
+        Ok(())
+    }
+
     /// `is_stated`: the user has passed the header's line.
     fn read_column(
         &mut self,
@@ -105,16 +135,27 @@ impl Keys {
             }
             // Even an empty value too many shows that the others have moved.
             if !columns.fits(&row) || row.cells.len() > columns.names().len() {
-                return Err(columns.misfit(&row));
+                if at < row.cells.len() && !starts_with_key(&row, at) {
+                    return Err(columns.misfit(&row));
+                }
+                tracing::warn!("{}", columns.misfit(&row));
             }
+            let Some(key) = row.cells.get(at) else {
+                self.without_key += 1;
+                continue;
+            };
             if is_reordered(&row, columns) || !is_stated && self.could_be_header(&row, at, name) {
                 return Err(second_header(&row, columns));
             }
-            let (key, label) = (&row.cells[at], row.cells.iter().find(|c| !c.is_empty()));
+            let label = row.cells.iter().find(|cell| !cell.is_empty());
             if is_totals(&row) && is_value(key) && label != Some(key) {
-                let problem = format!("{} looks like a total, not a key", quoted(key));
-                let error = InputError::new(problem).at(row.line);
-                return Err(error.hint("delete the line. If it is a key, pass it with --key"));
+                tracing::warn!(
+                    "line {} looks like a total, and is skipped. Hint: if it has a key, pass that \
+                     with --key",
+                    row.line
+                );
+                self.without_key += 1;
+                continue;
             }
             self.push(key, row.line)?;
         }
@@ -169,13 +210,11 @@ impl Keys {
 
     fn push(&mut self, key: &str, line: u64) -> Result<(), InputError> {
         if key.len() > KEY_BYTES_MAX {
-            let problem = format!(
-                "the key has {} bytes, and the limit is {KEY_BYTES_MAX}",
+            tracing::warn!(
+                "line {line}: the key has {} bytes, and an outbox's keys have at most \
+                 {KEY_BYTES_MAX}. Hint: check the column",
                 key.len()
             );
-            return Err(InputError::new(problem)
-                .at(line)
-                .hint("check the column. Pass another producer's longer key with --key"));
         }
         match key.is_empty() {
             true => self.without_key += 1,
@@ -187,6 +226,27 @@ impl Keys {
         }
         Ok(())
     }
+}
+
+/// Returns whether the lines are objects of one field, such as Debezium's key `{"id":7}`.
+fn has_object_keys(sample: &[u8]) -> bool {
+    let first = sample
+        .trim_ascii_start()
+        .split(|byte| b"\r\n".contains(byte))
+        .next();
+    matches!(first.map(<[u8]>::trim_ascii_end), Some([b'{', .., b'}'])) && !sample.contains(&b',')
+}
+
+/// Returns whether the key is the first value, which no stray delimiter moves. It must not look
+/// like a part of `Lee, Ann` or of `1,001`.
+fn starts_with_key(row: &Row, at: usize) -> bool {
+    let is_digit = |c: char| c.is_ascii_digit();
+    let (key, next) = (
+        &row.cells[0],
+        row.cells.get(1).filter(|cell| !cell.is_empty()),
+    );
+    let is_identifier = key.contains(is_digit) || key.contains('@');
+    at == 0 && next.is_none_or(|next| is_identifier && !next.chars().all(is_digit))
 }
 
 /// Returns whether `row` has the header's names in another order, as in concatenated exports.
@@ -226,6 +286,12 @@ mod tests {
             "name,customer_id\n\"Lee, Ann\",7\nname,customer_id\n",
             "{\"ticket\":1001,\"customer_id\":7}\n{\"customer_id\":null}\n",
             "[{\"customer_id\":\"7\"}]",
+            "customer_id,2025,n,n\n7,1,2,3\n",
+            "customer_id;Preis, EUR\n7;1,50\n",
+            "customer_id,name\n7,Lee, Ann\n",
+            "customer_id,name,note\n7,Ann\n",
+            "a,customer_id\nx,7\nSumme,1\nend of report\n",
+            " n | customer_id\n---+---\n   | 7\n 1 |\n(2 rows)\n",
         ] {
             let read = keys(content, Some("customer_id"));
             assert_eq!(read, Ok(vec!["7".to_owned()]), "{content:?}");
@@ -236,8 +302,27 @@ mod tests {
     }
 
     #[test]
+    fn list_of_one_column_needs_no_name() {
+        let long = "x".repeat(KEY_BYTES_MAX + 1);
+        for (content, expected) in [
+            (
+                " key\n-----\n a|7\n b, c\n(2 Zeilen)\n\n",
+                &["a|7", "b, c"][..],
+            ),
+            (
+                "+---+\n| key |\n+---+\n| a|7 |\n| NULL |\n+---+\n2 rows in set (0 sec)",
+                &["a|7"],
+            ),
+            ("7\n---\n8\n", &["7", "---", "8"]),
+            ("{\"id\":7}\n", &["{\"id\":7}"]),
+            (long.as_str(), &[long.as_str()]),
+        ] {
+            assert_eq!(keys(content, None).expect(content), expected);
+        }
+    }
+
+    #[test]
     fn ambiguous_file_is_rejected_with_its_line() {
-        let long = format!("customer\n{}\n", "x".repeat(KEY_BYTES_MAX + 1));
         for (content, expected) in [
             (
                 "a,b,customer\nBo,1,6\nLee, Ann,1001,7\n",
@@ -260,16 +345,12 @@ mod tests {
                 "a,customer\n1,6\n\norder,sum\n5,1001\n",
                 "line 4: the header is",
             ),
-            (
-                "a,customer\nx,7\nTotal,1\n",
-                "line 3: \"1\" looks like a total",
-            ),
-            ("a,customer\nx,7\nSumme,1\n", "line 3: \"1\" looks like a"),
+            ("customer,a\n6,x\n1,001,y\n", "line 3: 3 values"),
+            (" a | customer\n---+---\n x | 1 | 7\n", "line 3: 3 values"),
             ("a,client\n1001,7\n", "line 1: no column"),
             ("a;customer,b\n1;2,7\n", "the delimiter is ambiguous"),
             ("{\"client\":7}\n", "line 1: no field \"customer\""),
             ("customer\n1\n2\n3\n4\n", "more than 3 keys"),
-            (&long, "line 2: the key has 513 bytes"),
         ] {
             let error = keys(content, Some("customer")).expect_err(content);
             assert!(error.starts_with(expected), "{content:?}: {error}");
@@ -277,7 +358,8 @@ mod tests {
         for (content, expected) in [
             ("7\n1001,7\n", "line 2: values in several columns"),
             (",7\n1001,\n", "line 2: values in several columns"),
-            ("{\"customer\":7}\n", "line 1: expected a key"),
+            ("{\"customer\":7,\"n\":1}\n", "line 1: expected a key"),
+            (" a | b\n---+---\n 1 | 7\n", "line 1: the table has several"),
         ] {
             let error = keys(content, None).expect_err(content);
             assert!(error.starts_with(expected), "{content:?}: {error}");

@@ -10,6 +10,7 @@ pub mod delimiter;
 pub mod ids;
 pub mod json;
 pub mod keys;
+mod printed;
 pub mod records;
 pub mod table;
 mod text;

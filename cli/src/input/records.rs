@@ -3,11 +3,11 @@
 
 use std::path::Path;
 
-use super::columns::{Columns, has_all, header_line};
+use super::columns::{Columns, Scope, has_all, header_line};
 use super::json::JsonReader;
 use super::table::{Row, Table};
 use super::{Format, InputError, Text, delimiter, detect_format, extension};
-use super::{listed, paste_hint, quoted, same_name};
+use super::{paste_hint, quoted, same_name};
 
 /// What the user has stated about a CSV file.
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,6 +48,7 @@ impl Records {
         path: &Path,
         dialect: Dialect,
         wanted: &[&str],
+        scope: Scope,
     ) -> Result<Self, InputError> {
         let format = dialect.format(&mut text, path)?;
         if format == Format::Json {
@@ -57,7 +58,10 @@ impl Records {
         let delimiter = match dialect.delimiter {
             Some(given) => given,
             None if is_named_column(sample, wanted) => b',',
-            None => choose_delimiter(sample, path)?,
+            None => choose_delimiter(sample, path).or_else(|error| {
+                let only = separating(sample, wanted).filter(|_| scope == Scope::Wanted);
+                only.ok_or(error)
+            })?,
         };
         let is_stated = dialect.delimiter.is_some()
             || dialect.header_line.is_some()
@@ -68,9 +72,9 @@ impl Records {
             check_is_table(&mut table, wanted)?;
         }
         if !is_stated {
-            check_title(table.sample(), wanted, delimiter)?;
+            warn_of_doubtful_title(table.sample(), wanted, delimiter);
         }
-        let columns = Columns::read(&mut table, wanted, dialect.header_line)?;
+        let columns = Columns::read(&mut table, wanted, scope, dialect.header_line)?;
         Ok(Self::Table(Box::new(table), columns))
     }
 }
@@ -118,6 +122,17 @@ fn choose_delimiter(sample: &[u8], path: &Path) -> Result<u8, InputError> {
     }
 }
 
+/// Returns the delimiter that fits `sample` and sets a wanted name apart, if only one does.
+fn separating(sample: &[u8], wanted: &[&str]) -> Option<u8> {
+    let is_wanted = |cell: &[u8]| {
+        let cell = String::from_utf8_lossy(cell);
+        wanted.iter().any(|name| same_name(&cell, name))
+    };
+    let mut found = delimiter::candidates(sample);
+    found.retain(|byte| delimiter::cells(sample, *byte).any(|row| row.iter().any(is_wanted)));
+    found.pop().filter(|_| found.is_empty())
+}
+
 /// Any text parses as CSV. So it takes the wanted columns, or two rows of several columns.
 fn check_is_table(table: &mut Table, wanted: &[&str]) -> Result<(), InputError> {
     let rows = table.sample();
@@ -133,30 +148,27 @@ fn check_is_table(table: &mut Table, wanted: &[&str]) -> Result<(), InputError> 
     Err(table.sample_error().unwrap_or(error))
 }
 
-/// Rejects a title that could also be the header of one column, whose values hold the delimiter.
-/// Taking it for a title would turn a record into the header.
-fn check_title(rows: &[Row], wanted: &[&str], delimiter: u8) -> Result<(), InputError> {
+/// Warns of a title that could also be the header of one column, whose values hold the delimiter.
+/// Taking it for a title then turns a record into the header.
+fn warn_of_doubtful_title(rows: &[Row], wanted: &[&str], delimiter: u8) {
     let line = header_line(rows, wanted);
     let at = rows.iter().position(|row| Some(row.line) == line);
     let (titles @ [title, ..], [header, records @ ..]) = rows.split_at(at.unwrap_or(0)) else {
-        return Ok(());
+        return;
     };
     let is_title = titles.iter().any(is_plainly_title)
         || rows[1..=titles.len()].iter().any(|row| row.after_gap);
     if is_title || has_all(header, wanted) || is_above_numbers(header, records) {
-        return Ok(());
+        return;
     }
-    let problem = format!(
-        "the header is ambiguous: {} can name the only column, or be a title above the columns {}",
+    tracing::warn!(
+        "line {}: {} is read as a title, but could name the only column. Hint: pass --delimiter \
+         tab for one column, or --header-line {} to confirm the split at {}",
+        title.line,
         quoted(&title.cells[0]),
-        listed(&header.cells)
-    );
-    let hint = format!(
-        "pass --delimiter tab for one column, or --header-line {} to split at {}",
         header.line,
         delimiter::spelled(delimiter)
     );
-    Err(InputError::new(problem).at(title.line).hint(hint))
 }
 
 /// A spreadsheet pads a title with delimiters. A column's name has neither a year nor a colon.

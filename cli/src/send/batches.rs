@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::event::{Fields, Mapping};
 use super::position::{fingerprint, row_fingerprint};
 use crate::args;
+use crate::input::columns::Scope;
 use crate::input::records::{Dialect, Records};
 use crate::input::{InputError, Text};
 
@@ -56,7 +57,7 @@ impl Batches {
             delimiter: args.delimiter,
             header_line: args.header_line,
         };
-        let records = Records::new(text, &args.file, dialect, &mapping.fields())?;
+        let records = Records::new(text, &args.file, dialect, &mapping.fields(), Scope::All)?;
         Ok(Self {
             records,
             mapping,

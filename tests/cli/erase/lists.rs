@@ -79,7 +79,7 @@ async fn header_that_was_read_as_a_key_gets_a_hint() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn file_of_ids_needs_no_valid_time_and_one_column_of_ids() {
+async fn file_of_ids_needs_no_valid_time_and_warns_of_other_uuids() {
     let (place, message, other) = (Place::new(), Message::bytes("t", "{}"), Uuid::max());
     let id = message.id;
     enqueue(&sqlite(&place).await, &[message]).await;
@@ -95,19 +95,17 @@ async fn file_of_ids_needs_no_valid_time_and_one_column_of_ids() {
         assert_eq!(report["messages"], 1, "{content}");
         assert_eq!(report["subjects"][0]["column"], "Message ID");
     }
+    for content in [
+        format!("customer,id\n{other},{id}\n"),
+        format!("{id},{other}\n"),
+        format!(r#"{{"id": "{id}", "uuid": "{other}"}}"#),
+    ] {
+        let ran = erase(&content, &[]);
+        assert_eq!(ran.ended_with(0).json()["messages"], 1, "{content}");
+        assert!(ran.stderr.contains("hold UUIDs"), "{}", ran.stderr);
+    }
     let named = ["--id-column", "id"];
     for (content, more, problem) in [
-        (
-            format!("id,event_id\n{other},{id}\n"),
-            &[][..],
-            "several columns hold",
-        ),
-        (format!("{other},{id}\n"), &[], "several columns hold"),
-        (
-            format!(r#"{{"id": "{other}", "uuid": "{id}"}}"#),
-            &[],
-            "several fields hold",
-        ),
         (
             format!("id,id\n{other},{id}\n"),
             &named,
@@ -121,4 +119,31 @@ async fn file_of_ids_needs_no_valid_time_and_one_column_of_ids() {
     ] {
         erase(&content, more).complained(problem);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_without_a_match_cause_a_warning_that_names_the_cause_and_no_key() {
+    let place = Place::new();
+    enqueue(
+        &sqlite(&place).await,
+        &[Message::bytes("t", "{}").key("4711")],
+    )
+    .await;
+    let warning = |key: &str| {
+        let file = place.write("keys.txt", key);
+        let ran = place.run(&["erase", "--keys", &file, "--yes", "--json"]);
+        ran.ended_with(0).stderr.clone()
+    };
+    for (key, cause) in [
+        ("4711.0", "7.0 is not 7"),
+        ("4.711E+03", "7.0 is not 7"),
+        ("{\"key\":4711}", "--key-column"),
+    ] {
+        let warning = warning(key);
+        assert!(
+            warning.contains(cause) && !warning.contains(key),
+            "{warning}"
+        );
+    }
+    assert_eq!(warning("4711"), "");
 }

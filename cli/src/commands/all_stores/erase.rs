@@ -89,6 +89,9 @@ pub async fn run(args: &args::Erase, all: &All<'_>) -> Result<Exit, Problem> {
         shown.total = Shown::new(&request, total);
         shown.each = Report::new(&listing, outcomes);
     }
+    if yes || output.json {
+        shown.total.warn_of_unmatched();
+    }
     output.emit(&shown, Everywhere::text)?;
     Ok(match shown.each.exit(0) {
         Exit::Ok => shown.total.exit(args),

@@ -55,6 +55,9 @@ pub async fn run(args: &args::Erase, settings: &Settings, output: Output) -> Res
         false => plan.execute(&*admin).await?,
     };
     let shown = Shown::new(&request, report);
+    if yes || output.json {
+        shown.warn_of_unmatched();
+    }
     output.emit(&shown, Shown::text)?;
     Ok(shown.exit(args))
 }

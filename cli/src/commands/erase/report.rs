@@ -17,6 +17,12 @@ use crate::output::{table, thousands};
 /// Subjects without a match that the text lists. The JSON has all.
 const UNMATCHED_SHOWN: usize = 10;
 
+const EXACT: &str = "keys and header values must be exact, including their case. A spreadsheet can \
+     change numbers, such as 007 to 7";
+const FORMATTED: &str = "a key looks like a number that a spreadsheet has formatted. Keys are text, \
+     so 7.0 is not 7, and 1,000 and 1E+03 are not 1000. Export the column as text";
+const COLUMN: &str = "if the list has a header or a JSON field, pass it as --key-column";
+
 /// What `--json` prints.
 #[derive(Serialize)]
 pub struct Shown {
@@ -114,16 +120,35 @@ impl Shown {
             };
             let (count, shown) = (thousands(count as u64), shown.join(", "));
             let _ = writeln!(text, "{count} matched nothing: {shown}{more}");
-            text.push_str(
-                "Hint: keys and header values must be exact, including their case. A spreadsheet \
-                 can change numbers, such as 007 to 7\n",
-            );
-            let is_plain = |s: &Source| s.kind == "keys" && s.file.is_some() && s.column.is_none();
-            if self.subjects.iter().any(is_plain) {
-                text.push_str("Hint: if the list has a header, pass it as --key-column\n");
-            }
+            text.extend(self.hints().map(|hint| format!("Hint: {hint}\n")));
         }
         text
+    }
+
+    /// Warns if a list has subjects without a match, because a script may not read the result. Keys
+    /// are personal data, so the log output has none.
+    pub fn warn_of_unmatched(&self) {
+        let Unmatched { keys, ids, .. } = &self.unmatched;
+        for source in self.subjects.iter().filter(|source| source.file.is_some()) {
+            match source.kind {
+                "keys" if !keys.is_empty() => {
+                    let hints = self.hints().collect::<Vec<_>>().join("; ");
+                    tracing::warn!("{} key(s) matched nothing. Hint: {hints}", keys.len());
+                }
+                "ids" if !ids.is_empty() => tracing::warn!("{} ID(s) matched nothing", ids.len()),
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the likely causes of subjects without a match.
+    fn hints(&self) -> impl Iterator<Item = &'static str> {
+        let is_plain = |s: &Source| s.kind == "keys" && s.file.is_some() && s.column.is_none();
+        let exact = match self.unmatched.keys.iter().any(|key| is_formatted(key)) {
+            true => FORMATTED,
+            false => EXACT,
+        };
+        std::iter::once(exact).chain(self.subjects.iter().any(is_plain).then_some(COLUMN))
     }
 
     fn counts(&self) -> String {
@@ -149,6 +174,13 @@ impl Shown {
         }
         counts.to_string()
     }
+}
+
+/// Returns whether `key` is a number with decimals, grouped digits or an exponent.
+fn is_formatted(key: &str) -> bool {
+    let plain = key.replace(['.', ',', '\'', ' ', '\u{a0}', '\u{202f}'], "");
+    let plain = plain.to_ascii_uppercase().replace("E+", "");
+    plain.len() < key.len() && plain.parse::<i128>().is_ok()
 }
 
 /// Returns a line such as `2 keys from a.csv, column "customer" (line 1): "7", "8"`.
