@@ -214,6 +214,9 @@ pub enum Absence {
         /// A message that was sent later is undecided.
         sent_by: DateTime<Utc>,
     },
+    /// Undecided too, but the ledger has no trace of an earlier time. Its consumer may have started
+    /// after the message.
+    BeforeFirst,
 }
 
 /// A message in a ledger.

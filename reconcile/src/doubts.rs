@@ -188,6 +188,10 @@ impl Inquiry<'_> {
                     message,
                     sent_by: sent_by + skew + SEND_TIME_ERROR,
                 }),
+                Absence::BeforeFirst => {
+                    self.tally.sides[at].start.absent(&message);
+                    self.tally.undecided(at, &message)?;
+                }
                 _ => self.tally.undecided(at, &message)?,
             }
         }

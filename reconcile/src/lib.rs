@@ -26,6 +26,7 @@ mod report;
 mod row;
 mod shared_ids;
 mod sorter;
+mod start;
 mod strangers;
 mod tally;
 

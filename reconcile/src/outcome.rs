@@ -4,7 +4,7 @@ use std::io;
 
 use outbox_core::Seq;
 
-use crate::report::{Report, Verdict};
+use crate::report::{LedgerReport, Report, Verdict};
 use crate::row::LackingRow;
 use crate::sorter::Sorted;
 
@@ -29,7 +29,7 @@ impl Outcome {
     }
 }
 
-/// What a reconciliation did not see, apart from the missing and the undecided messages.
+/// What a reconciliation did not see, apart from the missing messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Unseen {
@@ -46,15 +46,26 @@ pub struct Unseen {
     pub has_dropped_partition: bool,
     /// The positions in the report of the ledgers that other stores share, and that name no store.
     pub shared_ledgers: Vec<usize>,
+    /// The undecided messages that precede the first one of a new consumer, summed over the ledgers.
+    pub before_start: u64,
 }
 
 impl Unseen {
-    /// Returns the verdict of `report`, unless that would vouch for a dropped partition.
+    /// Returns the verdict of `report`. It allows for new consumers, and does not vouch for a
+    /// dropped partition.
     pub fn verdict(&self, report: &Report) -> Verdict {
         match report.verdict() {
-            Verdict::Well if self.has_dropped_partition => Verdict::Unknown,
-            verdict => verdict,
+            Verdict::Ill => Verdict::Ill,
+            _ if self.has_dropped_partition || !self.excuses_undecided(report) => Verdict::Unknown,
+            _ => Verdict::Well,
         }
+    }
+
+    /// Returns whether every undecided message precedes its consumer's start. An emptied inbox
+    /// looks the same, so a consumer that lacks most of its messages is not excused.
+    pub fn excuses_undecided(&self, report: &Report) -> bool {
+        let undecided: u64 = report.ledgers.iter().map(|ledger| ledger.unknown).sum();
+        undecided == self.before_start && !report.ledgers.iter().any(LedgerReport::has_forgotten)
     }
 
     /// Returns the pruned messages, summed over the ledgers.

@@ -316,7 +316,10 @@ impl Reconciliation {
             tally.unexpected(&stranger);
         }
         notes.extend(tally.sides.iter().flat_map(Side::notes));
+        let skipped = tally.sides.iter().filter_map(|side| side.start.skipped());
+        let before_start = skipped.map(|(count, _)| count).sum();
         let missing = tally.take_missing(Unseen {
+            before_start,
             pruned: tally.sides.iter().map(|side| side.pruned).collect(),
             ..self.unseen
         })?;

@@ -5,7 +5,7 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-use chrono::{DateTime, Utc};
+use chrono::{DateTime, SecondsFormat, Utc};
 use outbox_core::Fate;
 use uuid::Uuid;
 
@@ -15,6 +15,7 @@ use crate::outcome::{Missing, Unseen};
 use crate::report::{Example, Finding, LedgerReport, Slice, TopicReport};
 use crate::row::{CommittedRow, DoubtRow, LackingRow, StrangerRow};
 use crate::sorter::Sorter;
+use crate::start::Start;
 use crate::strangers::Strangers;
 
 /// By what a message is judged. All times are microseconds since 1970.
@@ -52,6 +53,7 @@ pub(crate) struct Side {
     pub behind: i64,
     /// Its oldest undecided message.
     pub undecided: Option<CommittedRow>,
+    pub start: Start,
     /// Why messages can be undecided.
     pub notes: Vec<String>,
 }
@@ -66,7 +68,15 @@ impl Side {
         let (name, mut notes) = (&self.report.name, Vec::new());
         if let Some(oldest) = &self.undecided {
             let (count, id, seq) = (self.report.unknown, oldest.id, oldest.seq);
-            notes.clone_from(&self.notes);
+            match self.start.skipped() {
+                Some((skipped, after)) => notes.push(format!(
+                    "{skipped} message(s) precede the first one that {name} has. It started after \
+                     them, or its inbox was emptied. --since {} leaves them out, and --resend \
+                     --undecided makes it apply them",
+                    after.to_rfc3339_opts(SecondsFormat::Millis, true)
+                )),
+                None => notes.clone_from(&self.notes),
+            }
             notes.push(format!(
                 "{count} message(s) are undecided in {name}; the oldest is {id} (seq {seq})"
             ));
@@ -249,6 +259,7 @@ impl Findings for Tally {
         if message.fate == Fate::Elsewhere || is_erased && self.sides[ledger].is_witness {
             return Ok(());
         }
+        self.sides[ledger].start.arrived(message);
         let lag = seen.arrived_at.map_or(0, |at| at - message.created_at);
         // An id that arrived much earlier was used before, and says nothing about clocks.
         if lag > -MARGIN.num_milliseconds() * 1_000 {

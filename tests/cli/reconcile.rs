@@ -106,8 +106,8 @@ async fn close_the_hole<I: Inbox>(store: &str, url: &str, inbox: &I) {
     let arguments = ["--inbox", url, "--late", "1ms", "--json"];
     let with = |more: &[&str]| reconcile(&place, &[&arguments[..], more].concat());
 
-    // The inbox begins with a message that came behind them: they may have been applied, and pruned.
-    let careful = with(&[]).ended_with(FAILED).json();
+    // The inbox begins with a message that came after them: the consumer may have started there.
+    let careful = with(&["--fail-on-unknown"]).ended_with(FAILED).json();
     assert_eq!(careful["ledgers"][0]["missing"], 0, "{careful}");
     assert!(
         careful["notes"].to_string().contains("billing"),
@@ -128,6 +128,7 @@ async fn close_the_hole<I: Inbox>(store: &str, url: &str, inbox: &I) {
         &file,
         "--resend",
         "--undecided",
+        "--fail-on-unknown",
         "--dry-run",
     ];
     let preview = reconcile(&place, &preview)

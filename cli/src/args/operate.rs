@@ -208,7 +208,7 @@ pub struct Reconcile {
     /// Assume that the ledgers were never pruned, so every absent message is missing
     #[arg(long)]
     pub never_pruned: bool,
-    /// Also exit with status 1 if a ledger has pruned a message, so that it was not seen
+    /// Also exit with status 1 if a ledger has pruned a message, or a consumer started after it
     #[arg(long)]
     pub fail_on_unknown: bool,
     /// Read the whole broker and inbox, and not only the time range

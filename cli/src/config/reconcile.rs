@@ -40,7 +40,7 @@ pub struct ReconcileSettings {
     /// Nothing was ever removed from these ledgers.
     #[serde(default)]
     pub never_pruned: bool,
-    /// A pruned message also makes the comparison fail.
+    /// A pruned message, or one from before a consumer's start, also makes the comparison fail.
     #[serde(default)]
     pub fail_on_unknown: bool,
     /// Read the whole broker and inbox.

@@ -43,6 +43,7 @@ function verdict({ verdict, outbox, ledgers, missing, undecided, absent_seqs }) 
     [outbox.waiting + most("pending"), "still on the way"],
     [outbox.scheduled, "scheduled"],
     [most("pruned"), "pruned"],
+    [undecided, "before a consumer's first message"],
     [outbox.discarded, "discarded"],
     [outbox.expired, "expired"],
   ]);

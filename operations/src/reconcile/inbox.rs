@@ -36,6 +36,8 @@ pub struct Applied {
     held_since: Option<DateTime<Utc>>,
     /// Everything that was applied up to this time is pruned; known behind the last page.
     pruned_up_to: Option<DateTime<Utc>>,
+    /// The consumer has pruned, or has a message from before the window; known after the last page.
+    has_history: bool,
     /// The ids that must be read. `None`: all.
     wanted: Option<RangeInclusive<Uuid>>,
     skipped: Vec<RangeInclusive<Uuid>>,
@@ -92,6 +94,7 @@ impl Applied {
             oldest: None,
             held_since: None,
             pruned_up_to: None,
+            has_history: false,
             wanted: None,
             skipped: Vec::new(),
             queue: None,
@@ -146,6 +149,10 @@ impl Applied {
     fn saw(&mut self, page: &[Sighting]) {
         let times = page.iter().filter_map(|sighting| sighting.arrived_at);
         self.oldest = times.chain(self.oldest).min();
+        // A new consumer that reads a backlog applies messages from before the window.
+        let window = (self.since + MARGIN).timestamp().max(0).unsigned_abs();
+        let mut enqueued = page.iter().filter_map(|seen| seen.id.get_timestamp());
+        self.has_history |= enqueued.any(|at| at.to_unix().0 < window);
     }
 
     /// Finds out what was pruned. Called after ids are read, or what was pruned meanwhile would count
@@ -154,6 +161,7 @@ impl Applied {
         let reaches_back = self.inbox.reaches_back(&self.consumer, self.since).await?;
         let first = (!reaches_back).then(|| self.oldest.unwrap_or_else(Utc::now));
         let pruned = self.inbox.pruned_up_to(&self.consumer).await?;
+        self.has_history |= reaches_back || pruned.is_some();
         let pruned = pruned.filter(|up_to| *up_to >= self.since);
         // Clocks differ.
         self.held_since = first.max(pruned.map(|up_to| up_to + MARGIN));
@@ -226,6 +234,10 @@ impl Applied {
         }
     }
 
+    fn has_destination(&self) -> bool {
+        self.queue.as_ref().is_some_and(|q| q.has_destination)
+    }
+
     async fn in_queue(&self, ids: &[Uuid]) -> Result<Vec<Uuid>, Error> {
         let Some(queue) = &self.queue else {
             return Ok(Vec::new());
@@ -281,7 +293,9 @@ impl Ledger for Applied {
             Some(sent_by) if message.created_at < sent_by + RESOLUTION => {
                 Absence::Pruned { sent_by }
             }
-            _ => Absence::Undecided,
+            // A queue gets every message of its destination, whenever its consumer starts.
+            _ if self.has_history || self.has_destination() => Absence::Undecided,
+            _ => Absence::BeforeFirst,
         }
     }
 
@@ -310,7 +324,7 @@ impl Ledger for Applied {
     }
 
     fn drops_expired(&self) -> bool {
-        self.queue.as_ref().is_some_and(|q| q.has_destination)
+        self.has_destination()
     }
 
     async fn queued(&mut self, ids: &[Uuid]) -> Result<Vec<Uuid>, LedgerError> {

@@ -236,7 +236,7 @@ pub async fn record_run(
     Ok(())
 }
 
-/// Returns the totals of `outcome`.
+/// Returns the totals of `outcome`, without undecided messages that its verdict excuses.
 pub fn totals(outcome: &Outcome) -> ReconciledRun {
     let report = &outcome.report;
     let ledgers = &report.ledgers;
@@ -247,5 +247,8 @@ pub fn totals(outcome: &Outcome) -> ReconciledRun {
         unexpected: ledgers.iter().map(|ledger| ledger.unexpected).sum(),
         dead: report.outbox.dead + ledgers.iter().map(|ledger| ledger.dead).sum::<u64>(),
     };
-    ReconciledRun::new(found, outcome.missing.undecided())
+    match outcome.unseen().excuses_undecided(report) {
+        true => ReconciledRun::new(found, 0),
+        false => ReconciledRun::new(found, outcome.missing.undecided()),
+    }
 }

@@ -162,6 +162,42 @@ async fn only_a_complete_prune_of_an_inbox_excuses_a_message() {
 }
 
 #[tokio::test]
+async fn later_consumer_passes_unless_something_suggests_a_loss() {
+    let place = Place::new();
+    configure(&place, "log:./log");
+    deliver(&place, "a", 0..10);
+    let all = ids(&place);
+    let from_2023 = Uuid::from_u128(0x018b_0000_0000_7000_8000_0000_0000_0000);
+    let pruned = "insert into outbox_inbox_pruned values ('billing', 1)";
+    for (name, applied, sql, verdict, undecided) in [
+        ("later", all[2..].to_vec(), "", "ok", 2),
+        ("hole", [&all[2..5], &all[6..]].concat(), "", "unknown", 3),
+        ("emptied", all[8..].to_vec(), "", "unknown", 8),
+        ("old", all[2..].to_vec(), pruned, "unknown", 2),
+        (
+            "backlog",
+            [&all[2..], &[from_2023]].concat(),
+            "",
+            "failed",
+            2,
+        ),
+    ] {
+        let pool = outbox_sqlite::pool(place.path().join(name)).await;
+        let pool = pool.expect("opens");
+        let inbox = SqliteInbox::new(pool.clone());
+        inbox.migrate().await.expect("migrated");
+        apply(&inbox, &applied).await;
+        sqlx::raw_sql(sql).execute(&pool).await.expect("run");
+        let arguments = ["--inbox", &format!("sqlite:{name}"), "--late", "1ms"];
+        let expected = (verdict.into(), [0, undecided, 0]);
+        assert_eq!(found(&place, &arguments), expected, "{name}");
+        let text = reconcile(&place, &arguments).stdout.clone();
+        let may_be_new = matches!(name, "later" | "emptied");
+        assert_eq!(text.contains("started after them"), may_be_new, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn large_inbox_is_read_by_id_and_says_what_it_skipped() {
     let place = Place::new();
     configure(&place, "log:./log");

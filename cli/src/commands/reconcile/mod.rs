@@ -59,6 +59,8 @@ pub(super) struct Said {
     pub verdict: &'static str,
     /// Messages that are undecided in some ledger and missing in none.
     undecided: u64,
+    /// Undecided messages that precede a new consumer's first one, summed over the ledgers.
+    before_start: u64,
     /// Absent messages that are shown to be pruned, summed over the ledgers.
     pub pruned: u64,
     /// Messages that are not due yet.
@@ -89,6 +91,7 @@ impl Said {
             verdict: "",
             report,
             undecided: missing.undecided(),
+            before_start: unseen.before_start,
             pruned: unseen.pruned_in_all(),
             scheduled: unseen.scheduled,
             absent_seqs: unseen.absent_seqs,
@@ -108,15 +111,21 @@ impl Said {
         }
     }
 
+    /// Returns whether a resend leaves out undecided messages that fail the comparison.
+    fn leaves_undecided(&self, args: &args::Reconcile) -> bool {
+        self.undecided > 0 && !args.undecided && self.found(args).fails_on_undecided()
+    }
+
     /// Returns the verdict with its numbers. It advises no option that was passed.
     pub fn verdict_text(&self, args: &args::Reconcile) -> String {
-        let (found, is_left) = (self.found(args), self.undecided > 0 && !args.undecided);
+        let (found, is_left) = (self.found(args), self.leaves_undecided(args));
         match (args.resend, self.report.verdict()) {
+            (_, Verdict::Unknown) if !found.fails_on_undecided() => found.text(),
             (true, Verdict::Ill) if is_left => {
                 format!(
                     "{}; problems were found. Hint: {}",
                     found.numbers(),
-                    verdict::UNDECIDED
+                    found.undecided_hint()
                 )
             }
             (true, Verdict::Ill | Verdict::Unknown) if !is_left => {
@@ -149,7 +158,7 @@ impl Said {
     pub fn record_resend(&mut self, args: &args::Reconcile, count: u64) -> Exit {
         let is_repaired = self.resent.replace(count) <= Some(count)
             && reconcile::resend_repairs(&self.report)
-            && (self.undecided == 0 || args.undecided)
+            && !self.leaves_undecided(args)
             && !self.unseen.has_dropped_partition
             && !self.found(args).fails_on_pruned();
         match is_repaired {

@@ -140,7 +140,11 @@ impl Scheduled {
             shared_ids: None,
         };
         let outcome = compared.compare(&self.args, output).await?;
-        Ok((reconcile::totals(&outcome), outcome.unseen().clone()))
+        let mut run = reconcile::totals(&outcome);
+        if self.args.fail_on_unknown {
+            run.undecided = outcome.missing.undecided();
+        }
+        Ok((run, outcome.unseen().clone()))
     }
 }
 

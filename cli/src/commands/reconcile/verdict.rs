@@ -9,20 +9,34 @@ use crate::output::{line, thousands};
 pub(super) struct Found<'a> {
     pub report: &'a Report,
     pub unseen: &'a Unseen,
-    /// A pruned message is enough for [`Verdict::Unknown`].
+    /// A pruned message, or one from before a consumer's start, is enough for [`Verdict::Unknown`].
     pub strict: bool,
 }
 
 impl Found<'_> {
     pub fn verdict(self) -> Verdict {
         match self.unseen.verdict(self.report) {
-            Verdict::Well if self.fails_on_pruned() => Verdict::Unknown,
+            Verdict::Well if self.fails_on_pruned() || self.fails_on_undecided() => {
+                Verdict::Unknown
+            }
             verdict => verdict,
         }
     }
 
     pub fn fails_on_pruned(self) -> bool {
         self.strict && self.unseen.pruned_in_all() > 0
+    }
+
+    pub fn fails_on_undecided(self) -> bool {
+        self.strict && self.unseen.before_start > 0 || !self.unseen.excuses_undecided(self.report)
+    }
+
+    /// Returns what to do about the undecided messages.
+    pub fn undecided_hint(self) -> &'static str {
+        match self.unseen.before_start {
+            0 => UNDECIDED,
+            _ => BEFORE_START,
+        }
     }
 
     /// Returns the name of the verdict in text and JSON.
@@ -80,7 +94,7 @@ impl Found<'_> {
             .report
             .ledgers
             .iter()
-            .filter(|ledger| ledger.unknown > 0);
+            .filter(|ledger| ledger.unknown > 0 && self.fails_on_undecided());
         let undecided: Vec<_> = undecided.map(|ledger| line(&ledger.name)).collect();
         match self.verdict() {
             Verdict::Well => self.well(),
@@ -93,9 +107,10 @@ impl Found<'_> {
                 thousands(self.unseen.pruned_in_all())
             ),
             Verdict::Unknown => format!(
-                "{} were not found in {}, and nothing shows that they were pruned. Hint: {UNDECIDED}",
+                "{} were not found in {}, and nothing shows that they were pruned. Hint: {}",
                 thousands(self.sum(|ledger| ledger.unknown)),
-                undecided.join(", ")
+                undecided.join(", "),
+                self.undecided_hint()
             ),
         }
     }
@@ -104,7 +119,9 @@ impl Found<'_> {
     fn well(self) -> String {
         let (unseen, pending) = (self.unseen, self.pending());
         let (pruned, absent) = (unseen.pruned_in_all(), unseen.absent_seqs);
+        let early = unseen.before_start;
         let limits = [
+            (early > 0).then(|| format!("{} precede a consumer's first message", thousands(early))),
             (pruned > 0).then(|| format!("{} were pruned, and not seen", thousands(pruned))),
             (absent > 0).then(|| format!("{} seq(s) have no message", thousands(absent))),
             (unseen.is_shortened).then(|| "the outbox no longer has the start of the range".into()),
@@ -156,7 +173,7 @@ impl Found<'_> {
                 "unexpected messages were never committed to this outbox, so check whether another \
                  producer writes to these topics",
             ),
-            (self.sum(|ledger| ledger.unknown), UNDECIDED),
+            (self.sum(|ledger| ledger.unknown), self.undecided_hint()),
         ];
         let cures = cures.iter().filter(|(count, _)| *count > 0);
         let cures: Vec<_> = cures.map(|(_, cure)| *cure).collect();
@@ -165,8 +182,12 @@ impl Found<'_> {
 }
 
 /// What to do about undecided messages.
-pub(super) const UNDECIDED: &str = "--resend --undecided also resends the undecided messages, which \
+const UNDECIDED: &str = "--resend --undecided also resends the undecided messages, which \
      a consumer applies twice if its inbox has pruned them";
+
+/// A resend would run the events that a new consumer was meant to skip.
+const BEFORE_START: &str = "if a consumer is new, pass a --since after its start. Pass --resend \
+     --undecided only if it must also apply the earlier messages";
 
 /// What a dropped partition means.
 pub(super) const DROPPED: &str = "a dropped partition may have held unsent messages of this range. \
