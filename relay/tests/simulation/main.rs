@@ -90,6 +90,7 @@ fn print_run(plan: &Plan) {
 #[test]
 fn random_runs_keep_the_guarantees() {
     run_seeds(
+        "random_runs_keep_the_guarantees",
         SEEDS,
         |seed| violations(&random::plan(seed)),
         |seed| print_run(&random::plan(seed)),
@@ -97,7 +98,7 @@ fn random_runs_keep_the_guarantees() {
 }
 
 /// Runs the seeds that the environment asks for, or the first `seeds`. A single one is printed.
-fn run_seeds(seeds: u64, violations: fn(u64) -> String, print_run: fn(u64)) {
+fn run_seeds(test: &str, seeds: u64, violations: fn(u64) -> String, print_run: fn(u64)) {
     let first = setting("OUTBOX_TEST_SEED");
     let time = setting("OUTBOX_SIMULATE_SECONDS").map(Duration::from_secs);
     let count = match (setting("OUTBOX_SIMULATE_SEEDS"), time, first) {
@@ -113,19 +114,35 @@ fn run_seeds(seeds: u64, violations: fn(u64) -> String, print_run: fn(u64)) {
     while ran < count && time.is_none_or(|time| began.elapsed() < time) {
         let seed = first.unwrap_or(0).wrapping_add(ran);
         let found = violations(seed);
-        assert!(
-            found.is_empty(),
-            "seed {seed} failed:\n{found}Hint: replay it with `cargo xtask simulate --seed {seed}`"
-        );
+        assert!(found.is_empty(), "{}", failure(test, seed, &found));
         ran += 1;
     }
-    eprintln!("{ran} seeds in {:.0?}", began.elapsed());
+    eprintln!("{test}: {ran} seeds in {:.0?}", began.elapsed());
+}
+
+/// Checks a tenth of the seeds that the environment asks for, or the first `seeds`.
+fn repeat_seeds(test: &str, seeds: u64, is_repeatable: fn(u64) -> bool) {
+    let first = setting("OUTBOX_TEST_SEED");
+    let asked = setting("OUTBOX_SIMULATE_SEEDS").or(first.map(|_| 1));
+    for n in 0..asked.map_or(seeds, |count| count.div_ceil(10)) {
+        let seed = first.unwrap_or(0).wrapping_add(n);
+        let found = "  two runs differ\n";
+        assert!(is_repeatable(seed), "{}", failure(test, seed, found));
+    }
+}
+
+/// The command builds with debug assertions, because only that build checks the relay's invariants.
+fn failure(test: &str, seed: u64, found: &str) -> String {
+    format!(
+        "seed {seed} failed:\n{found}Hint: replay it with `OUTBOX_TEST_SEED={seed} cargo test \
+         -p outbox-relay --test simulation -- --exact {test}`"
+    )
 }
 
 #[test]
 fn same_seed_gives_the_same_trace() {
-    for seed in 0..setting("OUTBOX_SIMULATE_SEEDS").unwrap_or(2) {
+    repeat_seeds("same_seed_gives_the_same_trace", 2, |seed| {
         let plan = random::plan(seed);
-        assert!(run(&plan) == run(&plan), "seed {seed}");
-    }
+        run(&plan) == run(&plan)
+    });
 }

@@ -78,7 +78,7 @@ fn session_that_ends_in_a_backlog_writes_no_records() {
 }
 
 /// Returns a random plan with a steady stream of messages at the start of each spell and incident.
-fn busy(seed: u64) -> Plan {
+pub fn busy(seed: u64) -> Plan {
     let mut plan = random::plan(seed);
     for route in &mut plan.routes {
         (route.is_independent, route.is_pipelined) = (false, true);
@@ -105,6 +105,7 @@ fn busy(seed: u64) -> Plan {
 #[test]
 fn random_runs_keep_the_guarantees() {
     run_seeds(
+        "pipelining::random_runs_keep_the_guarantees",
         10,
         |seed| violations(&busy(seed)),
         |seed| print_run(&busy(seed)),

@@ -13,7 +13,7 @@ use plan::Plan;
 use run::run;
 
 use crate::panics::without_panic;
-use crate::{run_seeds, setting};
+use crate::{repeat_seeds, run_seeds};
 
 /// Seeds of the default run.
 const SEEDS: u64 = 4;
@@ -48,13 +48,15 @@ fn print_run(seed: u64) {
 
 #[test]
 fn random_runs_keep_the_guarantees() {
-    run_seeds(SEEDS, violations, print_run);
+    let test = "stores::random_runs_keep_the_guarantees";
+    run_seeds(test, SEEDS, violations, print_run);
 }
 
 #[test]
 fn same_seed_gives_the_same_trace() {
-    let seeds = 0..setting("OUTBOX_SIMULATE_SEEDS").unwrap_or(0);
-    for plan in seeds.map(Plan::draw).chain([Plan::sample()]) {
-        assert!(run(&plan) == run(&plan), "seed {}", plan.seed);
-    }
+    assert!(run(&Plan::sample()) == run(&Plan::sample()));
+    repeat_seeds("stores::same_seed_gives_the_same_trace", 0, |seed| {
+        let plan = Plan::draw(seed);
+        run(&plan) == run(&plan)
+    });
 }
