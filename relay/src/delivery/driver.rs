@@ -291,13 +291,15 @@ impl Driver {
         Ok(())
     }
 
-    fn report_activity(&self, now: Now) {
-        let (machine, activity) = (&self.machine, &self.context.activity);
-        let is_failing = machine.waits_for_broker() || self.context.is_failing();
-        let has_due = machine.has_due_records(now);
-        activity.set(machine.is_idle() && !has_due, is_failing);
+    fn report_activity(&mut self, now: Now) {
         // Under steady traffic there is always a page in flight.
-        if !has_due && self.has_passed_start() {
+        let has_read_all = self.machine.is_idle() || self.has_passed_start();
+        let (machine, activity) = (&mut self.machine, &self.context.activity);
+        let is_failing = machine.waits_for_broker() || self.context.is_failing();
+        let has_caught_up =
+            has_read_all && !machine.has_due_records(now) && machine.has_used_evidence(now);
+        activity.set(has_caught_up && machine.is_idle(), is_failing);
+        if has_caught_up {
             activity.pass_start();
         }
     }

@@ -29,6 +29,8 @@ pub(crate) struct Suspect {
     /// Its first failure.
     pub since: Instant,
     pub error: Arc<str>,
+    /// Its last failure had an unknown cause.
+    pub is_rejected: bool,
     /// It has ended a connection, and gets a call of its own.
     pub goes_alone: bool,
     /// From then on its rejections use attempts without evidence.
@@ -83,6 +85,14 @@ impl Evidence {
         passed_since || (has_evidence && !self.in_doubt) || (message.redelivery > 0 && is_alone)
     }
 
+    /// Returns the rejected messages after whose last failure another message has passed.
+    pub fn passed_over(&self) -> impl Iterator<Item = Seq> {
+        let suspects = self.suspects.iter();
+        suspects
+            .filter(|(_, suspect)| suspect.is_rejected && self.passes > suspect.passes)
+            .map(|(seq, _)| *seq)
+    }
+
     /// Records a failure. Returns `None` if there is no room for another suspect.
     pub fn suspect(&mut self, seq: Seq, error: Arc<str>, now: Instant) -> Option<&mut Suspect> {
         if self.suspects.len() >= SUSPECTS_MAX && !self.suspects.contains_key(&seq) {
@@ -92,6 +102,7 @@ impl Evidence {
             passes: 0,
             since: now,
             error: error.clone(),
+            is_rejected: false,
             goes_alone: false,
             hold_ends: None,
         });

@@ -41,11 +41,12 @@ impl Context {
                 format!("destination {name:?} reads its store again")
             });
         }
+        let has_recovered = down.is_none() && !condition.broker.is_recovering;
         if let Some(text) = lasting(down) {
             of_broker.fire_for_broker(name, || {
                 format!("destination {name:?}: broker unavailable: {text}. No {SAFE}")
             });
-        } else if condition.is_open && store.is_none() && down.is_none() {
+        } else if condition.is_open && store.is_none() && has_recovered {
             of_broker.resolve(Outage, Some(name), || {
                 format!("destination {name:?}: the broker is available again")
             });

@@ -33,7 +33,7 @@ pub(crate) struct BrokerCondition {
     pub held: Option<Arc<str>>,
     /// The first held messages, while no target is known to work.
     pub rejected: Option<Arc<[Rejected]>>,
-    /// A target works again, and others have not been called since.
+    /// An outage has ended, and some targets that failed in it have not been called since.
     pub is_recovering: bool,
     /// Held messages that alert by id, the newest last.
     pub stuck: Arc<[Rejected]>,

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use outbox_core::{Clock, StoreError};
+use outbox_core::{Clock, OnDead, StoreError};
 use outbox_relay::{Drained, Relay, RelayError};
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 
-use crate::support::{Bed, Fate, ScriptedBroker, message, pass};
+use crate::support::{Bed, Fate, ScriptedBroker, destination, message, pass};
 
 const DEADLINE: Duration = Duration::from_secs(6);
 
@@ -69,6 +69,67 @@ async fn unavailable_broker_ends_the_run_with_a_backlog() {
         assert_eq!(drain(&bed, deadline).await, (0, true));
     }
     assert_eq!(bed.attempts(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_message_dies_over_several_runs_once_another_has_passed() {
+    for broker in [ScriptedBroker::plain(), ScriptedBroker::overlapping()] {
+        let mut skipping = destination("d");
+        (skipping.on_dead, skipping.retry.max_attempts) = (OnDead::Skip, Some(2));
+        let bed = Bed::with(broker, &[skipping]);
+        bed.broker
+            .script(|m| [Fate::Accept, Fate::Transient][usize::from(m.seq == 1)]);
+        bed.enqueue_many("k", 2);
+        for (good, attempts) in [(0, 0), (0, 0), (1, 1), (0, 2)] {
+            bed.enqueue_distinct(good);
+            drain(&bed, None).await;
+            assert_eq!(bed.attempts(), attempts);
+            pass(Duration::from_secs(60)).await;
+        }
+        assert_eq!(bed.dead(), [1]);
+        drain(&bed, None).await;
+        assert_eq!(bed.broker.seqs(), [3, 2]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn outage_over_several_runs_uses_no_attempt_and_prolongs_no_run() {
+    for fate in [Fate::Transient, Fate::Held] {
+        let bed = Bed::new(ScriptedBroker::overlapping());
+        bed.broker
+            .script(move |m| if m.seq == 1 { Fate::Accept } else { fate });
+        for _ in 0..4 {
+            bed.enqueue_distinct(2);
+            let began = Instant::now();
+            drain(&bed, None).await;
+            assert!(began.elapsed() < DEADLINE, "{fate:?}");
+            pass(Duration::from_secs(60)).await;
+        }
+        assert_eq!(bed.attempts(), 0, "{fate:?}");
+        bed.broker.script(|_| Fate::Accept);
+        assert_eq!(drain(&bed, None).await, (7, false));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn run_ends_although_bad_messages_keep_coming() {
+    let bed = Bed::new(ScriptedBroker::plain());
+    bed.broker
+        .script(|m| [Fate::Accept, Fate::Transient][m.seq as usize % 2]);
+    bed.enqueue_distinct(1);
+    drain(&bed, None).await;
+    pass(Duration::from_secs(60)).await;
+    bed.enqueue_distinct(1);
+    let writer = async {
+        loop {
+            pass(Duration::from_millis(50)).await;
+            bed.enqueue_distinct(1);
+        }
+    };
+    tokio::select! {
+        _ = drain(&bed, None) => assert!(bed.attempts() > 0),
+        () = writer => {}
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,12 +2,12 @@
 
 use outbox_core::{AlertKind, OnDead, Order, PageLimit, RequestAction};
 
-use crate::expect_no_violation;
 use crate::plan::{
     Choice, Condition, Division, HEALED, Incident, Nature, Plan, Planned, Route, Spell,
 };
 use crate::run::run;
 use crate::trace::Fate;
+use crate::{expect_no_violation, pipelining, random};
 
 /// Returns a plan with one relay and two targets, of which the first has `condition`.
 pub fn two_targets(condition: Option<Condition>, is_independent: bool) -> Plan {
@@ -101,5 +101,42 @@ fn alert_for_held_messages_outlives_a_lost_lease_and_resolves_with_them() {
         let is_firing = |at| history.is_firing(AlertKind::Outage, at);
         assert!((lost_at..HEALED).all(is_firing), "{:?}", history.alerts);
         assert!(!is_firing(HEALED + 20_000), "{:?}", history.alerts);
+    }
+}
+
+#[test]
+fn slow_calls_with_messages_of_many_pages_delay_no_other_target() {
+    expect_no_violation(&random::plan(353));
+    for condition in [Condition::Slow(5_000), Condition::Silent] {
+        let mut plan = two_targets(Some(condition), true);
+        plan.page.bytes = 4_000;
+        // One for the slow target, and then one for the healthy target.
+        for index in [10, 13] {
+            plan.messages[index].bytes = 50_000;
+        }
+        expect_no_violation(&plan);
+    }
+}
+
+#[test]
+fn unavailable_target_alerts_while_the_shared_connection_keeps_dropping() {
+    expect_no_violation(&pipelining::busy(198));
+    // Messages pass between the drops too often for the broker's alert, or seldom enough.
+    for drops_in_a_row in [2, 8] {
+        let mut plan = two_targets(Some(Condition::Down), false);
+        plan.targets = 3;
+        plan.spells.push(Spell {
+            target: Some(1),
+            condition: Condition::Resetting,
+            ..plan.spells[0]
+        });
+        let topic = |n| match n {
+            0 => 0,
+            _ => 1 + usize::from(n % (drops_in_a_row + 1) == 0),
+        };
+        plan.messages = (0..300)
+            .map(|n| Planned::good(3_000, topic(n), n))
+            .collect();
+        expect_no_violation(&plan);
     }
 }

@@ -3,6 +3,7 @@
 use outbox_core::PageLimit;
 
 use super::{Chance, Command, Delivery, Now};
+use crate::delivery::job::Stage;
 use crate::limits;
 
 /// The kinds of read.
@@ -93,7 +94,25 @@ impl Delivery {
 
     /// The hard bound of memory, whatever the targets do.
     fn has_memory(&self) -> bool {
-        !self.is_halted() && self.jobs.bytes / limits::FULL_PAGES < self.share.bytes
+        let fits = |bytes: usize| bytes / limits::FULL_PAGES < self.share.bytes;
+        !self.is_halted() && (fits(self.jobs.bytes) || fits(self.jobs.bytes - self.excess_bytes()))
+    }
+
+    /// Returns the bytes that do not count towards the bound of memory.
+    ///
+    /// A call cannot give its messages back. If its target has fallen behind, its largest message
+    /// counts as at most a page, or that message alone could stop the reads for all other targets.
+    fn excess_bytes(&self) -> usize {
+        let calls = self.calls.values().filter(|_| self.is_divided());
+        let largest = calls.filter_map(|call| {
+            let jobs = call.batch.messages.iter().zip(&call.tickets);
+            jobs.filter(|(_, ticket)| matches!(ticket.stage, Stage::Recorded { .. }))
+                .map(|(message, _)| message.payload.len())
+                .max()
+        });
+        largest
+            .map(|bytes| bytes.saturating_sub(self.share.bytes))
+            .sum()
     }
 
     fn may_load(&self) -> bool {

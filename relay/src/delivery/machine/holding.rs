@@ -23,6 +23,9 @@ const OUTAGE_MESSAGES: usize = 3;
 /// Stuck messages of one topic, and topics with any. Each further one is a notification.
 const STUCK_MAX: usize = 20;
 
+/// The longest wait for [`Delivery::has_used_evidence`]. It usually takes a second.
+const EVIDENCE_WAIT_MAX: Duration = Duration::from_secs(10);
+
 /// What is known about the held messages of a destination.
 #[derive(Default)]
 pub(super) struct Held {
@@ -36,6 +39,8 @@ pub(super) struct Held {
     unproven: BTreeSet<TargetId>,
     /// The last target at which a message passed, and when.
     last_pass: Option<(Arc<str>, Instant)>,
+    /// The messages that [`Delivery::has_used_evidence`] waits for, and until when.
+    awaited: Option<(Vec<Seq>, Instant)>,
 }
 
 impl Held {
@@ -127,7 +132,7 @@ impl Delivery {
         // Another message has passed since its first failure, so it shows no outage of the target.
         let is_passed_over = passed_at.is_some_and(|at| since < at);
         let is_known = self.held.is_stuck(message.seq) && (!is_declared || is_passed_over);
-        if self.link.down.is_some() || is_known {
+        if (self.link.down.is_some() && !is_declared) || is_known {
             return;
         }
         let is_old = passed_at.is_none() && self.held_before(message, ticket, now) >= limit;
@@ -153,6 +158,44 @@ impl Delivery {
         }
     }
 
+    /// Books that the shared connection works, which shows nothing about unavailable targets.
+    ///
+    /// If its outage has alerted, that alert covers them until they are called again. Otherwise
+    /// their own streaks are judged.
+    pub(super) fn link_recovered(&mut self, now: Now) {
+        if let Some(down) = &self.link.down {
+            // The margin is for the driver, which does not report at every instant.
+            let lasted = (now.at - down.since).saturating_sub(TARGET_GRACE);
+            let has_alerted = lasted > self.options.alerts.outage_after;
+            for id in self.targets.all() {
+                let streak = self.targets[id].streak.as_ref();
+                if streak.is_some_and(|streak| streak.is_declared) {
+                    self.held.unproven.extend(has_alerted.then_some(id));
+                    self.targets.changed.insert(id);
+                }
+            }
+        }
+        self.link.recover();
+    }
+
+    /// Returns whether the held messages that had evidence against them at the first call have
+    /// since passed or used an attempt.
+    ///
+    /// Until then the evidence is only in memory. A relay that ends when it has caught up must wait
+    /// for this, or each of its runs would hold a bad message again.
+    pub fn has_used_evidence(&mut self, now: Now) -> bool {
+        let (awaited, until) = self.held.awaited.get_or_insert_with(|| {
+            let targets = self.targets.all().into_iter();
+            let seqs = targets.flat_map(|id| self.targets[id].evidence.passed_over());
+            (seqs.collect(), now.at + EVIDENCE_WAIT_MAX)
+        });
+        while awaited
+            .pop_if(|seq| !self.held.seqs.contains(seq))
+            .is_some()
+        {}
+        awaited.is_empty() || now.at >= *until
+    }
+
     fn end_streak(&mut self, id: TargetId) {
         self.targets[id].streak = None;
         self.held.unproven.remove(&id);
@@ -167,7 +210,10 @@ impl Delivery {
         let streak = self.targets[id].streak.as_ref()?;
         let at =
             streak.significant_at(self.options.alerts.outage_after, &self.destination.retry)?;
-        let is_known = self.held.outage.is_some() || self.link.down.is_some();
+        // A connection that fails again and again must not keep hiding an unavailable target.
+        let down = self.link.down.as_ref();
+        let is_hidden = down.is_some_and(|down| down.since <= at || !streak.is_declared);
+        let is_known = self.held.outage.is_some() || is_hidden;
         if at > now.at || is_known || self.held.unproven.contains(&id) {
             return Some(at);
         }

@@ -176,7 +176,7 @@ impl Delivery {
                 return Ok(false);
             }
             None => {
-                self.link.recover();
+                self.link_recovered(now);
                 return Ok(false);
             }
             Some(Stopped::Outage(text)) => cut(text),
@@ -198,7 +198,7 @@ impl Delivery {
         // An independent target that ends its connection backs off alone.
         let is_local = is_unexplained && self.is_divided();
         if has_passed || is_local {
-            self.link.recover();
+            self.link_recovered(now);
         }
         if !is_local {
             let began = if has_passed { now.at } else { call.began };
@@ -276,6 +276,7 @@ impl Delivery {
         };
         let (mut since, mut wait) = (None, limits::HELD_RETRY_STEP);
         if let Some(suspect) = evidence.suspect(seq, error.clone(), now.at) {
+            suspect.is_rejected = is_rejection;
             suspect.goes_alone |= ended_connection;
             hold_ends = suspect.hold_ends.or(hold_ends);
             suspect.hold_ends = hold_ends;
@@ -292,7 +293,7 @@ impl Delivery {
         }
         if is_explained || (is_rejection && hold_ends.is_some_and(|at| at <= now.at)) {
             if ended_connection && is_explained {
-                self.link.recover();
+                self.link_recovered(now);
             }
             let is_final = failure.class == Class::Permanent || response.invalid.contains(&seq);
             self.blame(message, ticket, error, is_final, now);

@@ -6,6 +6,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::{Fleet, start};
+use crate::support::{Fate, message, pass};
 
 const DEADLINE: Duration = Duration::from_secs(6);
 
@@ -65,6 +66,24 @@ async fn unavailable_broker_ends_the_run_although_stores_take_turns() {
     (0..6).for_each(|store| fleet.enqueue(store, 1));
     assert_eq!(drain(&fleet, None).await, [Some((0, true)); 6]);
     assert!(!fleet.is_leased());
+}
+
+#[tokio::test(start_paused = true)]
+async fn bad_message_uses_an_attempt_although_stores_take_turns() {
+    let fleet = Fleet::new(6, "d");
+    let broker = &fleet.bed.broker;
+    broker.script(|m| [Fate::Accept, Fate::Transient][usize::from(m.seq == 1)]);
+    for (key, has_used_one) in [("bad", false), ("good", true)] {
+        for store in 0..6 {
+            fleet.store(store).enqueue(message(key));
+        }
+        drain(&fleet, None).await;
+        for store in 0..6 {
+            let attempts = fleet.store(store).tables().destinations["d"].rows[&1].attempts;
+            assert_eq!(attempts > 0, has_used_one, "{store}");
+        }
+        pass(Duration::from_secs(60)).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

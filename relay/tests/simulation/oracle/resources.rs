@@ -15,14 +15,18 @@ use crate::trace::Fate;
 const PAGES: (usize, usize) = (5, 2);
 /// Pages of payload bytes that a relay holds for a route, before the last message.
 const PAGES_OF_BYTES: usize = 9;
+/// Calls to troubled targets that can each add a message above a page.
+const LARGE_CALLS: usize = 8;
 /// Parked records of one key, beyond its messages in memory.
 const PARKED: usize = 1_000;
 
 pub fn check(case: &Case) {
     let (held, plan) = (case.history.most_in_memory, case.plan);
     let largest = plan.messages.iter().map(|m| m.bytes).max().unwrap_or(0);
+    let troubles = first_troubles(case);
     if held.messages > plan.page.rows * (PAGES.0 + PAGES.1 * plan.target_count(case.route))
-        || held.bytes > plan.page.bytes * PAGES_OF_BYTES + largest
+        || held.bytes
+            > plan.page.bytes * PAGES_OF_BYTES + largest * (1 + large_calls(case, &troubles))
     {
         case.report(
             Rule::TooMuchMemory,
@@ -30,7 +34,6 @@ pub fn check(case: &Case) {
         );
     }
     let (mut recorded, mut blocked) = (BTreeSet::new(), BTreeSet::new());
-    let troubles = first_troubles(case);
     for settle in &case.history.settles {
         let (at, count) = (settle.at, settle.most_parked);
         if count > PARKED + held.messages {
@@ -60,6 +63,22 @@ pub fn check(case: &Case) {
             }
         }
     }
+}
+
+/// Returns how many calls to troubled independent targets carried a message above a page at once.
+fn large_calls(case: &Case, troubles: &BTreeMap<usize, Millis>) -> usize {
+    let plan = case.plan;
+    let calls = Vec::from_iter(case.history.calls.iter().filter(|call| {
+        plan.routes[case.route].is_independent
+            && call.messages.iter().any(|&(seq, _)| {
+                let since = troubles.get(&case.target(seq));
+                plan.message(seq).bytes > plan.page.bytes
+                    && since.is_some_and(|at| *at <= call.start)
+            })
+    }));
+    let at_once = |at| calls.iter().filter(|c| c.start <= at && at < c.end).count();
+    let most = calls.iter().map(|call| at_once(call.start)).max();
+    most.unwrap_or(0).min(LARGE_CALLS)
 }
 
 /// Returns when each target first had a call that failed or was slow.
