@@ -58,6 +58,8 @@ begin
         end;
         perform pg_sleep(0.5);
     end loop;
-    perform set_config('lock_timeout', '100ms', true);
+    -- A new schema has no writers that a long wait could block. It waits for the transaction of any
+    -- other database that is creating the roles.
+    perform set_config('lock_timeout', case when {from} = 0 then '60s' else '100ms' end, true);
 end
 $$;

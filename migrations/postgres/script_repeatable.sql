@@ -35,10 +35,6 @@ begin
         execute replace($outbox_step$
 {opening}$outbox_step$, '{from}', installed::text);
     end if;
-    if installed = 0 then
-        -- A new schema has no writers that a long wait could block.
-        perform set_config('lock_timeout', '60s', true);
-    end if;
     -- A new schema gets step 0, which is the current schema. An existing one gets the migrations
     -- that it lacks. `outbox migrate --print` prints only the former.
     for step in select * from (values

@@ -147,6 +147,10 @@ const POSTGRES: &[(i64, &str, &str)] = &[
         include_str!("../postgres/0029_functions.sql"),
         include_str!("../postgres/0029_last.sql"),
     )),
+    (30, "changes", concat!(
+        include_str!("../postgres/0030_before.sql"),
+        include_str!("../postgres/0030_functions.sql"),
+    )),
 ];
 
 /// Returns whether older binaries can ignore a migration (see `README.md`).

@@ -76,6 +76,18 @@ pub(crate) fn damaged(context: &str, what: impl Into<String>) -> StoreError {
     }
 }
 
+/// How often a read is tried whose snapshot turns out to be older than a rewrite of its tables.
+pub(crate) const SNAPSHOTS_MAX: usize = 16;
+
+/// The error after that many attempts.
+pub(crate) fn rewritten(context: &str) -> StoreError {
+    let text = format!(
+        "failed to {context}: a table was rewritten or truncated during each of {SNAPSHOTS_MAX} \
+         attempts"
+    );
+    StoreError::Outage(text.into())
+}
+
 /// Turns `Result<_, sqlx::Error>` into the contract's, naming what was being done.
 pub(crate) trait OrStoreError<T> {
     /// `context` completes "failed to …".

@@ -13,7 +13,7 @@ use crate::page_short::window_start;
 use crate::reading::Part;
 use crate::session::PostgresSession;
 use crate::sharing::{Subject, Tick};
-use crate::sql::{FLUSHED, FORCE_FLUSH, FORCE_FLUSH_BY_LOCK, HOLDERS};
+use crate::sql::{FLUSHED, FORCE_FLUSH, HOLDERS};
 use crate::{sequence, unrouted};
 
 /// How often the flush position is read before a flush is forced: other commits nearly always flush
@@ -122,9 +122,9 @@ pub(crate) async fn wait_until_flushed(
 
 async fn flush(session: &mut PostgresSession, lsn: i64) -> Result<(), StoreError> {
     let doing = "wait until messages are durable";
-    let (reads, force) = match session.wal.has_positions {
-        true => (FLUSH_READS_MAX, FORCE_FLUSH),
-        false => (0, FORCE_FLUSH_BY_LOCK),
+    let reads = match session.wal.has_positions {
+        true => FLUSH_READS_MAX,
+        false => 0,
     };
     for _ in 0..reads {
         let row = session
@@ -140,7 +140,7 @@ async fn flush(session: &mut PostgresSession, lsn: i64) -> Result<(), StoreError
     // Its own commit record lies behind `lsn`, and its commit returns when that is flushed.
     session
         .store
-        .query(force)
+        .query(FORCE_FLUSH)
         .execute(&mut *session.connection)
         .await
         .or_store(doing)?;

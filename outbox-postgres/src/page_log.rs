@@ -49,18 +49,14 @@ impl SessionLog<'_> {
     async fn copy(
         &mut self,
         sql: &str,
-        mut each: impl FnMut(LogRow) + Send,
+        each: impl FnMut(LogRow) + Send,
     ) -> Result<Header, StoreError> {
-        let (session, mut words) = (&mut *self.session, None);
+        let session = &mut *self.session;
         let watch = session.connected_for_page().await?;
         let began = (Tick::now(), Instant::now());
-        let each = |row: LogRow| match row.kind {
-            Kind::Header => words = Some(row.topic),
-            _ => each(row),
-        };
         let rows = copy_rows(&mut session.connection, sql, &mut session.interner, each);
-        watch.call(rows).await?;
-        let header = Header::read(words, session)?;
+        let words = watch.call(rows).await?;
+        let header = Header::read(Some(words), session)?;
         session.verified_at = began;
         session.sequence.advance(header.taken, header.taken);
         session.member.sequence_read(began.0, header.taken);

@@ -17,7 +17,7 @@ use sqlx::postgres::PgRow;
 use sqlx::{PgConnection, Row};
 use uuid::Uuid;
 
-use crate::error::{OrStoreError, damaged};
+use crate::error::{OrStoreError, SNAPSHOTS_MAX, damaged, rewritten};
 use crate::page::DOING;
 use crate::reading::LateRow;
 use crate::sharing;
@@ -376,28 +376,33 @@ fn as_copied(row: &PgRow) -> sqlx::Result<Bytes> {
     Ok(data.freeze())
 }
 
-/// Runs `copy` and hands each row to `each`, in the order they come.
+/// Runs `copy`, hands each message's row to `each` in order, and returns the header's words.
+///
+/// A statement whose snapshot is older than a rewrite returns no rows, and is run again.
 pub(crate) async fn copy_rows(
     connection: &mut PgConnection,
     copy: &str,
     interner: &mut Interner,
     mut each: impl FnMut(LogRow) + Send,
-) -> Result<(), StoreError> {
-    let doing = "read a page of messages";
-    let mut stream = connection.copy_out_raw(copy).await.or_store(doing)?;
-    let mut cutter = Cutter::default();
-    while let Some(chunk) = stream.try_next().await.or_store(doing)? {
-        if let Err(broken) = cutter.feed(chunk, interner, &mut each) {
-            return Err(damaged(
-                doing,
-                format!("a COPY row is malformed: {broken:?}"),
-            ));
+) -> Result<Arc<str>, StoreError> {
+    for _ in 0..SNAPSHOTS_MAX {
+        let mut stream = connection.copy_out_raw(copy).await.or_store(DOING)?;
+        let (mut cutter, mut words) = (Cutter::default(), None);
+        while let Some(chunk) = stream.try_next().await.or_store(DOING)? {
+            let fed = cutter.feed(chunk, interner, |row| match row.kind {
+                Kind::Header => words = Some(row.topic),
+                _ => each(row),
+            });
+            fed.map_err(|broken| damaged(DOING, format!("a COPY row is malformed: {broken:?}")))?;
+        }
+        if !cutter.ended {
+            return Err(damaged(DOING, "COPY ended without its trailer"));
+        }
+        if let Some(words) = words {
+            return Ok(words);
         }
     }
-    if !cutter.ended {
-        return Err(damaged(doing, "COPY ended without its trailer"));
-    }
-    Ok(())
+    Err(rewritten(DOING))
 }
 
 #[cfg(test)]

@@ -97,12 +97,31 @@ impl LateRequest<'_> {
     }
 }
 
+/// Returns the COPY of `select`, which must have a header row.
+///
+/// COPY takes its snapshot before its locks, and a table that is rewritten or truncated in between
+/// looks empty. The statement then returns no row at all. The server checks that once, with the
+/// locks held. A WHERE clause would cost a projection of each row.
+fn copy(schema: &str, select: &str) -> String {
+    let same_files = "select {schema}.message_files() = {schema}.current_message_files()";
+    format!(
+        "copy ({select} limit case when ({}) then null else 0 end) to stdout (format binary)",
+        in_schema(same_files, schema)
+    )
+}
+
+/// Returns a query for a header row with these words.
+fn header_row(words: &str) -> String {
+    format!(
+        "(select 0::int2, 0::int8, null::uuid, {words}, \
+            null::text, null::bytea, null::text, null::jsonb, \
+            null::timestamptz, null::timestamptz, null::timestamptz)"
+    )
+}
+
 impl Scope<'_> {
     fn copy(&self, arms: &[Arm], limit: PageLimit) -> String {
-        format!(
-            "copy ({}) to stdout (format binary)",
-            self.select(arms, limit)
-        )
+        copy(self.schema, &self.select(arms, limit))
     }
 
     fn select(&self, arms: &[Arm], limit: PageLimit) -> String {
@@ -146,19 +165,17 @@ impl Scope<'_> {
             // Every page counts as not yet flushed.
             false => "1, 0",
         };
-        format!(
-            "(select 0::int2, 0::int8, null::uuid, concat_ws(' ', \
+        header_row(&format!(
+            "concat_ws(' ', \
                 {sequence}, pg_current_snapshot(), \
                 {positions}, \
                 row_security_active('{{schema_in_text}}.message'::regclass)::int, \
                 ({holds})::int, \
-                nullif(set_config('row_security', 'off', true), 'off'), {}), \
-                null::text, null::bytea, null::text, null::jsonb, \
-                null::timestamptz, null::timestamptz, null::timestamptz)",
+                nullif(set_config('row_security', 'off', true), 'off'), {})",
             cuts.join(", "),
             sequence = Header::sequence_sql(self.schema),
             holds = self.session_holds,
-        )
+        ))
     }
 }
 
@@ -257,10 +274,8 @@ const PLACES: [&str; 2] = ["message", "kept"];
 pub(crate) fn copy_seqs(schema: &str, seqs: &[Seq]) -> String {
     let columns = columns(1, None);
     let selects = everywhere(&format!("select {columns}"), &seqs_predicate(seqs));
-    in_schema(
-        &format!("copy ({selects}) to stdout (format binary)"),
-        schema,
-    )
+    let select = format!("{selects} union all {}", header_row("''"));
+    copy(schema, &in_schema(&select, schema))
 }
 
 /// Seq and payload length of these seqs.

@@ -417,28 +417,13 @@ async fn lengths(
 }
 
 /// The messages of `seqs`, as far as they are retained.
-///
-/// COPY takes its snapshot before it waits for the partitions that it reads. When house-keeping empties one meanwhile,
-/// the partition has no rows any more and that snapshot none of the copies, so what is missing is read once more.
 async fn fetch_all(
     session: &mut PostgresSession,
     seqs: &[Seq],
 ) -> Result<BTreeMap<Seq, Pending>, StoreError> {
     let mut messages = BTreeMap::new();
-    fetch_into(session, seqs, &mut messages).await?;
-    let missing = seqs.iter().filter(|seq| !messages.contains_key(seq));
-    let missing: Vec<Seq> = missing.copied().collect();
-    fetch_into(session, &missing, &mut messages).await?;
-    Ok(messages)
-}
-
-async fn fetch_into(
-    session: &mut PostgresSession,
-    seqs: &[Seq],
-    messages: &mut BTreeMap<Seq, Pending>,
-) -> Result<(), StoreError> {
     if seqs.is_empty() {
-        return Ok(());
+        return Ok(messages);
     }
     let copy = copy_seqs(session.store.schema(), seqs);
     let each = |row: LogRow| {
@@ -447,7 +432,8 @@ async fn fetch_into(
             messages.insert(seq, message);
         }
     };
-    copy_rows(&mut session.connection, &copy, &mut session.interner, each).await
+    copy_rows(&mut session.connection, &copy, &mut session.interner, each).await?;
+    Ok(messages)
 }
 
 #[cfg(test)]

@@ -47,6 +47,7 @@ statements! {
     CENSUS_AGES = "census_ages";
     CENSUS_KEYS = "census_keys";
     CENSUS_RESENT = "census_resent";
+    CENSUS_REWRITTEN = "census_rewritten";
     DISK_SLICES = "disk_slices";
     DISK_FIXED = "disk_fixed";
     DISK_HOLDS = "disk_holds";
@@ -75,7 +76,6 @@ statements! {
     HOLDERS = "holders";
     FLUSHED = "flushed";
     FORCE_FLUSH = "force_flush";
-    FORCE_FLUSH_BY_LOCK = "force_flush_by_lock";
     STANDBYS = "standbys";
     SETTLE = "settle";
     DUE = "due";

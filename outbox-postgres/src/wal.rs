@@ -27,9 +27,8 @@ const PROBE: &str = "do $$ \
          perform set_config('outbox.wal', case when positions then '0' else '' end, true); \
      end $$; \
      select nullif(current_setting('outbox.wal'), '')::int4, \
-         (select count(distinct proname) = 2 and bool_and(has_function_privilege(oid, 'execute')) \
-            from pg_proc where proname in ('pg_sleep', 'pg_logical_emit_message') \
-             and pronamespace = 'pg_catalog'::regnamespace)";
+         coalesce(has_function_privilege(to_regprocedure('pg_catalog.pg_sleep(float8)'), 'execute'), \
+                  false)";
 
 /// The timeline of a server that does not report one.
 pub(crate) const UNKNOWN_TIMELINE: i32 = 0;
@@ -39,7 +38,7 @@ pub(crate) const UNKNOWN_TIMELINE: i32 = 0;
 pub(crate) struct Wal {
     /// Whether the insert and flush positions can be read.
     pub(crate) has_positions: bool,
-    /// Whether a page's statement may sleep and force a flush.
+    /// Whether a page's statement may sleep.
     pub(crate) can_wait: bool,
     /// The current timeline, or [`UNKNOWN_TIMELINE`].
     pub(crate) timeline: i32,

@@ -3,12 +3,13 @@
 
 use std::process::Output;
 
-use outbox_core::{Admin, Seq, Settlement, Store, StoreError};
+use outbox_core::{Admin, Seq, Settlement, Severity, Store, StoreError};
 use outbox_tests::conformance::stage::{claim, lead, messages, read, through};
-use outbox_tests::postgres::{Binaries, Server, ServerOptions};
-use sqlx::{Connection, PgConnection};
+use outbox_tests::postgres::{Binaries, Server, ServerOptions, TestDb};
+use sqlx::{AssertSqlSafe, Connection, Executor, PgConnection};
 use tokio::process::Command;
 
+use crate::failover::finding;
 use crate::incarnation::{enqueue, migrated};
 use crate::stage::connect;
 
@@ -111,4 +112,33 @@ async fn a_dump_restored_elsewhere_publishes_nothing_until_it_is_adopted() {
     held.commit().await.expect("the original goes on");
     there.close().await;
     pool.close().await;
+}
+
+#[tokio::test]
+async fn ordinary_login_restores_a_dump_on_a_server_without_the_roles() {
+    let binaries = Binaries::with_programs(&["pg_dump", "psql"]).expect("look for them");
+    let binaries = binaries.expect("pg_dump is installed");
+    let start = || Server::start_from(&binaries, ServerOptions::default());
+    let (here, there) = tokio::try_join!(start(), start()).expect("two clusters");
+    let (original, target) =
+        tokio::try_join!(TestDb::on(&here), TestDb::on(&there)).expect("databases");
+    lead(&migrated(original.url()).await, "d", "first").await;
+    enqueue(original.pool(), messages("t", 3)).await;
+    let arguments = ["--no-owner", "--no-privileges", original.url()];
+    let dump = client(&binaries, "pg_dump", &arguments).await;
+
+    let url = target.login("").await.expect("login");
+    let grant = format!("grant create on database {} to public", target.name());
+    target
+        .pool()
+        .execute(AssertSqlSafe(grant))
+        .await
+        .expect("grant");
+    restore(&binaries, &url, &dump).await;
+    let copy = connect(&url, "outbox").await;
+    copy.migrate().await.expect("migrate");
+    let found = finding(&copy, "function_rights").await;
+    assert_eq!(found.severity, Severity::Ok, "{found:?}");
+    copy.adopt().await.expect("adopt");
+    read(&mut *lead(&copy, "d", "relay").await, 3).await;
 }

@@ -229,3 +229,40 @@ async fn reload_does_not_make_leases_asynchronous() {
         .expect("a heartbeat");
     assert_ne!(setting, "off");
 }
+
+#[tokio::test]
+async fn forced_flush_is_durable_and_absent_from_change_streams() {
+    let server = server(&[
+        "wal_level=logical",
+        "synchronous_commit=off",
+        "wal_writer_delay=10s",
+    ])
+    .await;
+    let database = TestDb::on(&server).await.expect("database");
+    migrated(database.url()).await;
+    let url = database.login("outbox_relay").await.expect("login");
+    let mut session = lead(&connect(&url, "outbox").await, "d", "relay").await;
+    run(&database, "create publication theirs").await;
+    run(
+        &database,
+        "select from pg_create_logical_replication_slot('theirs', 'pgoutput')",
+    )
+    .await;
+    let number = async |sql: &'static str| -> i64 {
+        sqlx::query_scalar(sql)
+            .fetch_one(database.pool())
+            .await
+            .expect(sql)
+    };
+    // Short pages, and one that COPY reads.
+    for count in [1, 300, 1] {
+        enqueue(database.pool(), messages("t", count)).await;
+        // The insert position can lie just past a page's header, which is not flushed by itself.
+        let committed = number("select (pg_current_wal_insert_lsn() - '0/28')::int8").await;
+        read(&mut *session, count).await;
+        assert!(number("select (pg_current_wal_flush_lsn() - '0/0')::int8").await >= committed);
+    }
+    let records = "select count(*) from pg_logical_slot_peek_binary_changes('theirs', null, null,
+        'proto_version', '1', 'publication_names', 'theirs', 'messages', 'true')";
+    assert_eq!(number(records).await, 0);
+}

@@ -30,6 +30,7 @@ mod partitions;
 mod pooler;
 mod recovery;
 mod retention;
+mod rewrites;
 mod rights;
 mod roles;
 mod servers;

@@ -1,8 +1,11 @@
 //! Migrations that one can trust: whoever runs them, whatever others have put in the way, and by whichever tool.
 
+use std::time::Duration;
+
 use outbox_core::{Admin, Finding, Message, Severity, Store};
-use outbox_migrations::{POSTGRES_VERSION, postgres_script};
+use outbox_migrations::{POSTGRES_VERSION, postgres_repeatable_script, postgres_script};
 use outbox_postgres::Outbox;
+use outbox_tests::condition::until;
 use outbox_tests::conformance::stage::{claim, destination, keep_nothing, messages};
 use outbox_tests::postgres::{Binaries, Server, ServerOptions, TestDb};
 use sqlx::types::Json;
@@ -387,4 +390,50 @@ async fn the_script_leaves_the_search_path_as_it_was() {
         .await
         .expect("read");
     assert_eq!(path, "tool, public");
+}
+
+/// Roles and their settings belong to the cluster, and a tool's transaction goes on after the script.
+#[tokio::test]
+async fn new_databases_wait_for_the_one_that_sets_up_the_roles() {
+    const OUTLASTED: &str = "select count(*) = 3 from pg_locks
+        where not granted and waitstart < clock_timestamp() - interval '500 ms'";
+    let server = own_server().await;
+    let plain = postgres_script("outbox", 0, POSTGRES_VERSION, None);
+    let repeatable = postgres_repeatable_script("outbox", None);
+    let old_snapshot = format!("set transaction isolation level repeatable read; {repeatable}");
+    for has_roles in [false, true] {
+        let new = async || TestDb::on(&server).await.expect("database");
+        let (first, others) = (
+            new().await,
+            [new().await, new().await, new().await, new().await],
+        );
+        if has_roles {
+            run(first.pool(), "alter role outbox_relay reset all").await;
+        }
+        let mut open = first.pool().begin().await.expect("begin");
+        let installed = sqlx::raw_sql(AssertSqlSafe(plain.clone())).execute(&mut *open);
+        installed.await.expect("install");
+        let commit = async {
+            let wait = async || {
+                Ok(sqlx::query_scalar(OUTLASTED)
+                    .fetch_one(first.pool())
+                    .await?)
+            };
+            let waited = until("the scripts wait", Duration::from_secs(60), wait).await;
+            waited.expect("in time");
+            open.commit().await.expect("commit");
+        };
+        let store = connect(others[3].url(), "outbox").await;
+        tokio::join!(
+            run(others[0].pool(), &plain),
+            run(others[1].pool(), &repeatable),
+            run(others[2].pool(), &old_snapshot),
+            async { store.migrate().await.expect("migrate") },
+            commit
+        );
+        let expected = catalogue(&first, "outbox").await;
+        for other in &others {
+            assert_same(&catalogue(other, "outbox").await, &expected, other.name());
+        }
+    }
 }

@@ -107,9 +107,35 @@ as $$
      where i.inhparent = '{schema_in_text}.message'::regclass
 $$;
 
+-- The files of the tables with messages, in the caller's snapshot. It locks none of those tables.
+create function {schema}.message_files() returns oid[]
+language plpgsql stable
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return array(
+        select (select c.relfilenode from pg_class c where c.oid = t.oid)
+          from (select i.inhrelid from pg_inherits i where i.inhparent = '{schema_in_text}.message'::regclass
+                union all
+                select '{schema_in_text}.kept'::regclass::oid) t (oid)
+         order by 1);
+end
+$$;
+
+-- The same in a new snapshot. If the two differ, the caller's snapshot may miss committed messages
+-- (docs/internals/gaps.md).
+create function {schema}.current_message_files() returns oid[]
+language plpgsql volatile
+set search_path = pg_catalog, pg_temp
+as $$
+begin
+    return {schema}.message_files();
+end
+$$;
+
 -- Rows in the default partition, counted up to 1,000,000: the first one is an alert.
 create function {schema}.default_rows() returns bigint
-language sql stable security definer
+language sql volatile security definer
 set search_path = pg_catalog, pg_temp
 set row_security = off
 as $$
@@ -121,7 +147,7 @@ $$;
 -- the writers' concurrency (and by what the server's clock was set back). Callers allow some
 -- seconds.
 create function {schema}.seq_at(at timestamptz) returns bigint
-language plpgsql stable
+language plpgsql volatile
 set search_path = pg_catalog, pg_temp
 as $$
 declare

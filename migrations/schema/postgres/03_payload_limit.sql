@@ -8,7 +8,7 @@ create table {schema}.payload_limit (
 
 -- Returns the size of the largest payload that the store accepts, in bytes.
 create function {schema}.payload_limit() returns integer
-language sql stable parallel safe security definer
+language sql volatile parallel safe security definer
 set search_path = pg_catalog, pg_temp
 as $$
     select coalesce((select l.bytes from {schema}.payload_limit l), 1048576)

@@ -15,7 +15,7 @@ create unlogged table {schema}.relay (
 
 -- Returns the heartbeats. A standby cannot read an unlogged table, and returns none.
 create function {schema}.heartbeats() returns table (instance text, beat_at timestamptz, report jsonb)
-language plpgsql stable
+language plpgsql volatile
 set search_path = pg_catalog, pg_temp
 as $$
 begin
@@ -142,7 +142,7 @@ $$;
 -- The living relay that leads a destination. The store's clock is not compared to decide who leads,
 -- only to tell people, and to keep an operator from taking a destination from under a relay.
 create function {schema}.led_by(wanted text) returns text
-language sql stable
+language sql volatile
 set search_path = pg_catalog, pg_temp
 as $$
     select l.owner from {schema}.lease l join {schema}.heartbeats() r on r.instance = l.owner

@@ -1,5 +1,8 @@
 -- How far each destination has been delivered (docs/internals/gaps.md).
 
+-- A relay sets this sequence to force a flush of the WAL. Its value means nothing.
+create sequence {schema}.flush_request;
+
 -- Cursors. Insert-only: one updated row gets slower with every settle while a snapshot is held. Two
 -- tables take turns; house-keeping copies what is newest out of the idle one and truncates it.
 create sequence {schema}.progress_id cache 1;

@@ -94,7 +94,7 @@ $$;
 -- Messages of a topic that no route covers, in these stretches of the log. `offset 0` has each
 -- stretch looked for by the index, and not the whole log for all of them.
 create function {schema}.uncovered(wanted text, stretches int8multirange) returns table (seq bigint)
-language sql stable
+language sql volatile
 set search_path = pg_catalog, pg_temp
 as $$
     select m.seq from unnest(stretches) stretch

@@ -22,7 +22,7 @@ insert into {schema}.keeping default values;
 -- 30 days and 24 hours when two are compared, and are the calendar's when one is subtracted, so
 -- that one that seemed to be long removed what is new.
 create function {schema}.maintain_retention(asked interval) returns interval
-language plpgsql stable
+language plpgsql volatile
 set search_path = pg_catalog, pg_temp
 as $$
 declare
@@ -49,7 +49,7 @@ $$;
 -- The lowest seq that some destination may still read from the message table itself: everything above
 -- its cursor, and its open gaps. Messages with a delivery record and the followers of a marker do not
 -- count, because they are copied to kept. 0, so that nothing is deleted, while a destination has no
--- cursor or none is declared.
+-- cursor or none is declared. So a rewrite that hides rows from the caller's snapshot only lowers it.
 create function {schema}.retention_floor() returns bigint
 language sql stable
 set search_path = pg_catalog, pg_temp
@@ -60,10 +60,10 @@ as $$
 $$;
 
 -- Seqs whose message must outlive its partition: somebody has a delivery row for it and may still
--- need it, or asked for it.
+-- need it, or asked for it. Without settings it is inlined, so the caller's statement locks these
+-- tables before it takes its snapshot.
 create function {schema}.wanted_seqs() returns table (seq bigint)
 language sql stable
-set search_path = pg_catalog, pg_temp
 as $$
     select d.seq from {schema}.delivery d where d.state <> 'discarded'
     union
@@ -171,7 +171,7 @@ $$;
 -- The destinations that have delivery records, including those that were deleted by hand. It reads
 -- one index entry for each.
 create function {schema}.recorded_destinations() returns text[]
-language sql stable
+language sql volatile
 set search_path = pg_catalog, pg_temp
 as $$
     with recursive found (name) as (

@@ -203,7 +203,7 @@ $$;
 -- The partitions that were dropped or detached before every destination had read them, with the seqs
 -- that writers had taken there.
 create function {schema}.missing_partitions() returns table (name text, first_seq bigint, last_seq bigint)
-language sql stable security definer
+language sql volatile security definer
 set search_path = pg_catalog, pg_temp
 set row_security = off
 as $$

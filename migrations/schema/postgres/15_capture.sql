@@ -70,7 +70,7 @@ $$;
 create function {schema}.captures()
 returns table (table_schema text, table_name text, function_name text, table_oid oid,
                function_oid oid, moved_to text, leftovers oid[], is_recorded boolean)
-language sql stable security definer
+language sql volatile security definer
 set search_path = pg_catalog, pg_temp
 set row_security = off
 as $$

@@ -83,7 +83,7 @@ create table {schema}.consumer (
 -- Refuses what is no consumer's name, and whoever must not speak for it. session_user, because a
 -- function of another owner sees no other name of its caller.
 create function {schema}.check_consumer(consumer text) returns void
-language plpgsql stable
+language plpgsql volatile
 set search_path = pg_catalog, pg_temp
 as $$
 declare

@@ -7,7 +7,7 @@
 -- Rejects a caller that may not act for the consumer. Returns whether the consumer is registered.
 -- Only an outbox has the register.
 create or replace function {schema}.inbox_authorize(p_consumer text) returns boolean
-language plpgsql stable
+language plpgsql volatile
 set search_path = pg_catalog, pg_temp
 as $$
 begin
@@ -64,7 +64,7 @@ $$;
 
 -- Describes the deferred messages that this login cannot read, if there are any.
 create or replace function {schema}.inbox_unreadable(p_consumer text) returns text
-language plpgsql stable security definer
+language plpgsql volatile security definer
 set search_path = pg_catalog, pg_temp
 as $$
 begin

@@ -441,7 +441,7 @@ returns table (consumer text, waiting bigint, runnable bigint, oldest_at timesta
                unavailable bigint, unavailable_since timestamptz, unavailable_reason text,
                blocked_keys bigint, has_destination boolean, appended_at timestamptz, seen_at timestamptz,
                failing_since timestamptz, runnable_since timestamptz)
-language sql stable security definer
+language sql volatile security definer
 set search_path = pg_catalog, pg_temp
 set enable_seqscan = off
 set enable_bitmapscan = off

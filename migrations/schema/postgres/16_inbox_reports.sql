@@ -106,7 +106,7 @@ $$;
 -- queue is not scanned: its count comes from inbox_queues.
 create or replace function {schema}.inbox_failures()
 returns table (consumer text, dead_letters bigint, deferred bigint, deferred_seconds bigint)
-language sql stable security definer
+language sql volatile security definer
 set search_path = pg_catalog, pg_temp
 set row_security = off
 set jit = off

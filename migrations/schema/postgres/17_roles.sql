@@ -47,6 +47,8 @@ begin
 exception
     when insufficient_privilege then
         null;
+    when unique_violation or internal_error then
+        null; -- Another database of the cluster was faster: "tuple concurrently updated".
 end
 $$;
 
@@ -69,7 +71,12 @@ begin
             hint = 'look who may write into this table, and delete the row';
     end if;
     if not exists (select from pg_roles where rolname = role) then
-        return;
+        -- An older snapshot misses a role that another database's migration has created since.
+        if current_setting('transaction_isolation') = 'read committed' then
+            return;
+        elsif to_regrole(role) is null then
+            return;
+        end if;
     end if;
     begin
         execute statement;
@@ -160,6 +167,15 @@ language plpgsql
 set search_path = pg_catalog, pg_temp
 as $$
 begin
+    -- A dump without privileges leaves every function open to PUBLIC. They are closed before any
+    -- role can use the schema, so no client loses a privilege that it relies on.
+    if exists (select from pg_proc p join pg_namespace n on n.oid = p.pronamespace
+                where p.oid = '{schema_in_text}.give_rights()'::regprocedure and p.proacl is null
+                  and not exists (select from aclexplode(n.nspacl) a
+                                   where a.grantee not in (n.nspowner, p.proowner)))
+    then
+        revoke all on all functions in schema {schema} from public;
+    end if;
     perform {schema}.ensure_role(r.role) from (select distinct role from {schema}.rights order by 1) r;
     perform {schema}.set_up_relay();
     perform {schema}.give(r.role, r.statement)

@@ -211,6 +211,11 @@ begin
         ('outbox_operator', 'inbox_queues()'),
         ('outbox_reader', 'inbox_queues()'),
         ('outbox_relay', 'inbox_queues()')) g(r, f);
+    perform {schema}.grant_if('outbox_relay', g)
+       from unnest(array[
+        'execute on function {schema_in_text}.message_files()',
+        'execute on function {schema_in_text}.current_message_files()',
+        'update on {schema_in_text}.flush_request']) g;
     perform {schema}.give_rights();
 end
 $$;

@@ -15,32 +15,20 @@ use crate::sql::{
 
 const CONTEXT: &str = "count waiting messages";
 
-/// Where the messages of each destination may be, by name.
-pub(super) struct Outlines {
-    all: Vec<Outline>,
-    /// The transaction sees the progress of every destination.
-    pub has_progress: bool,
-}
-
-impl Outlines {
-    pub async fn read(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Self, StoreError> {
-        let rows = desk.query(CENSUS_OUTLINE).fetch_all(tx).await;
-        let rows = rows.or_store(CONTEXT)?;
-        let all: Result<_, _> = rows.iter().map(outline).collect();
-        Ok(Self {
-            all: all.or_store(CONTEXT)?,
-            has_progress: rows.iter().all(|row| row.try_get::<Seq, _>(2).is_ok()),
-        })
-    }
-
-    pub async fn tallies(
-        &self,
-        desk: &Desk<'_>,
-        tx: &mut PgConnection,
-        depth: Depth,
-    ) -> Result<Vec<Tally>, StoreError> {
-        census::tallies(&mut Prober { desk, tx }, &self.all, depth).await
-    }
+/// Returns the tally of each destination, by name.
+pub(super) async fn tallies(
+    desk: &Desk<'_>,
+    tx: &mut PgConnection,
+    depth: Depth,
+) -> Result<Vec<Tally>, StoreError> {
+    let rows = desk.query(CENSUS_OUTLINE).fetch_all(&mut *tx).await;
+    let outlines: Result<Vec<_>, _> = rows.or_store(CONTEXT)?.iter().map(outline).collect();
+    census::tallies(
+        &mut Prober { desk, tx },
+        &outlines.or_store(CONTEXT)?,
+        depth,
+    )
+    .await
 }
 
 fn outline(row: &PgRow) -> Result<Outline, sqlx::Error> {

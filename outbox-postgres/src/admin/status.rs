@@ -11,31 +11,31 @@ use outbox_core::{
 use sqlx::postgres::PgRow;
 use sqlx::{Executor, PgConnection, Row};
 
-use super::census::Outlines;
-use super::{Desk, declare::last_seq, version};
-use crate::error::OrStoreError;
+use super::{Desk, census, declare::last_seq, version};
+use crate::error::{OrStoreError, SNAPSHOTS_MAX, rewritten};
 use crate::pool::Loan;
-use crate::sql::{ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED};
+use crate::sql::{ADMIN_RELAYS, ADMIN_STATUS, ADMIN_UNROUTED, CENSUS_REWRITTEN};
 use crate::store::BEGIN;
 
 const CONTEXT: &str = "read the status";
 
 /// Returns the status and the tallies, from one snapshot.
 pub(super) async fn reading(desk: &Desk<'_>, depth: Depth) -> Result<Reading, StoreError> {
-    let (mut tx, outlines) = snapshot(desk, true).await?;
-    let tallies = outlines.tallies(desk, &mut tx, depth).await?;
-    let reading = complete(desk, &mut tx, tallies).await?;
-    tx.commit().await.or_store(CONTEXT)?;
-    Ok(reading)
+    for _ in 0..SNAPSHOTS_MAX {
+        let mut tx = begin_snapshot(desk).await?;
+        version::check(desk, &mut tx).await?;
+        let tallies = census::tallies(desk, &mut tx, depth).await?;
+        let reading = complete(desk, &mut tx, tallies).await?;
+        if end_snapshot(desk, tx).await? {
+            return Ok(reading);
+        }
+    }
+    Err(rewritten(CONTEXT))
 }
 
 /// Returns a bounded reading, as part of the caller's transaction.
 pub(crate) async fn bounded(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Reading, StoreError> {
-    let (outlines, depth) = (
-        Outlines::read(desk, tx).await?,
-        Depth::All(Counting::Bounded),
-    );
-    let tallies = outlines.tallies(desk, tx, depth).await?;
+    let tallies = census::tallies(desk, tx, Depth::All(Counting::Bounded)).await?;
     // The caller's later statements are not probes.
     let sort = tx.execute("set local enable_sort to default").await;
     sort.or_store(CONTEXT)?;
@@ -44,30 +44,29 @@ pub(crate) async fn bounded(desk: &Desk<'_>, tx: &mut PgConnection) -> Result<Re
 
 /// Returns the tallies alone, for a relay.
 pub(crate) async fn tallies(desk: &Desk<'_>, depth: Depth) -> Result<Vec<Tally>, StoreError> {
-    let (mut tx, outlines) = snapshot(desk, false).await?;
-    let tallies = outlines.tallies(desk, &mut tx, depth).await?;
-    tx.commit().await.or_store(CONTEXT)?;
-    Ok(tallies)
+    for _ in 0..SNAPSHOTS_MAX {
+        let mut tx = begin_snapshot(desk).await?;
+        let tallies = census::tallies(desk, &mut tx, depth).await?;
+        if end_snapshot(desk, tx).await? {
+            return Ok(tallies);
+        }
+    }
+    Err(rewritten(CONTEXT))
 }
 
 /// Begins a transaction in which a message is counted once, although a relay moves it.
-///
-/// A rotation truncates a progress table, and hides it from a snapshot that has not read it yet.
-/// That is repeated once: the next rotation is minutes away.
-async fn snapshot(desk: &Desk<'_>, checks_version: bool) -> Result<(Loan, Outlines), StoreError> {
+async fn begin_snapshot(desk: &Desk<'_>) -> Result<Loan, StoreError> {
     let begin = BEGIN.replace("read committed", "repeatable read");
-    let mut is_repeated = false;
-    loop {
-        let mut tx = desk.pool.begin_with(&begin).await?;
-        if checks_version {
-            version::check(desk, &mut tx).await?;
-        }
-        let outlines = Outlines::read(desk, &mut tx).await?;
-        if outlines.has_progress || std::mem::replace(&mut is_repeated, true) {
-            return Ok((tx, outlines));
-        }
-        tx.commit().await.or_store(CONTEXT)?;
-    }
+    desk.pool.begin_with(&begin).await
+}
+
+/// Ends that transaction, and returns whether its results are valid. A rewrite or a truncation, such
+/// as a rotation of the progress tables, hides a table from a snapshot that has not locked it yet.
+async fn end_snapshot(desk: &Desk<'_>, mut tx: Loan) -> Result<bool, StoreError> {
+    let row = desk.query(CENSUS_REWRITTEN).fetch_one(&mut *tx).await;
+    let is_rewritten: bool = row.and_then(|row| row.try_get(0)).or_store(CONTEXT)?;
+    tx.commit().await.or_store(CONTEXT)?;
+    Ok(!is_rewritten)
 }
 
 async fn complete(

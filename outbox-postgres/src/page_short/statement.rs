@@ -1,7 +1,7 @@
 //! The SQL of a short page.
 
 use outbox_core::{Seq, TopicPattern};
-use outbox_migrations::{quote_identifier, quote_literal};
+use outbox_migrations::{in_schema, quote_identifier, quote_literal};
 
 use super::{WINDOW_SEQS, window_start};
 use crate::page_header::Header;
@@ -52,6 +52,8 @@ impl ShortRequest<'_> {
 
     /// Returns statements for the simple protocol, in which only a cursor returns binary rows. They
     /// return nothing unless `condition` is true.
+    ///
+    /// DECLARE takes its snapshot before its locks, so the first statement takes those.
     pub(super) fn with_literals(&self, schema: &str, condition: &str) -> String {
         let terms = Terms {
             range: format!("m.seq > {} and m.seq <= {}", self.after, self.reach),
@@ -59,9 +61,13 @@ impl ShortRequest<'_> {
             bytes: self.bytes.to_string(),
             session_holds: "true".to_owned(),
         };
+        let first = self.look_up.iter().copied().fold(self.after + 1, Seq::min);
         format!(
-            "declare outbox_page binary no scroll cursor for \
+            "select from {}.message where seq between {first} and {} limit 0; \
+             declare outbox_page binary no scroll cursor for \
              select * from ({} offset 0) page where {condition}; fetch all outbox_page",
+            quote_identifier(schema),
+            self.reach,
             self.select(schema, terms)
         )
     }
@@ -77,7 +83,7 @@ impl ShortRequest<'_> {
         let (position, positions) = match self.wal.has_positions {
             true => (
                 "pg_current_wal_insert_lsn()",
-                format!("lsn - '0/0', {} - '0/0'", self.flushed()),
+                format!("lsn - '0/0', {} - '0/0'", self.flushed(schema)),
             ),
             // Every page counts as not yet flushed.
             false => ("null", "1, 0".to_owned()),
@@ -103,15 +109,16 @@ impl ShortRequest<'_> {
     /// Returns SQL for a position that is flushed once the statement has committed. With payloads
     /// to return, that is `lsn`. Another commit usually flushes it within a millisecond. Otherwise
     /// this transaction writes a record, as `force_flush.sql` does.
-    fn flushed(&self) -> &'static str {
+    fn flushed(&self, schema: &str) -> String {
         if !self.wal.can_wait {
-            return "pg_current_wal_flush_lsn()";
+            return "pg_current_wal_flush_lsn()".to_owned();
         }
-        "case when fits is not true then pg_current_wal_flush_lsn() \
+        let sql = "case when fits is not true then pg_current_wal_flush_lsn() \
               when pg_current_wal_flush_lsn() >= lsn then lsn \
               when pg_sleep(0.0009) is null then null \
               when pg_current_wal_flush_lsn() >= lsn then lsn \
               when set_config('synchronous_commit', 'local', true) is null then null \
-              when pg_logical_emit_message(true, 'outbox', '') is not null then lsn end"
+              when setval('{schema_in_text}.flush_request', 1) is not null then lsn end";
+        in_schema(sql, schema)
     }
 }

@@ -1,5 +1,4 @@
 -- Caller: census. Locks: none. Index: primary keys, request_open_idx.
--- The cursor is null if this snapshot is older than a rotation of the progress tables.
 -- The setting is for the probes that follow. The planner cannot see how wide their ranges are: it would sort a whole
 -- range to find its first rows.
 select d.name, l.owner, p.cursor, case when s.is_called then s.last_value else s.last_value - 1 end,

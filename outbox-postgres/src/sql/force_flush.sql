@@ -1,6 +1,5 @@
--- Caller: Session::page, when nobody else flushes (writers with synchronous_commit = off). Locks: none.
--- Index: none. A transaction with a WAL record of a few bytes; its own commit is synchronous, and so
--- flushes everything before it.
--- As text: to look up a type it does not know, sqlx would prepare another statement over this one.
-select set_config('synchronous_commit', 'local', true),
-       pg_logical_emit_message(true, 'outbox', '')::text
+-- Caller: Session::page, when nobody else flushes (writers with synchronous_commit = off), and on a
+-- server without WAL position functions. Locks: none. Index: none.
+-- setval always takes an xid and writes a WAL record, so the commit flushes everything before it.
+-- Logical decoding ignores sequences, so no change stream shows this transaction.
+select set_config('synchronous_commit', 'local', true), setval('{schema_in_text}.flush_request', 1)
