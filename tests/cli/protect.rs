@@ -8,7 +8,7 @@ use crate::harness::Place;
 const SUGGESTION: &str = "run `outbox protect`";
 
 #[tokio::test]
-async fn init_protects_only_a_new_store_and_doctor_suggests_it() {
+async fn init_protects_only_when_asked_and_doctor_suggests_it() {
     let (place, database) = (Place::new(), TestDb::new().await);
     let init = [
         "init",
@@ -18,18 +18,29 @@ async fn init_protects_only_a_new_store_and_doctor_suggests_it() {
         "--broker",
         "log:./log",
     ];
-    assert_eq!(place.run(&init).ended_with(0).json()["protected"], true);
-    assert!(!place.run(&["doctor"]).stdout.contains(SUGGESTION));
     let run = async |sql: &'static str| sqlx::raw_sql(sql).execute(database.pool()).await;
-    run("select outbox.enqueue('t', '1')")
-        .await
-        .expect("enqueue");
+    let enqueue = "select outbox.enqueue('t', '1')";
+    assert_eq!(place.run(&init).ended_with(0).json()["protected"], false);
+    assert!(
+        place
+            .run(&["doctor"])
+            .ended_with(0)
+            .stdout
+            .contains(SUGGESTION)
+    );
+    run(enqueue).await.expect("enqueue");
+    run("truncate outbox.message").await.expect("no guard");
+
+    let asked = place.run(&[&init[..], &["--protect"]].concat());
+    assert_eq!(asked.ended_with(0).json()["protected"], true);
+    place.run(&init).ended_with(0);
+    assert!(!place.run(&["doctor"]).stdout.contains(SUGGESTION));
+    run(enqueue).await.expect("enqueue");
     run("truncate outbox.message").await.expect_err("unsent");
 
     let removed = place.run(&["protect", "--remove", "--json"]);
     let expected = serde_json::json!({ "protected": false, "changed": true });
     assert_eq!(removed.ended_with(0).json(), expected);
-    assert_eq!(place.run(&init).ended_with(0).json()["protected"], false);
     assert!(place.run(&["doctor"]).stdout.contains(SUGGESTION));
 
     place.run(&["protect"]).ended_with(0);

@@ -29,6 +29,9 @@ pub struct Init {
     /// Send a message through the outbox and show it arriving [default topic: outbox.test]
     #[arg(long, value_name = "TOPIC")]
     pub test_message: Option<Option<String>>,
+    /// Have the database reject a deletion of unsent messages, as `outbox protect` does
+    #[arg(long)]
+    pub protect: bool,
     /// Replace a configuration file, or a destination in the store, that has other settings
     #[arg(long)]
     pub force: bool,

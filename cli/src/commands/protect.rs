@@ -47,7 +47,8 @@ fn effect(settings: &Settings) -> &'static str {
         }
         _ if is_mysql(&settings.store) => {
             "the database rejects a DELETE of them. It cannot reject a TRUNCATE, so deny clean-up \
-             jobs the DROP privilege"
+             jobs the DROP privilege. Only an administrator can restore a dump with this trigger, \
+             so dump with --skip-triggers"
         }
         _ => "the database rejects a DELETE of them",
     }

@@ -53,6 +53,20 @@ fn invalid_settings_are_rejected_without_showing_the_password() {
     place.run(&from).ended_with(2);
 }
 
+/// A dump names the definer of a trigger or a view, and only an administrator can restore that.
+#[tokio::test]
+async fn init_creates_no_trigger_and_no_view() {
+    let (place, database) = (Place::new(), TestDb::new(Flavor::MariaDb).await);
+    json(
+        &place,
+        &format!("init --store {} --consumer billing", database.url()),
+    );
+    for objects in ["triggers where trigger_schema", "views where table_schema"] {
+        let count = format!("select count(*) from information_schema.{objects} = database()");
+        assert_eq!(database.number(&count).await, 0, "{objects}");
+    }
+}
+
 #[tokio::test]
 async fn printed_scripts_complete_what_a_login_may_not_do() {
     let (place, database) = (Place::new(), TestDb::new(Flavor::MariaDb).await);

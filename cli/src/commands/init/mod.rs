@@ -99,30 +99,18 @@ async fn set_up(
     if report.ready {
         let open = store.open(IfMissing::Create).await?;
         open.store.check().await?;
-        // A store with destinations may have older relays, which reject the triggers.
-        let is_new = open.admin.declared().await?.is_empty();
         declare(plan, &*open.admin, args.force, &mut report.warnings).await?;
-        if is_new {
-            protect(&*open.admin, report).await;
-            if let Err(Problem { text, .. }) = store.create_status_view().await {
-                let warning = format!("the optional status view is missing: failed to {text}");
-                report.warnings.push(warning);
-            }
+        if args.protect {
+            open.admin.set_protected(true).await?;
+            report.protected = true;
         }
+    } else if args.protect {
+        let warning = "--protect was skipped. Hint: run `outbox protect` after the script";
+        report.warnings.push(warning.to_owned());
     }
     report.file = Some(plan.write()?);
     report.warnings.extend(plan.overridden());
     Ok(())
-}
-
-/// The store works without the guard, so a failure is a warning.
-async fn protect(admin: &dyn Admin, report: &mut Report) {
-    match admin.set_protected(true).await {
-        Ok(_) => report.protected = true,
-        Err(error) => report.warnings.push(format!(
-            "a clean-up job could delete unsent messages, because `outbox protect` failed to {error}"
-        )),
-    }
 }
 
 async fn check_brokers(settings: &Settings) -> Result<(), Problem> {
