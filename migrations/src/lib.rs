@@ -18,8 +18,8 @@ mod tools;
 
 pub use history::{Compatibility, History};
 pub use mysql::{
-    MYSQL_SETUP, MYSQL_VERSION, MySqlMigration, mysql, mysql_consumers, mysql_script,
-    mysql_script_with_status_view, mysql_status_view,
+    MYSQL_SETUP, MYSQL_VERSION, MySqlMigration, mysql, mysql_consumers, mysql_replacements,
+    mysql_script, mysql_script_with_status_view, mysql_status_view,
 };
 pub use postgres::{
     MIGRATIONS_TABLE, POSTGRES_INBOX_LOCKS, POSTGRES_VERSION, PostgresMigration, postgres,

@@ -94,6 +94,13 @@ const RESTORE_SESSION: &str =
     collation_connection = @outbox_collation, session sql_mode = @outbox_mode,
     @outbox_client = null, @outbox_results = null, @outbox_collation = null, @outbox_mode = null";
 
+/// Drops and creates procedures that running consumers call, which one connection cannot do safely.
+const REPLACED: &str = include_str!("../mysql/0005_prior.sql");
+
+const REVISED: &str = include_str!("../mysql/revised.sql");
+
+const CREATE_PROCEDURE: &str = "create procedure if not exists ";
+
 /// Returns the migrations in order. The first is the inbox, which can be installed alone.
 pub fn mysql() -> &'static [MySqlMigration] {
     MYSQL
@@ -101,27 +108,64 @@ pub fn mysql() -> &'static [MySqlMigration] {
 
 /// Returns the statements that add the consumer contract to an inbox that is installed alone.
 pub fn mysql_consumers() -> Vec<String> {
-    let part = MySqlMigration {
-        sql: concat!(
-            include_str!("../mysql/0004_consumers.sql"),
-            include_str!("../mysql/0005_alter.sql"),
-            include_str!("../mysql/0005_lanes.sql"),
-            include_str!("../mysql/0005_prior.sql"),
-            include_str!("../mysql/0005_queue.sql"),
-        ),
-        ..MYSQL[0]
+    split(&online(concat!(
+        include_str!("../mysql/0004_consumers.sql"),
+        include_str!("../mysql/0005_alter.sql"),
+        include_str!("../mysql/0005_lanes.sql"),
+        include_str!("../mysql/0005_queue.sql"),
+    )))
+}
+
+/// Returns the name and the `CREATE` of each procedure that [`MySqlMigration::online_statements`]
+/// leaves outdated in a schema before version 5. The new ones have the comment `revised`.
+pub fn mysql_replacements() -> Vec<(String, String)> {
+    revisions(REPLACED)
+}
+
+fn revisions(sql: &str) -> Vec<(String, String)> {
+    let revision = |create: &String| {
+        let (name, _) = create.strip_prefix(CREATE_PROCEDURE)?.split_once('(')?;
+        let marked = create.replacen(")\n", ")\ncomment 'revised'\n", 1);
+        Some((name.to_owned(), marked))
     };
-    part.statements()
+    split(sql).iter().filter_map(revision).collect()
+}
+
+/// Returns `sql` without [`REPLACED`]. Its procedures, and those of [`REVISED`], take the place of
+/// their first versions.
+fn online(sql: &str) -> String {
+    let mut sql = sql.replace(REPLACED, "");
+    for (name, create) in [REPLACED, REVISED].into_iter().flat_map(revisions) {
+        if let Some(start) = sql.find(&format!("{CREATE_PROCEDURE}{name}(")) {
+            let length = sql[start..].find("$$").expect("a procedure ends");
+            sql.replace_range(start..start + length, &create);
+        }
+    }
+    sql
+}
+
+fn split(sql: &str) -> Vec<String> {
+    let (mut statements, mut statement, mut delimiter) = (Vec::new(), String::new(), ";");
+    for line in sql.lines() {
+        if statement.is_empty() && (line.is_empty() || line.starts_with("--")) {
+            continue;
+        }
+        if let Some(next) = line.strip_prefix("delimiter ") {
+            delimiter = next;
+        } else if let Some(last) = line.strip_suffix(delimiter) {
+            statements.push(std::mem::take(&mut statement) + last);
+        } else {
+            statement += line;
+            statement.push('\n');
+        }
+    }
+    statements
 }
 
 /// Returns the statement that creates or replaces the optional view `outbox_message_status`. It
 /// needs the current schema and the first two statements of [`MYSQL_SETUP`].
 pub fn mysql_status_view() -> String {
-    let part = MySqlMigration {
-        sql: include_str!("../mysql/status_view.sql"),
-        ..MYSQL[0]
-    };
-    part.statements().concat()
+    split(include_str!("../mysql/status_view.sql")).concat()
 }
 
 /// Returns a script for the `mysql` client that installs or upgrades the schema in the current
@@ -142,7 +186,7 @@ fn script(view: Option<String>) -> String {
         script += &format!("{statement};\n");
     }
     for migration in MYSQL {
-        script += &format!("\n{}\n{};\n", migration.sql, migration.record());
+        script += &format!("\n{}\n{};\n", online(migration.sql), migration.record());
     }
     if let Some(view) = view {
         script += &format!("\n{view};\n");
@@ -154,7 +198,7 @@ fn script(view: Option<String>) -> String {
 pub(crate) fn mysql_statements(view: Option<String>) -> Vec<String> {
     let mut statements = opening();
     for migration in MYSQL {
-        statements.extend(migration.statements());
+        statements.extend(migration.online_statements());
         statements.push(migration.record());
     }
     statements.extend(view);
@@ -195,21 +239,13 @@ impl MySqlMigration {
 
     /// Returns its statements, without delimiters and the comments between them.
     pub fn statements(&self) -> Vec<String> {
-        let (mut statements, mut statement, mut delimiter) = (Vec::new(), String::new(), ";");
-        for line in self.sql.lines() {
-            if statement.is_empty() && (line.is_empty() || line.starts_with("--")) {
-                continue;
-            }
-            if let Some(next) = line.strip_prefix("delimiter ") {
-                delimiter = next;
-            } else if let Some(last) = line.strip_suffix(delimiter) {
-                statements.push(std::mem::take(&mut statement) + last);
-            } else {
-                statement += line;
-                statement.push('\n');
-            }
-        }
-        statements
+        split(self.sql)
+    }
+
+    /// Returns the statements to run beside consumers: they drop no procedure that a consumer
+    /// calls. See [`mysql_replacements`].
+    pub fn online_statements(&self) -> Vec<String> {
+        split(&online(self.sql))
     }
 
     /// Returns the names of the objects of one kind that it creates: `table` or `procedure`.
@@ -240,6 +276,17 @@ impl MySqlMigration {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn scripts_create_a_revised_procedure_once_and_never_drop_it() {
+        for script in [mysql_script(), mysql_statements(None).join(";\n")] {
+            for (name, create) in [REPLACED, REVISED].into_iter().flat_map(revisions) {
+                assert!(script.contains(&create), "{name}");
+                assert_eq!(script.matches(&format!("exists {name}(")).count(), 1);
+                assert!(!script.contains(&format!("drop procedure if exists {name}")));
+            }
+        }
+    }
 
     #[test]
     fn every_statement_can_be_repeated() {

@@ -3,6 +3,7 @@
 mod adopt;
 mod audit;
 mod declare;
+mod definers;
 mod edit;
 mod import;
 mod inspect;

@@ -113,6 +113,11 @@ async fn procedures(mut db: Db) -> Result<Finding, StoreError> {
     let names: Result<Vec<String>, _> = rows.iter().map(|row| get(row, 0)).collect();
     Ok(match migrate::missing_procedure(&names?) {
         Some(name) => error(CHECK, &format!("procedure {name} is missing"), MIGRATE),
+        None if !migrate::outdated(&mut db).await?.is_empty() => {
+            let text = "the procedures run, but a script has kept older ones for running \
+                 consumers. Run `outbox migrate`, which replaces them without failing a call";
+            finding(CHECK, text, None)
+        }
         None => finding(CHECK, "the procedures exist and run", None),
     })
 }

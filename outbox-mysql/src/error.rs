@@ -12,6 +12,8 @@ pub(crate) const DEADLOCK: u16 = 1213;
 const READ_ONLY_SESSION: u16 = 1792;
 /// A procedure or a savepoint does not exist.
 pub(crate) const DOES_NOT_EXIST: u16 = 1305;
+/// The account that created a procedure or a trigger does not exist.
+pub(crate) const NO_DEFINER: u16 = 1449;
 
 /// The SQLSTATEs that the schema's procedures raise.
 pub(crate) const LEASE_LOST: &str = "45001";
@@ -87,9 +89,10 @@ pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
         Some(1820 | 1862) => "set a new password for this login",
         Some(1049) => "create the database, or correct its name in the URL",
         Some(1153) => "set max_allowed_packet to at least 16M on the server",
-        Some(1449) => {
-            "the outbox's procedures run as the account that created them. Create that account \
-             again, or drop the procedures named outbox_… and run `outbox migrate`"
+        Some(NO_DEFINER) => {
+            "procedures and triggers run as the account that created them. Create that account \
+             again, or run `outbox migrate`. If that does not help, first drop the procedures named \
+             outbox_…"
         }
         Some(3159) => "add ssl-mode=REQUIRED to the URL",
         _ => return other(context, source),

@@ -22,10 +22,6 @@ const CHECK_TRANSACTION: Sql = Sql::fixed("release savepoint outbox_inbox");
 pub(crate) const HAS_OUTBOX: &str = "select 1 from information_schema.tables
      where table_schema = database() and table_name = 'outbox_migrations'";
 
-/// Returns a row if the inbox has the procedure that is created last.
-pub(crate) const IS_CURRENT: &str = "select 1 from information_schema.routines
-     where routine_schema = database() and routine_name = 'outbox_inbox_queues'";
-
 /// An inbox in MySQL or MariaDB: tables and procedures in the pool's database. Clones share the pool.
 ///
 /// The outbox's migrations create them. Without an outbox, [`MySqlInbox::migrate`] does. A consumer
@@ -61,8 +57,7 @@ impl MySqlInbox {
         // In an outbox, `outbox migrate` creates the other procedures and grants them.
         let outbox = connection.fetch_all(HAS_OUTBOX).await.map_err(failed)?;
         if outbox.is_empty() {
-            let current = connection.fetch_all(IS_CURRENT).await.map_err(failed)?;
-            match run_all(&mut connection, contract_statements(!current.is_empty())).await {
+            match run_all(&mut connection, outbox_migrations::mysql_consumers()).await {
                 Err(error) if is_denied(&error) => tracing::warn!(
                     %error,
                     "the inbox may lack some of the consumer's procedures. \
@@ -184,16 +179,8 @@ impl Inbox for MySqlInbox {
 pub(crate) fn first_statements() -> Vec<String> {
     let settings = outbox_migrations::MYSQL_SETUP[..2].iter();
     let settings = settings.map(|text| (*text).to_owned());
-    let inbox = outbox_migrations::mysql()[0].statements();
+    let inbox = outbox_migrations::mysql()[0].online_statements();
     settings.chain(inbox).collect()
-}
-
-/// Returns the statements that follow those in an inbox without an outbox.
-pub(crate) fn contract_statements(is_current: bool) -> Vec<String> {
-    let mut statements = outbox_migrations::mysql_consumers();
-    // Other processes' calls would fail while a procedure is replaced.
-    statements.retain(|statement| !(is_current && statement.starts_with("drop ")));
-    statements
 }
 
 async fn run_all(connection: &mut MySqlConnection, statements: Vec<String>) -> sqlx::Result<()> {

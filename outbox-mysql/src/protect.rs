@@ -29,7 +29,7 @@ const NEEDS_SUPER: u16 = 1419;
 
 /// Returns whether it changed anything.
 pub(crate) async fn set(store: &MySqlStore, wanted: bool) -> Result<bool, StoreError> {
-    let mut db = store.db(CONTEXT).await?;
+    let mut db = store.db(CONTEXT).await?.outliving_errors();
     let changed = change(store, &mut db, wanted).await;
     // Its lock timeout may have changed.
     db.close().await;
@@ -41,22 +41,28 @@ async fn change(store: &MySqlStore, db: &mut Db, wanted: bool) -> Result<bool, S
     if db.one::<bool>(sql!("call outbox_protected()")).await? == wanted {
         return Ok(false);
     }
-    db.run(sql!("set session lock_wait_timeout = 1")).await?;
-    let deadline = Instant::now() + LOCK_WAIT_MAX;
-    while let Err(error) = db.try_fetch(if wanted { CREATE } else { DROP }).await {
-        match number(&error) {
-            Some(LOCK_TIMEOUT) if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
-            // It has stayed with a table that was renamed, or another process was faster.
-            Some(TRIGGER_EXISTS) if Instant::now() < deadline => db.run(DROP).await.map(drop)?,
-            _ => return Err(rejected(error)),
-        }
-    }
+    apply(db, wanted).await?;
     let note = sql!(
         "call outbox_note_decision({action}, 'the store', 0, {actor})",
         action = if wanted { "protect" } else { "unprotect" },
         actor = store.actor
     );
     db.run(note).await.map(|_| true)
+}
+
+/// Creates, replaces or drops the trigger. It changes the session's lock timeout.
+pub(crate) async fn apply(db: &mut Db, wanted: bool) -> Result<(), StoreError> {
+    db.run(sql!("set session lock_wait_timeout = 1")).await?;
+    let deadline = Instant::now() + LOCK_WAIT_MAX;
+    while let Err(error) = db.try_fetch(if wanted { CREATE } else { DROP }).await {
+        match number(&error) {
+            Some(LOCK_TIMEOUT) if Instant::now() < deadline => tokio::time::sleep(PAUSE).await,
+            // It is orphaned, it has stayed with a renamed table, or another process was faster.
+            Some(TRIGGER_EXISTS) if Instant::now() < deadline => db.run(DROP).await.map(drop)?,
+            _ => return Err(rejected(error)),
+        }
+    }
+    Ok(())
 }
 
 fn rejected(error: sqlx::Error) -> StoreError {
@@ -116,7 +122,9 @@ pub(crate) async fn examine(db: &mut Db) -> Result<Finding, StoreError> {
                 finding(CHECK, &text, Some((Severity::Warning, hint)))
             }
             _ => {
-                let text = "the database rejects a DELETE of unsent messages, but cannot reject a TRUNCATE";
+                let text = "the database rejects a DELETE of unsent messages, but cannot reject a \
+                     TRUNCATE. Only an administrator can restore a dump with this trigger, so dump \
+                     with --skip-triggers, or run `outbox protect --remove`";
                 finding(CHECK, text, None)
             }
         },

@@ -49,6 +49,14 @@ async fn limits_are_errors_under_a_lax_sql_mode(flavor: Flavor) {
             with(4, "json_object('h', repeat('v', 16384))"),
             "16385 bytes long",
         ),
+        (
+            with(4, "json_object('h', repeat('v', 200000))"),
+            "200001 bytes long, the limit is 16384",
+        ),
+        (
+            with(4, "json_object('ce_type', repeat('v', 16378))"),
+            "type is 16378 bytes long",
+        ),
         (with(5, "'2030-02-30 00:00:00'"), "deliver_after"),
         (with(6, "'9999-12-31T23:59:59-01:00'"), "year 10000"),
         (with(7, "'nope'"), "not a UUID"),

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use outbox_core::{Admin, Store, StoreError};
 use outbox_migrations::{
-    MYSQL_SETUP, MYSQL_VERSION, mysql, mysql_script, mysql_script_with_status_view,
+    MYSQL_SETUP, MYSQL_VERSION, Tool, mysql, mysql_script, mysql_script_with_status_view,
 };
 use outbox_mysql::MySqlStore;
 use outbox_tests::mysql::{Flavor, TestDb};
@@ -14,6 +14,8 @@ use outbox_tests::mysql::{Flavor, TestDb};
 on_each_server! {
     interrupted_migration_and_incomplete_dump_are_completed,
     calls_succeed_while_their_procedures_are_replaced,
+    consumers_calls_succeed_while_a_script_runs,
+    objects_of_a_missing_account_are_created_again,
     printed_script_can_be_run_twice,
     foreign_table_and_newer_schema_are_rejected,
     status_view_is_optional_and_migrations_refresh_it,
@@ -75,12 +77,7 @@ async fn interrupted_migration_and_incomplete_dump_are_completed(flavor: Flavor)
 /// Consumers stop at a missing procedure, and those of the last release run during an upgrade.
 async fn calls_succeed_while_their_procedures_are_replaced(flavor: Flavor) {
     let db = TestDb::new(flavor).await;
-    let mut released = MYSQL_SETUP.map(str::to_owned).to_vec();
-    for migration in &mysql()[..4] {
-        released.extend(migration.statements());
-        released.push(migration.record());
-    }
-    db.run(&released.join(";\n")).await;
+    db.install_released(4).await;
     let store = MySqlStore::connect(&db.url()).await.expect("connect");
     let is_done = AtomicBool::new(false);
     let repeat = async |call: &str| {
@@ -99,6 +96,56 @@ async fn calls_succeed_while_their_procedures_are_replaced(flavor: Flavor) {
     // Only the new procedure accepts this.
     db.run("call outbox_check_cron('0 0 L * *')").await;
     store.check().await.expect("complete");
+}
+
+/// Flyway and Liquibase also run the script on a current schema.
+async fn consumers_calls_succeed_while_a_script_runs(flavor: Flavor) {
+    let db = TestDb::new(flavor).await;
+    db.install_released(4).await;
+    let is_done = AtomicBool::new(false);
+    let repeat = async |call: &str| {
+        while !is_done.load(Ordering::SeqCst) {
+            db.run(call).await;
+        }
+    };
+    tokio::join!(
+        repeat("call outbox_inbox_check('c')"),
+        repeat("call outbox_inbox_claim('c', repeat('a', 96), 1, true, 0)"),
+        async {
+            db.run(&Tool::Sqlx.mysql_script().repeat(2)).await;
+            is_done.store(true, Ordering::SeqCst);
+        }
+    );
+}
+
+/// As after a dump with routines and triggers was restored on another server.
+async fn objects_of_a_missing_account_are_created_again(flavor: Flavor) {
+    let db = TestDb::new(flavor).await;
+    let user = format!("{}_dba", db.name());
+    db.run(&format!("create user {user}; grant all on *.* to {user}"))
+        .await;
+    let url = db.url().replacen("root", &user, 1);
+    let former = MySqlStore::connect(&url).await.expect("connect");
+    former.migrate().await.expect("migrate");
+    former.create_status_view().await.expect("the view");
+    former.set_protected(true).await.expect("protect");
+    former.close().await;
+    let theirs = format!(
+        "select count(*) from (select definer from information_schema.triggers \
+             union all select definer from information_schema.views where table_schema = database() \
+             union all select definer from information_schema.routines) d where definer = '{user}@%'"
+    );
+    let before = db.number(&theirs).await;
+    let store = db.migrated().await;
+    assert_eq!(db.number(&theirs).await, before);
+
+    db.run(&format!("drop user {user}")).await;
+    store.migrate().await.expect("migrate");
+    assert_eq!(db.number(&theirs).await, 0);
+    assert!(!store.set_protected(true).await.expect("still protected"));
+    assert_eq!(db.number("select count(*) from outbox_message").await, 0);
+    db.run("call outbox_enqueue('abc', '1', 'k'); delete from outbox_message")
+        .await;
 }
 
 #[test]

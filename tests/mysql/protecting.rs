@@ -10,6 +10,7 @@ use crate::conformance::MySqlFixture;
 
 on_each_server! {
     only_the_override_and_a_renumbering_delete_an_unsent_row,
+    protect_tries_again_behind_an_open_transaction,
     truncate_is_reported_afterwards,
     reader_sees_the_guard_and_the_view,
 }
@@ -35,6 +36,22 @@ async fn only_the_override_and_a_renumbering_delete_an_unsent_row(flavor: Flavor
     f.db.run("set @outbox_discard_unsent = 1; delete from outbox_message")
         .await;
     assert_eq!(f.db.number(COUNT).await, 0);
+}
+
+async fn protect_tries_again_behind_an_open_transaction(flavor: Flavor) {
+    const WAITING: &str = "select count(*) from information_schema.processlist \
+         where db = database() and state like '%metadata lock'";
+    let f = MySqlFixture::new(flavor).await;
+    let mut tx = f.db.pool().begin().await.expect("begin");
+    sqlx::query(COUNT).execute(&mut *tx).await.expect("read");
+    let commit_after_one_attempt = async {
+        for waiting in [1, 0] {
+            while f.db.number(WAITING).await != waiting {}
+        }
+        tx.commit().await.expect("commit");
+        Ok(())
+    };
+    tokio::try_join!(f.store.set_protected(true), commit_after_one_attempt).expect("protect");
 }
 
 async fn truncate_is_reported_afterwards(flavor: Flavor) {

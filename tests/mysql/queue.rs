@@ -2,7 +2,7 @@
 //! `clients/conformance` tests what it has in common with PostgreSQL's.
 
 use outbox_core::Admin;
-use outbox_migrations::{MYSQL_SETUP, mysql};
+use outbox_migrations::Tool;
 use outbox_mysql::{MySqlInbox, MySqlStore, Role};
 use outbox_tests::mysql::{Flavor, TestDb};
 use sqlx::mysql::MySqlRow;
@@ -10,6 +10,7 @@ use sqlx::{AssertSqlSafe, Connection, Executor, MySqlConnection, Row};
 
 on_each_server! {
     rows_deferred_before_and_after_the_upgrade_are_fetched,
+    stores_share_a_lane_until_a_scripts_upgrade_is_completed,
     blocked_keys_are_not_walked_and_one_resent_copy_releases_its_key,
     attempt_that_finds_its_row_locked_does_not_count_as_begun,
     each_role_has_its_part_of_the_queue,
@@ -89,12 +90,7 @@ async fn inbox_alone(flavor: Flavor) -> (TestDb, Login) {
 
 async fn rows_deferred_before_and_after_the_upgrade_are_fetched(flavor: Flavor) {
     let db = TestDb::new(flavor).await;
-    let mut released = MYSQL_SETUP.map(str::to_owned).to_vec();
-    for migration in &mysql()[..4] {
-        released.extend(migration.statements());
-        released.push(migration.record());
-    }
-    db.run(&released.join(";\n")).await;
+    db.install_released(4).await;
     let mut root = Login::new(&db.url()).await;
     root.defer(1, "a", "null").await;
     let store = MySqlStore::connect(&db.url()).await.expect("connect");
@@ -113,6 +109,38 @@ async fn rows_deferred_before_and_after_the_upgrade_are_fetched(flavor: Flavor) 
     let claim = format!("call outbox_inbox_claim('c', '{}', 0, 0, 0)", due.concat());
     assert!(root.column(&claim, 0).await[0].starts_with("aa "));
     assert_eq!(root.fetch(9).await, ["3"]);
+}
+
+/// The script keeps the `outbox_inbox_claim_one` of migration 4, which knows no store's lane.
+async fn stores_share_a_lane_until_a_scripts_upgrade_is_completed(flavor: Flavor) {
+    const HEADERS: &str = r#"{"outbox-store": "s"}"#;
+    let db = TestDb::new(flavor).await;
+    db.install_released(4).await;
+    db.run(&Tool::Sqlx.mysql_script()).await;
+    let store = MySqlStore::connect(&db.url()).await.expect("connect");
+    let mut root = Login::new(&db.url()).await;
+    for (id, key, is_shared) in [(10, "a", true), (20, "b", false)] {
+        let [first, second] = [id, id + 1].map(|id| reference(id, 0, key));
+        let (appended, size) = (reference(id + 2, 0, "own lane"), HEADERS.len());
+        root.run(&format!(
+            "call outbox_inbox_requeue('c', {first}, 't', 0, 0, '{key}', '', null, '{HEADERS}', \
+                 '{{}}', 0, null, 'failed', 1000, null, 3, true, true); \
+             call outbox_inbox_append('c', 'i', 'd', 1, \
+                 json_array(json_array({appended}, 0, 0, null, 0, 2, 0, {size})), '{id}{HEADERS}')"
+        ))
+        .await;
+        let claim = format!("call outbox_inbox_claim('c', {second}, null, 0, 0)");
+        assert!(root.column(&claim, 0).await[0].starts_with("s "));
+        let in_own_lanes = "select count(*) from outbox_inbox_deferred \
+             where lane <> unhex(left(sha2(record_key, 256), 32))";
+        assert_eq!(db.number(in_own_lanes).await, if is_shared { 0 } else { 2 });
+        let findings = store.doctor().await.expect("doctor");
+        assert_eq!(
+            findings.iter().any(|f| f.text.contains("kept older")),
+            is_shared
+        );
+        store.migrate().await.expect("migrate");
+    }
 }
 
 async fn blocked_keys_are_not_walked_and_one_resent_copy_releases_its_key(flavor: Flavor) {

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use outbox_core::Admin;
+use outbox_migrations::{MYSQL_SETUP, mysql};
 use outbox_mysql::{MySqlStore, Role};
 pub use outbox_test_servers::mysql::Flavor;
 use outbox_test_servers::{PASSWORD, Server};
@@ -91,6 +92,16 @@ impl TestDb {
         let store = MySqlStore::connect(&self.url()).await.expect("connect");
         store.migrate().await.expect("migrate");
         store
+    }
+
+    /// Installs the schema as the release with this `version` of it did.
+    pub async fn install_released(&self, version: usize) {
+        let mut statements = MYSQL_SETUP.map(str::to_owned).to_vec();
+        for migration in &mysql()[..version] {
+            statements.extend(migration.statements());
+            statements.push(migration.record());
+        }
+        self.run(&statements.join(";\n")).await;
     }
 
     /// Creates a login with `role`, and returns its URL. [`MySqlStore::create_roles`] comes first.

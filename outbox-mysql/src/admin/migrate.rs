@@ -5,12 +5,13 @@ use std::sync::LazyLock;
 
 use outbox_core::StoreError;
 use outbox_migrations::{
-    Compatibility, History, MYSQL_SETUP, MYSQL_VERSION, mysql, mysql_status_view,
+    Compatibility, History, MYSQL_SETUP, MYSQL_VERSION, mysql, mysql_consumers, mysql_replacements,
+    mysql_status_view,
 };
 
-use super::replace;
+use super::{definers, replace};
 use crate::error::{MIGRATE, failed, is_denied, number, outage, refused};
-use crate::inbox::{HAS_OUTBOX, IS_CURRENT, contract_statements, first_statements};
+use crate::inbox::{HAS_OUTBOX, first_statements};
 use crate::pool::Db;
 use crate::roles::Role;
 use crate::sql::{Sql, sql};
@@ -33,7 +34,7 @@ static CHECKSUMS: LazyLock<HashMap<i64, String>> =
 /// Every statement can be repeated, so all of them run. That also restores what a dump without
 /// routines or without data lacks.
 pub(super) async fn run(store: &MySqlStore) -> Result<u32, StoreError> {
-    let mut db = store.db(CONTEXT).await?;
+    let mut db = store.db(CONTEXT).await?.outliving_errors();
     let migrated = migrate(store, &mut db).await;
     // This releases the lock.
     db.close().await;
@@ -52,10 +53,14 @@ async fn migrate(store: &MySqlStore, db: &mut Db) -> Result<u32, StoreError> {
         true => version(db).await?,
         false => check_names_are_free(&tables).map(|()| 0)?,
     };
+    // This binary could not create the procedures of a newer schema again.
+    if (1..=MYSQL_VERSION).contains(&found) {
+        definers::drop_orphaned_procedures(db).await?;
+    }
     if found < MYSQL_VERSION || !has_tables(&tables) || !is_complete(db).await? {
         let mut statements = MYSQL_SETUP.map(str::to_owned).to_vec();
         for migration in mysql() {
-            statements.extend(migration.statements());
+            statements.extend(migration.online_statements());
             statements.push(migration.record());
         }
         if has_status_view(db).await? {
@@ -63,7 +68,41 @@ async fn migrate(store: &MySqlStore, db: &mut Db) -> Result<u32, StoreError> {
         }
         run_each(store, db, &statements).await?;
     }
+    replace_outdated(store, db).await?;
+    if let Err(error) = definers::renew_orphaned_guard(db).await {
+        tracing::warn!(%error, "failed to check or renew the trigger of `outbox protect`");
+    }
     Ok(u32::try_from(found.max(MYSQL_VERSION)).unwrap_or(u32::MAX))
+}
+
+/// Returns the replacements that an upgrade has left to do, as far as this login can see.
+///
+/// Release 1.1.0 made them itself, without the comment. Its `outbox_inbox_open_lane` has none
+/// either. If it was interrupted before them, the text of `outbox_inbox_claim_one` shows that.
+pub(crate) async fn outdated(db: &mut Db) -> Result<Vec<(String, String)>, StoreError> {
+    let unmarked = sql!(
+        "select routine_name from information_schema.routines \
+          where routine_schema = database() and routine_comment = '' and exists ( \
+                select 1 from information_schema.routines \
+                 where routine_schema = database() \
+                   and (routine_name = 'outbox_inbox_open_lane' and routine_comment <> '' \
+                        or routine_name = 'outbox_inbox_claim_one' \
+                           and instr(routine_definition, 'store_lane') = 0))"
+    );
+    let unmarked: Vec<String> = db.all(unmarked).await?;
+    let mut replacements = mysql_replacements();
+    replacements.retain(|(name, _)| unmarked.contains(name));
+    Ok(replacements)
+}
+
+async fn replace_outdated(store: &MySqlStore, db: &mut Db) -> Result<(), StoreError> {
+    for (name, create) in outdated(db).await? {
+        let [names, mode, _] = MYSQL_SETUP.map(str::to_owned);
+        let drop = format!("drop procedure if exists {name}");
+        // The first CREATE changes nothing. It stops a login that could only drop the procedure.
+        run_each(store, db, &[names, mode, create.clone(), drop, create]).await?;
+    }
+    Ok(())
 }
 
 /// Runs statements of migrations. Other sessions may be calling the procedures that exist already.
@@ -140,9 +179,8 @@ async fn migrate_inbox(store: &MySqlStore, db: &mut Db) -> Result<u32, StoreErro
             "run `outbox migrate` without --inbox",
         ));
     }
-    let is_current = !db.all::<i64>(Sql::fixed(IS_CURRENT)).await?.is_empty();
-    let statements = [first_statements(), contract_statements(is_current)].concat();
-    run_each(store, db, &statements).await?;
+    run_each(store, db, &[first_statements(), mysql_consumers()].concat()).await?;
+    replace_outdated(store, db).await?;
     Ok(u32::try_from(MYSQL_VERSION).unwrap_or(u32::MAX))
 }
 

@@ -32,6 +32,7 @@ pub(crate) struct Db {
     found: Arc<Found>,
     in_transaction: bool,
     is_private: bool,
+    outlives_errors: bool,
     context: &'static str,
 }
 
@@ -58,6 +59,7 @@ impl Db {
             slot,
             in_transaction: false,
             is_private: false,
+            outlives_errors: false,
             context,
         }
     }
@@ -108,6 +110,12 @@ impl Db {
     pub(crate) fn private(mut self) -> Self {
         self.is_private = true;
         self
+    }
+
+    /// Like [`Db::private`], and keeps the session when the server rejects a statement.
+    pub(crate) fn outliving_errors(mut self) -> Self {
+        self.outlives_errors = true;
+        self.private()
     }
 
     /// Returns whether the connection is open, and was not retired.
@@ -162,6 +170,7 @@ impl Db {
         }
         match &done {
             Ok(Some(_)) => self.open = Some(open),
+            Err(sqlx::Error::Database(_)) if self.outlives_errors => self.open = Some(open),
             // MariaDB logs a warning for each connection that is only dropped.
             Err(error @ sqlx::Error::Database(_)) if !is_outage(error) => open.close().await,
             _ => {}

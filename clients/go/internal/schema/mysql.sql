@@ -105,10 +105,14 @@ begin
     set given = parsed;
 end$$
 create procedure if not exists outbox_check_consumer(consumer longblob)
+comment 'revised'
 begin
     if (length(consumer) between 1 and 63) is not true then
         call outbox_reject(concat('consumer is ', coalesce(length(consumer), 0),
                                   ' bytes long, the limits are 1 and 63'));
+    elseif concat(@@global.read_only) not in ('0', 'OFF') then
+        signal sqlstate '25006' set mysql_errno = 1290,
+            message_text = 'the database is read-only. Hint: connect to the primary';
     end if;
 end$$
 create procedure if not exists outbox_accept(p_consumer longblob, p_message_id longblob)
@@ -269,11 +273,12 @@ begin
     end if;
 end$$
 create procedure if not exists outbox_check_headers(place longblob, inout headers longblob)
+comment 'revised'
 begin
     declare doc, all_names, texts, name, entry longtext character set utf8mb4 collate utf8mb4_bin;
     declare bytes, i int default 0;
-    -- An escape sequence has six bytes for one.
-    call outbox_check_text(concat(place, 'headers'), headers, 131072);
+    -- The limit applies below, to the names and values without their escapes.
+    call outbox_check_text(concat(place, 'headers'), headers, length(headers));
     set doc = convert(headers using utf8mb4);
     if not json_valid(doc) or json_type(doc) <> 'OBJECT' then
         call outbox_reject(concat(place, 'headers must be a JSON object whose values are strings'));
@@ -297,7 +302,13 @@ begin
         set bytes = bytes + coalesce(length(name), 0) + length(json_unquote(entry));
     end while;
     if bytes > 16384 then
+        set entry = json_unquote(json_extract(doc, '$.ce_type'));
+        if length(entry) > 16377 then
+            call outbox_reject(concat(place, 'type is ', length(entry), ' bytes long, the limit is 16377'));
+        end if;
         call outbox_reject(concat(place, 'headers is ', bytes, ' bytes long, the limit is 16384'));
+    elseif length(headers) > 131072 then
+        call outbox_reject(concat(place, 'headers has too much white space, or repeats a name'));
     end if;
     set headers = if(i = 0, null, json_extract(doc, '$'));
 end$$
@@ -1086,9 +1097,12 @@ end$$
 create procedure if not exists outbox_inbox_claim_one(
     p_consumer varbinary(63), p_id binary(16), p_copy binary(16), p_lane binary(16), p_attempts int,
     p_started bool, p_follows bool, p_now datetime(6), out verdict char(1) character set ascii)
+comment 'revised'
 claim: begin
-    declare own_lane binary(16);
+    declare own_lane, store_lane binary(16);
     declare own_position, first_position bigint;
+    -- The envelope is read only if the row is in its key's lane without a store.
+    declare own_key, own_envelope longblob;
     declare own_blocked, is_applied, is_final, interruption int;
     declare continue handler for not found begin end;
     declare continue handler for 1062 set verdict = 'd';
@@ -1108,19 +1122,39 @@ claim: begin
     else
         set own_blocked = null;
         if own_position is not null then
-            select blocked into own_blocked from outbox_inbox_deferred
+            select blocked, record_key, if(lane = unhex(left(sha2(record_key, 256), 32)), envelope, null)
+              into own_blocked, own_key, own_envelope from outbox_inbox_deferred
              where consumer = p_consumer and lane = own_lane and position = own_position
                and message_id = p_id and attempts = p_attempts
+               and (trouble > 1 and not alone and due_at > utc_timestamp(6)) is not true
                for update skip locked;
         end if;
         if (not own_blocked) is not true then
             set verdict = 'w';
+            -- A fetch may hold the row. The attempt does not run, so a later crash must not count.
+            if interruption = 0 then
+                delete from outbox_inbox_started where consumer = p_consumer and message_id = p_id;
+            end if;
             leave claim;
         end if;
     end if;
     if verdict is null then
-        select min(position) into first_position from outbox_inbox_deferred
-         where consumer = p_consumer and lane = coalesce(own_lane, p_lane);
+        if own_lane is null and p_lane <> p_id then
+            -- A broker's reference names no store. The lanes of a key start with the same 8 bytes.
+            select position into first_position from outbox_inbox_deferred force index (primary)
+             where consumer = p_consumer and lane between rpad(left(p_lane, 8), 16, x'00')
+                                                      and rpad(left(p_lane, 8), 16, x'ff')
+             order by consumer, lane, position limit 1;
+        else
+            select min(position) into first_position from outbox_inbox_deferred
+             where consumer = p_consumer and lane = coalesce(own_lane, p_lane);
+        end if;
+        if locate('outbox-store', own_envelope) > 0 then
+            -- It follows the rows in its store's own lane: see outbox_inbox_open_lane.
+            call outbox_inbox_store_lane(own_key, own_envelope, '$.headers."outbox-store"', store_lane);
+            select p_follows or min(position) is not null into p_follows from outbox_inbox_deferred
+             where consumer = p_consumer and lane = store_lane;
+        end if;
         if p_follows or first_position < coalesce(own_position, 9223372036854775807) then
             set verdict = if(p_attempts is null, 's', 'w');
             if verdict = 'w' and interruption is not null then
@@ -1138,6 +1172,12 @@ claim: begin
              where consumer = p_consumer and lane = own_lane and position = own_position
                and message_id = p_id;
             call outbox_inbox_drop_letters(p_consumer, p_id, null, null, null);
+        end if;
+        if own_blocked then
+            select min(position) into first_position from outbox_inbox_deferred
+             where consumer = p_consumer and lane = own_lane;
+            update outbox_inbox_deferred set changed_at = utc_timestamp()
+             where consumer = p_consumer and lane = own_lane and position = first_position;
         end if;
     end if;
     if interruption = 0 or interruption > 0 and verdict <> 'w' then
@@ -3208,22 +3248,33 @@ begin
 end$$
 create procedure if not exists outbox_inbox_open_lane(
     p_consumer varbinary(63), p_key longblob, p_headers longblob, inout its_lane binary(16))
+comment 'revised'
 begin
     declare own binary(16);
+    declare is_shared bool;
     call outbox_inbox_store_lane(p_key, p_headers, '$."outbox-store"', own);
     if own is not null then
-        select if(min(position) is null, own, its_lane) into own from outbox_inbox_deferred
-         where consumer = p_consumer and lane = its_lane;
+        -- The outbox_inbox_claim_one of migration 4 keeps order only if stores share a key's lane.
+        select count(*) = 0 into is_shared from information_schema.routines
+         where routine_schema = database() and routine_name = 'outbox_inbox_claim_one'
+           and routine_comment = 'revised';
+        select if(min(position) is null and not is_shared, own, its_lane) into own
+          from outbox_inbox_deferred where consumer = p_consumer and lane = its_lane;
         set its_lane = own;
     end if;
 end$$
 create procedure if not exists outbox_inbox_open_lanes(
     p_consumer varbinary(63), inout messages longtext character set ascii, p_data longblob)
+comment 'revised'
 begin
     -- 64 digits for each lane to replace: that one, and the lane without a store.
     declare pairs longblob;
     declare place int default 1;
+    declare is_shared bool;
     if locate('outbox-store', p_data) > 0 then
+        select count(*) = 0 into is_shared from information_schema.routines
+         where routine_schema = database() and routine_name = 'outbox_inbox_claim_one'
+           and routine_comment = 'revised';
         select group_concat(concat(k.own, k.plain) separator '') into pairs
           from (select distinct cast(right(j.reference, 32) as binary) as own,
                        cast(left(sha2(substring(p_data, j.start + 1, j.key_size), 256), 32) as binary) as plain
@@ -3231,9 +3282,10 @@ begin
                            reference char(96) character set ascii path '$[0]', start bigint path '$[4]',
                            key_size bigint path '$[5]')) j) k
          where k.own <> k.plain and length(k.own) = 32
-           and (select t.position from outbox_inbox_deferred t force index (primary)
+           and (is_shared or
+               (select t.position from outbox_inbox_deferred t force index (primary)
                  where t.consumer = p_consumer and t.lane = unhex(k.plain)
-                 order by t.consumer, t.lane, t.position limit 1) is not null;
+                 order by t.consumer, t.lane, t.position limit 1) is not null);
     end if;
     while place < length(pairs) do
         set messages = replace(messages, convert(concat(substring(pairs, place, 32), '"') using ascii),
@@ -3521,107 +3573,6 @@ begin
             on d.consumer = p_consumer and d.lane = unhex(j.lane) and d.position = j.position
            set d.due_at = utc_timestamp(6) + interval 2 second
          where j.k = 1 and d.alone;
-    end if;
-end$$
-drop procedure if exists outbox_check_consumer$$
-create procedure if not exists outbox_check_consumer(consumer longblob)
-begin
-    if (length(consumer) between 1 and 63) is not true then
-        call outbox_reject(concat('consumer is ', coalesce(length(consumer), 0),
-                                  ' bytes long, the limits are 1 and 63'));
-    elseif concat(@@global.read_only) not in ('0', 'OFF') then
-        signal sqlstate '25006' set mysql_errno = 1290,
-            message_text = 'the database is read-only. Hint: connect to the primary';
-    end if;
-end$$
-drop procedure if exists outbox_inbox_claim_one$$
-create procedure if not exists outbox_inbox_claim_one(
-    p_consumer varbinary(63), p_id binary(16), p_copy binary(16), p_lane binary(16), p_attempts int,
-    p_started bool, p_follows bool, p_now datetime(6), out verdict char(1) character set ascii)
-claim: begin
-    declare own_lane, store_lane binary(16);
-    declare own_position, first_position bigint;
-    -- The envelope is read only if the row is in its key's lane without a store.
-    declare own_key, own_envelope longblob;
-    declare own_blocked, is_applied, is_final, interruption int;
-    declare continue handler for not found begin end;
-    declare continue handler for 1062 set verdict = 'd';
-    if p_started then
-        select interrupted into interruption from outbox_inbox_started
-         where consumer = p_consumer and message_id = p_id;
-    end if;
-    select lane, position, blocked into own_lane, own_position, own_blocked
-      from outbox_inbox_deferred where consumer = p_consumer and message_id = p_id;
-    if p_attempts is null then
-        select (select count(*) from outbox_inbox where consumer = p_consumer and message_id = p_id),
-               (select count(*) from outbox_inbox_final
-                 where consumer = p_consumer and message_id = p_id and copy = p_copy)
-          into is_applied, is_final;
-        set verdict = case when is_applied then 'd' when is_final then 'f'
-                           when not own_blocked then 'w' end;
-    else
-        set own_blocked = null;
-        if own_position is not null then
-            select blocked, record_key, if(lane = unhex(left(sha2(record_key, 256), 32)), envelope, null)
-              into own_blocked, own_key, own_envelope from outbox_inbox_deferred
-             where consumer = p_consumer and lane = own_lane and position = own_position
-               and message_id = p_id and attempts = p_attempts
-               and (trouble > 1 and not alone and due_at > utc_timestamp(6)) is not true
-               for update skip locked;
-        end if;
-        if (not own_blocked) is not true then
-            set verdict = 'w';
-            -- A fetch may hold the row. The attempt does not run, so a later crash must not count.
-            if interruption = 0 then
-                delete from outbox_inbox_started where consumer = p_consumer and message_id = p_id;
-            end if;
-            leave claim;
-        end if;
-    end if;
-    if verdict is null then
-        if own_lane is null and p_lane <> p_id then
-            -- A broker's reference names no store. The lanes of a key start with the same 8 bytes.
-            select position into first_position from outbox_inbox_deferred force index (primary)
-             where consumer = p_consumer and lane between rpad(left(p_lane, 8), 16, x'00')
-                                                      and rpad(left(p_lane, 8), 16, x'ff')
-             order by consumer, lane, position limit 1;
-        else
-            select min(position) into first_position from outbox_inbox_deferred
-             where consumer = p_consumer and lane = coalesce(own_lane, p_lane);
-        end if;
-        if locate('outbox-store', own_envelope) > 0 then
-            -- It follows the rows in its store's own lane: see outbox_inbox_open_lane.
-            call outbox_inbox_store_lane(own_key, own_envelope, '$.headers."outbox-store"', store_lane);
-            select p_follows or min(position) is not null into p_follows from outbox_inbox_deferred
-             where consumer = p_consumer and lane = store_lane;
-        end if;
-        if p_follows or first_position < coalesce(own_position, 9223372036854775807) then
-            set verdict = if(p_attempts is null, 's', 'w');
-            if verdict = 'w' and interruption is not null then
-                delete from outbox_inbox_started where consumer = p_consumer and message_id = p_id;
-            end if;
-            leave claim;
-        elseif interruption > 0 then
-            set verdict = 's';
-            leave claim;
-        end if;
-        set verdict = 'a';
-        insert into outbox_inbox (consumer, message_id, accepted_at) values (p_consumer, p_id, p_now);
-        if own_position is not null then
-            delete from outbox_inbox_deferred
-             where consumer = p_consumer and lane = own_lane and position = own_position
-               and message_id = p_id;
-            call outbox_inbox_drop_letters(p_consumer, p_id, null, null, null);
-        end if;
-        if own_blocked then
-            select min(position) into first_position from outbox_inbox_deferred
-             where consumer = p_consumer and lane = own_lane;
-            update outbox_inbox_deferred set changed_at = utc_timestamp()
-             where consumer = p_consumer and lane = own_lane and position = first_position;
-        end if;
-    end if;
-    if interruption = 0 or interruption > 0 and verdict <> 'w' then
-        delete from outbox_inbox_started where consumer = p_consumer and message_id = p_id;
     end if;
 end$$
 create procedure if not exists outbox_inbox_fetch(
