@@ -84,6 +84,10 @@ const CASES: &[(&str, &[&str])] = &[
         &["headers is 16385 bytes long", "limit is 16384"],
     ),
     (
+        "select outbox.enqueue('t', '{}', headers => jsonb_build_object('ce_type', repeat('x', 16378)))",
+        &["type is 16378 bytes long", "limit is 16377"],
+    ),
+    (
         "select outbox.enqueue('t', '{}', deliver_after => '2030-01-02', expires_at => '2030-01-01')",
         &["expires_at", "not after deliver_after"],
     ),

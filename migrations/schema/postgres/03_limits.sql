@@ -33,6 +33,10 @@ begin
         return format('headers: %s of them, the limit is 64', entries);
     end if;
     if bytes > 16384 then
+        if octet_length(headers ->> 'ce_type') > 16377 then
+            return format('type is %s bytes long, the limit is 16377',
+                          octet_length(headers ->> 'ce_type'));
+        end if;
         return format('headers is %s bytes long, the limit is 16384', bytes);
     end if;
     return null;

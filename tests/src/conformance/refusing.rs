@@ -73,6 +73,8 @@ pub async fn too_many_headers_are_refused(f: &dyn Fixture) {
 pub async fn headers_that_are_too_long_are_refused(f: &dyn Fixture) {
     let bad = Message::bytes("t", "").header("h", "v".repeat(limits::HEADERS_BYTES_MAX));
     refused(f, bad, &["headers", "16385", "16384"]).await;
+    let bad = Message::bytes("t", "").with_type("v".repeat(16_378));
+    refused(f, bad, &["type", "16378", "16377"]).await;
 }
 
 /// Header names go to brokers as they are.

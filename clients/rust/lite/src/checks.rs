@@ -2,7 +2,11 @@
 
 use std::time::Duration;
 
+use crate::conventions::TYPE_HEADER;
 use crate::{limits, Headers, InvalidMessage};
+
+/// The longest event type that fits in the headers.
+pub(crate) const TYPE_BYTES_MAX: usize = limits::HEADERS_BYTES_MAX - TYPE_HEADER.len();
 
 /// Checks a topic's length and characters.
 pub(crate) fn check_topic(topic: &str) -> Result<(), InvalidMessage> {
@@ -48,6 +52,10 @@ pub(crate) fn check_headers(headers: &Headers) -> Result<(), InvalidMessage> {
             });
         }
         total += name.len() + value.len();
+    }
+    if total > limits::HEADERS_BYTES_MAX {
+        let bytes = headers.get(TYPE_HEADER).map_or(0, String::len);
+        size("type", bytes, TYPE_BYTES_MAX)?;
     }
     size("headers", total, limits::HEADERS_BYTES_MAX)
 }

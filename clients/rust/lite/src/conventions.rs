@@ -5,8 +5,8 @@ use base64::Engine;
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::checks::text;
-use crate::{limits, Headers, InvalidMessage, Message, Record};
+use crate::checks::{text, TYPE_BYTES_MAX};
+use crate::{Headers, InvalidMessage, Message, Record};
 
 /// The event type, which is CloudEvents' `type`. Without it, the type is the topic.
 pub const TYPE_HEADER: &str = "ce_type";
@@ -24,13 +24,13 @@ impl Message {
     /// and its id as [`Message::key`]: order holds only within a topic and key.
     ///
     /// # Errors
-    /// `event_type` is empty, or `body` cannot be serialized.
+    /// `event_type` is empty or too long, or `body` cannot be serialized.
     pub fn event<T: Serialize + ?Sized>(
         topic: impl Into<String>,
         event_type: &str,
         body: &T,
     ) -> Result<Self, InvalidMessage> {
-        text("type", event_type, limits::HEADERS_BYTES_MAX)?;
+        text("type", event_type, TYPE_BYTES_MAX)?;
         Ok(Self::json(topic, body)?.with_type(event_type))
     }
 
