@@ -331,6 +331,15 @@ def test_failing_handlers_are_dead_lettered(database, consume, options, observer
     assert notes(observer) == []
 
 
+def test_long_error_is_cut_between_characters(database, consume, observer, name):
+    def handler(received, tx):
+        raise ValueError("€" * 2000)
+
+    consume(database, [message()], handler, max_attempts=1)
+    [(error,)] = run(observer, f"select error from outbox_inbox_dead where consumer = '{name}'")
+    assert error.decode().endswith("€" * 1000)
+
+
 def test_consumer_reports_progress_and_prunes(database, consume, observer, name):
     run(observer, f"insert into outbox_inbox values ('{name}', 'old', '2000-01-01')")
     state = f"""select waiting, (select count(*) from outbox_inbox where consumer = '{name}')

@@ -100,10 +100,11 @@ export function withHint(cause: unknown, role = "outbox_writer"): unknown {
     case "3F000":
     case "42883":
     case "42P01":
+      return hinted("run `outbox init` to install or upgrade the schema");
     case 1046:
     case 1146:
     case 1305:
-      return hinted("run `outbox init` to install or upgrade the schema");
+      return hinted("run `outbox migrate` or `outbox init` on this database");
     case "42501":
       return hinted(`run \`grant ${role} to ROLE\``);
     case 1044:

@@ -18,7 +18,8 @@ const (
 	upkeepTimeout = time.Minute
 	// A dead letter's topic is indexed, and PostgreSQL limits the size of an index entry.
 	maxTopicBytes = 255
-	maxErrorBytes = 8192
+	// MySQL adds a prefix, and cuts at 4,096 bytes even inside a character.
+	maxErrorBytes = 3900
 	pruneBatch    = 10_000
 )
 

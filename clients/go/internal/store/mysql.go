@@ -43,7 +43,7 @@ func (MySQL) hint(err error, role string) error {
 	switch {
 	case hasNumber(err, mysqlMissing):
 		return fmt.Errorf("commitsend: the outbox is missing or out of date: %w. "+
-			"Hint: run `outbox init` on this database", err)
+			"Hint: run `outbox migrate` or `outbox init` on this database", err)
 	case hasNumber(err, mysqlDenied):
 		return fmt.Errorf("commitsend: the login lacks a privilege: %w. "+
 			"Hint: grant it the role DATABASE_%s as a default role", err, role)

@@ -70,7 +70,7 @@ def add_hint(error: BaseException, schema: str, role: str = "outbox_writer") -> 
     elif sqlstate(error) == MISSING_PRIVILEGE:
         hint = f"run `grant {role} to ROLE` for this connection's role"
     elif mysql_number(error) in MYSQL_MISSING:
-        hint = "connect to the outbox's database, or run `outbox init` on it"
+        hint = "connect to the outbox's database, and run `outbox migrate` or `outbox init` on it"
     elif mysql_number(error) in MYSQL_DENIED:
         hint = f"grant the role DATABASE_{role} to this login as a default role"
     else:

@@ -10,7 +10,8 @@ import type { Settings } from "./options";
 import { emptyEnvelope, packEnvelope, unpackEnvelope } from "./stored";
 
 const PRUNE_ROWS = 10_000;
-const MAX_ERROR_LENGTH = 4000;
+/** MySQL adds a prefix, and cuts at 4,096 bytes even inside a character. */
+const MAX_ERROR_BYTES = 3900;
 const JOB_COLUMNS = `reference, attempts::text, alone::integer::text, "partition"::text,
   "offset"::text, encode(key, 'base64') as key, encode(payload, 'base64') as payload,
   encode(envelope, 'base64') as envelope`;
@@ -118,7 +119,7 @@ export class Store<Tx> {
         ["bytea", packEnvelope(message)],
         ["bigint", message.time.getTime()],
         ["integer", job.attempts],
-        ["text", failure ? storable(failure.error.slice(0, MAX_ERROR_LENGTH)) : null],
+        ["text", failure ? errorText(failure.error) : null],
         ["bigint", retryMs],
         ["text", failure?.ticket ?? null],
         ["integer", this.settings.maxAttempts],
@@ -281,6 +282,11 @@ function references(jobs: Job[]): string {
 function columns(row: unknown): unknown[] {
   if (row === undefined) throw new Error("the database library returned no row");
   return Object.values(row as object);
+}
+
+function errorText(error: string): string {
+  const whole = storable(error);
+  return whole.slice(0, new TextEncoder().encodeInto(whole, new Uint8Array(MAX_ERROR_BYTES)).read);
 }
 
 /** MySQL returns some text as bytes. */

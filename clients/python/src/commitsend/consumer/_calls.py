@@ -50,7 +50,7 @@ _STATEMENTS = {
 _INVALID_TEXT = "22P02"
 _MYSQL_SIGNAL = 1644
 _TOPIC_MAX = 255  # The topic is part of an index entry, whose size is limited.
-_ERROR_MAX = 4000
+_ERROR_BYTES = 3900  # MySQL adds a prefix, and cuts at 4,096 bytes even inside a character.
 _INTEGER_MAX = 2**31 - 1
 
 
@@ -117,7 +117,7 @@ def defer(policy: Policy, job: Job, handover: Handover, encoding: str, has_queue
         envelope(message),
         created_ms,
         job.attempts,
-        handover.error and clean(handover.error[:_ERROR_MAX]),
+        handover.error and clean(handover.error).encode()[:_ERROR_BYTES].decode(errors="ignore"),
         None if handover.retry is None else int(handover.retry * 1000),
         handover.ticket,
         min(policy.max_attempts, _INTEGER_MAX),

@@ -1,5 +1,8 @@
 package commitsend;
 
+import java.nio.ByteBuffer;
+import java.nio.CharBuffer;
+import java.nio.charset.StandardCharsets;
 import java.sql.Blob;
 import java.sql.Connection;
 import java.sql.ResultSet;
@@ -21,7 +24,9 @@ final class InboxFunctions {
   /** The topic is part of an index, whose entries have a limited size. */
   private static final int TOPIC_MAX = 255;
 
-  private static final int ERROR_MAX = 4000;
+  /** MySQL adds a prefix, and cuts at 4,096 bytes even inside a character. */
+  private static final int ERROR_BYTES_MAX = 3900;
+
   private static final String ENDED = "the handler ended its transaction";
 
   /** One letter for each message, and the ticket of the transaction. */
@@ -154,7 +159,7 @@ final class InboxFunctions {
         StoredEnvelope.write(message),
         message.boundedTime().toEpochMilli(),
         job.attempts,
-        clean(job.deferral.error(), ERROR_MAX, storable),
+        cutError(clean(job.deferral.error(), ERROR_BYTES_MAX, storable)),
         retry == null ? null : retry.toMillis(),
         job.deferral.ticket(),
         settings.maxAttempts(),
@@ -236,5 +241,14 @@ final class InboxFunctions {
     }
     int[] points = text.codePoints().limit(limit).map(storable).toArray();
     return new String(points, 0, points.length);
+  }
+
+  private static String cutError(String text) {
+    if (text == null) {
+      return null;
+    }
+    CharBuffer read = CharBuffer.wrap(text);
+    StandardCharsets.UTF_8.newEncoder().encode(read, ByteBuffer.allocate(ERROR_BYTES_MAX), true);
+    return text.substring(0, read.position());
   }
 }

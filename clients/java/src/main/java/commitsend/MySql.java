@@ -76,7 +76,7 @@ final class MySql {
               ? role.equals(Schema.OWNER)
                   ? "connect with a login that has all privileges on the database"
                   : "grant the role DATABASE_" + role + " to this login as a default role"
-              : "connect to the outbox's database, or run `outbox init` on it";
+              : "connect to the outbox's database, and run `outbox migrate` or `outbox init` on it";
       throw new SQLException(
           e.getMessage() + "\nHint: " + hint, e.getSQLState(), e.getErrorCode(), e);
     }
