@@ -27,6 +27,9 @@ const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 /// Some servers refuse every message on a disk that is nine tenths full: from this share on, their folders are in memory.
 const DISK_IS_FULL: f64 = 0.8;
 
+/// Enough for an assertion and its stack trace.
+const CRASH_LOG_BYTES: usize = 16_384;
+
 /// One server: its folder, its address and, while it runs, its process. Killed, and its folder
 /// removed, when this is dropped or its owner dies.
 #[derive(Debug)]
@@ -308,6 +311,12 @@ fn share_used(folder: &Path) -> Result<f64> {
 
 impl Drop for Server {
     fn drop(&mut self) {
+        // Its clients see only a lost connection, and its log is removed with the folder.
+        if let Some(Ok(Some(status))) = self.child.as_mut().map(Child::try_wait) {
+            let log = self.read_log();
+            let end = &log[log.floor_char_boundary(log.len().saturating_sub(CRASH_LOG_BYTES))..];
+            eprintln!("{} ended unexpectedly with {status}:\n{end}", self.name);
+        }
         // A failure here leaves the rest to the reaper.
         let _ = self.kill();
     }
