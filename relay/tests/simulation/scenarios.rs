@@ -140,3 +140,20 @@ fn unavailable_target_alerts_while_the_shared_connection_keeps_dropping() {
         expect_no_violation(&plan);
     }
 }
+
+#[test]
+fn unreachable_broker_is_reported_while_an_overlapping_call_hangs() {
+    let mut plan = two_targets(Some(Condition::Silent), false);
+    plan.routes[0].is_pipelined = true;
+    let unreachable = Spell {
+        target: None,
+        from: 3_500,
+        condition: Condition::Unreachable,
+        ..plan.spells[0]
+    };
+    plan.spells.insert(0, unreachable);
+    plan.messages = vec![Planned::good(3_000, 0, 0), Planned::good(3_600, 1, 1)];
+    expect_no_violation(&plan);
+    let calls = run(&plan).remove(0).calls;
+    assert!(calls[1].start < calls[0].start, "they overlap: {calls:?}");
+}

@@ -8,7 +8,7 @@ use outbox_core::{Outcome, Stopped};
 
 use super::calls::{Call, Returned, targets_of};
 use super::{Delivery, Now};
-use crate::delivery::Ended;
+use crate::delivery::{Ended, Trouble, cut};
 use crate::limits::PUBLISH_PATIENCE;
 
 impl Delivery {
@@ -26,6 +26,10 @@ impl Delivery {
         self.link.is_quick = has_passed && now.at - call.began < PUBLISH_PATIENCE;
         if has_passed && targets.is_none() {
             return Some(returned);
+        }
+        if let (Some(Stopped::Outage(text)), false) = (&answer.stopped, returned.is_reachable) {
+            // The status does not wait for the other calls, which may hang until their timeout.
+            Trouble::renew(&mut self.link.down, call.began, cut(text).into());
         }
         self.serial += 1;
         flight.kept = Some((self.serial, returned));
