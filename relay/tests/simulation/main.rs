@@ -31,7 +31,7 @@ use panics::without_panic;
 use plan::Plan;
 use run::run;
 
-/// Seeds of the default run.
+/// Seeds of the core.
 const SEEDS: u64 = 60;
 
 fn setting(name: &str) -> Option<u64> {

@@ -15,7 +15,7 @@ use run::run;
 use crate::panics::without_panic;
 use crate::{repeat_seeds, run_seeds};
 
-/// Seeds of the default run.
+/// Seeds of the core.
 const SEEDS: u64 = 4;
 
 fn violations(seed: u64) -> String {
