@@ -63,8 +63,12 @@ pub fn check(rig: &Rig, store: Store, attempts: &Attempts) {
     assert_eq!(due(), [""; 0]);
 }
 
-/// Calls one of the inbox's functions in a transaction. `more` follows the consumer's name.
 fn call(rig: &Rig, store: Store, function: &str, more: &str) -> Vec<String> {
+    call_as("shipping", rig, store, function, more)
+}
+
+/// Calls one of the inbox's functions in a transaction. `more` follows the consumer's name.
+pub fn call_as(consumer: &str, rig: &Rig, store: Store, function: &str, more: &str) -> Vec<String> {
     let verb = if store == Store::MySql {
         "call"
     } else {
@@ -74,6 +78,6 @@ fn call(rig: &Rig, store: Store, function: &str, more: &str) -> Vec<String> {
     rig.sql(
         store,
         "shop",
-        &format!("begin; {verb} {function}('shipping'{more}); commit"),
+        &format!("begin; {verb} {function}('{consumer}'{more}); commit"),
     )
 }

@@ -67,6 +67,8 @@ pub struct Contents {
     pub features: Option<Features>,
     /// From d1a72aab on, except on SQLite.
     pub attempts: Option<Attempts>,
+    /// IDs in the queue of the consumer `mail`. From 4e6f7fa2 on, except on SQLite.
+    pub queued: Option<Vec<String>>,
 }
 
 impl Contents {

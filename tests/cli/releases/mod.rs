@@ -6,6 +6,7 @@ mod features;
 mod kafka;
 mod ledger;
 mod open;
+mod queue;
 mod recording;
 mod rig;
 mod surface;

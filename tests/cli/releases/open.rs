@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::ledger::{Contents, Fate, Ledger, Record};
 use super::rig::{Daemon, Rig, Store, rows};
-use super::{attempts, capture, features};
+use super::{attempts, capture, features, queue};
 use crate::harness::Place;
 
 pub fn check(directory: &Path) {
@@ -52,6 +52,9 @@ pub fn check(directory: &Path) {
         }
         if let Some(recorded) = &contents.attempts {
             attempts::check(&rig, store, recorded);
+        }
+        if let Some(ids) = &contents.queued {
+            queue::check(&rig, store, ids);
         }
     }
     if let Some(command) = &ledger.capture {

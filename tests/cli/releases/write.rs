@@ -10,7 +10,7 @@ use uuid::Uuid;
 
 use super::ledger::{Contents, Fate, Ledger, Message, SentFile, digest, hex};
 use super::rig::{Daemon, Rig, Store};
-use super::{attempts, capture, features};
+use super::{attempts, capture, features, queue};
 use crate::harness::{PATIENCE, Place};
 
 /// 2100-01-01 and 2000-01-01 as Unix times.
@@ -68,6 +68,12 @@ pub fn fixtures(binary: PathBuf, directory: &Path) {
     }
     ledger.capture = Some(capture::install(&rig, Store::Postgres, "owner"));
     ledger.mysql_capture = Some(capture::install(&rig, Store::MySql, "owner"));
+    for store in Store::ALL {
+        rig.json(
+            store,
+            &format!("protect --store {}", rig.url(store, "owner")),
+        );
+    }
     archive(&rig, ledger, directory);
 }
 
@@ -297,6 +303,7 @@ impl<'a> Writer<'a> {
         let delivered = contents.ids(&[Fate::Delivered]);
         contents.features = Some(features::write(rig, store));
         contents.attempts = (store != Store::Sqlite).then(|| attempts::write(rig, store));
+        contents.queued = (store != Store::Sqlite).then(|| queue::write(rig, store));
         contents.exceptions = rig.deliveries(store);
         contents.applied = delivered[..6].to_vec();
         contents.letter = delivered[6].clone();
