@@ -280,6 +280,19 @@ const DECISIONS: &[(&str, &str, Option<&str>)] = &[
     ),
 ];
 
+/// Calls that only read. Their functions are volatile to take a new snapshot for each statement.
+const READS: [&str; 9] = [
+    "captures()",
+    "default_rows()",
+    "heartbeats()",
+    "inbox_failures()",
+    "inbox_queues()",
+    "led_by('d')",
+    "missing_partitions()",
+    "payload_limit()",
+    "seq_at(now())",
+];
+
 /// What the catalogue says an operator may write.
 const RIGHTS: &str = "
     select format('execute %s', p.proname) from pg_proc p
@@ -315,10 +328,16 @@ async fn whatever_an_operator_may_write_is_noted_if_it_decides_something() {
              insert into outbox.delivery (destination, seq, topic, state) values ('left', 8, 't', 'dead')",
         )
         .await;
-    let rights: Vec<String> = sqlx::query_scalar(RIGHTS)
+    let mut rights: Vec<String> = sqlx::query_scalar(RIGHTS)
         .fetch_all(stage.pool())
         .await
         .expect("the catalogue");
+    for call in READS {
+        let sql = format!("begin read only; select count(*) from outbox.{call}; commit");
+        let read = sqlx::raw_sql(sqlx::AssertSqlSafe(sql));
+        read.execute(stage.pool()).await.expect(call);
+        rights.retain(|right| right.strip_prefix("execute ") != call.split('(').next());
+    }
     let listed: Vec<&str> = DECISIONS.iter().map(|d| d.0).collect();
     assert_eq!(rights, listed);
 

@@ -125,5 +125,5 @@ async fn rollbacks_in_a_backlog_cost_no_further_statement() {
 fn waits_for_flush(text: &str) -> bool {
     let mut flushes = STATEMENTS.iter().filter(|(name, _)| name.contains("flush"));
     // The store sends a file without its leading comments.
-    flushes.any(|(_, sql)| sql.trim_end().ends_with(text))
+    flushes.any(|(_, sql)| outbox_migrations::in_schema(sql.trim_end(), "outbox").ends_with(text))
 }
