@@ -45,9 +45,9 @@ pub fn run(words: &[&str]) -> Result<bool> {
         [] => all.all,
         _ => Plan::parse(&all, &selection)?.suites,
     };
-    println!("{:20} CPU minutes", "suite");
+    println!("{:20} CPU minutes  tests", "suite");
     for suite in suites {
-        println!("{:20} {:2}  {}", suite.name, suite.minutes, suite.about);
+        println!("{:20} {:11}  {}", suite.name, suite.minutes, suite.about);
     }
     Ok(true)
 }

@@ -79,7 +79,7 @@ pub(super) fn build(suite: &Suite, is_incremental: bool) -> Result<Built> {
         }
         let mut command = cargo::cargo(verb.split(' ').chain(SHARED_FEATURES));
         command.args(suite.brokers.then_some(BROKERS));
-        command.args(HAS_DOCKER.then_some(DOCKER));
+        command.args((suite.docker || *HAS_DOCKER).then_some(DOCKER));
         command.args(is_incremental.then_some(INCREMENTAL));
         for target in targets {
             command.args(["--package", &target.package]);

@@ -44,6 +44,7 @@ pub struct Suite {
     paths: Vec<String>,
     needs: Vec<String>,
     brokers: bool,
+    docker: bool,
     programs: Vec<String>,
     servers: Vec<pytest::Server>,
     postgres: Option<String>,
