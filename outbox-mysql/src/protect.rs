@@ -123,8 +123,8 @@ pub(crate) async fn examine(db: &mut Db) -> Result<Finding, StoreError> {
             }
             _ => {
                 let text = "the database rejects a DELETE of unsent messages, but cannot reject a \
-                     TRUNCATE. Only an administrator can restore a dump with this trigger, so dump \
-                     with --skip-triggers, or run `outbox protect --remove`";
+                     TRUNCATE. Only an administrator can restore a dump with this trigger or the status \
+                     view. Leave them out with --skip-triggers and --ignore-table";
                 finding(CHECK, text, None)
             }
         },

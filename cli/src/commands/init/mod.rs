@@ -101,7 +101,11 @@ async fn set_up(
         open.store.check().await?;
         declare(plan, &*open.admin, args.force, &mut report.warnings).await?;
         if args.protect {
-            open.admin.set_protected(true).await?;
+            let protected = open.admin.set_protected(true).await;
+            protected.map_err(Problem::from).map_err(|mut problem| {
+                problem.text += ". To continue without the guard, leave out --protect";
+                problem
+            })?;
             report.protected = true;
         }
     } else if args.protect {
