@@ -103,6 +103,11 @@ impl Ledger {
         }
     }
 
+    /// Returns the keys that the next settle frees.
+    pub fn released_keys(&self) -> &[KeyRef] {
+        &self.ready.released.keys
+    }
+
     /// Keeps the unit open for one more job.
     pub fn hold_open(&mut self, id: UnitId) {
         if let Some(unit) = self.unit(id) {

@@ -87,8 +87,7 @@ async fn bad_message_dies_over_several_runs_once_another_has_passed() {
             pass(Duration::from_secs(60)).await;
         }
         assert_eq!(bed.dead(), [1]);
-        drain(&bed, None).await;
-        assert_eq!(bed.broker.seqs(), [3, 2]);
+        assert_eq!(bed.broker.seqs(), [3, 2], "the same run sends its follower");
     }
 }
 

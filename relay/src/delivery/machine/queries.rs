@@ -69,6 +69,14 @@ impl Delivery {
             || self.next_due.is_some_and(|due| due <= now.wall)
             || self.requests_at.is_some()
             || self.keys.has_ready()
+            || self.is_freeing_followers()
+    }
+
+    /// Returns whether parked messages wait only for the write of a dead message's record.
+    fn is_freeing_followers(&self) -> bool {
+        let settling = self.settling.iter().flat_map(|(_, freed)| &freed.keys);
+        let mut keys = settling.chain(self.ledger.released_keys());
+        keys.any(|key| self.keys.has_parked(key) || self.keys.marker(key).is_some())
     }
 
     /// Returns whether a message is held, or one that an earlier lead held may still be untried.
