@@ -16,12 +16,15 @@ SECRET = "whsec_" + "c2VjcmV0" * 6
 DATABASE = "postgres://relay@127.0.0.1:1/shop"
 # The variables of the examples that hold something other than a secret.
 ADDRESSES = {
+    "BILLING_DATABASE_URL": DATABASE,
     "BILLING_URL": DATABASE,
     "BROKER": "nats://127.0.0.1:1",
     "BROKER_URL": "kafka://127.0.0.1:1",
     "DATABASE_URL": DATABASE,
+    "MAIL_DATABASE_URL": DATABASE,
     "NATS_URL": "nats://127.0.0.1:1",
     "ORDERS_BROKER": "log://127.0.0.1:1",
+    "RABBITMQ_URL": "amqp://127.0.0.1:1",
     "REDIS_URL": "redis://127.0.0.1:1",
     "WAREHOUSE_URL": DATABASE,
 }
@@ -92,6 +95,9 @@ def configurations(release: Path) -> list[str]:
 
 def completed(example: str) -> str:
     context = [text for start, text in CONTEXTS.items() if example.startswith(start)]
+    # The default store is SQLite, which has no consumer queue.
+    if '"inbox:' in example and "[store" not in example:
+        context.insert(0, f'[store]\nurl = "{DATABASE}"\n')
     return "".join([*context, example])
 
 
