@@ -15,7 +15,7 @@ from test_packages import repository  # noqa: F401
 
 pytestmark = pytest.mark.xdist_group("rust")
 
-LITE = CLIENTS / "rust/lite"
+LITE = ROOT / "outbox-core/lite"
 DRIVERS = CLIENTS / "rust/drivers"
 MANIFEST = tomllib.loads((LITE / "Cargo.toml").read_text())
 SERVICE = """[package]
@@ -136,7 +136,8 @@ def test_lite_runs_with_its_oldest_rust_and_dependencies(repository, tmp_path): 
     # With a path into the clone, an old Cargo would have to read the workspace's manifest.
     manifest = (DRIVERS / "oldest/Cargo.toml").read_text()
     source = f"git = {json.dumps(repository)}"
-    (crate / "Cargo.toml").write_text(manifest.replace('path = "../../lite"', source))
+    local = 'path = "../../../../outbox-core/lite"'
+    (crate / "Cargo.toml").write_text(manifest.replace(local, source))
     cargo("generate-lockfile", "-Zminimal-versions", cwd=crate, RUSTC_BOOTSTRAP="1")
     old = {"PATH": f"{tmp_path}/rust/bin:{os.environ['PATH']}", "CARGO_TARGET_DIR": "target"}
     assert MANIFEST["package"]["rust-version"] in cargo("--version", cwd=crate, **old)

@@ -55,8 +55,8 @@ fn outputs_are_current() -> Result<(), String> {
     ensure(&root().join("clients/schema.sql"), Some(&postgres))?;
     ensure(&root().join("clients/schema.mysql.sql"), Some(&mysql))?;
     // A Go module and a crate can embed only the files in their own directory.
-    for directory in ["go/internal/schema", "rust/lite/src/schema"] {
-        let directory = root().join("clients").join(directory);
+    for directory in ["clients/go/internal/schema", "outbox-core/lite/src/schema"] {
+        let directory = root().join(directory);
         ensure(&directory.join("postgres.sql"), Some(&postgres))?;
         ensure(&directory.join("mysql.sql"), Some(&mysql))?;
     }
