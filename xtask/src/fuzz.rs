@@ -1,6 +1,6 @@
 //! `cargo xtask fuzz [TARGET] [--seconds N]`: the fuzz targets, on the toolchain that is there.
 //!
-//! `log-broker/fuzz` is laid out for cargo-fuzz, which works on it as well. It is not needed: what its
+//! `broker-adapters/log-broker/fuzz` is laid out for cargo-fuzz, which works on it as well. It is not needed: what its
 //! `--sanitizer none` does is a matter of compiler flags, and allocations are bounded by the targets
 //! themselves.
 
@@ -34,7 +34,7 @@ const FLAGS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer
                      -Cllvm-args=-sanitizer-coverage-trace-compares -Cdebug-assertions";
 
 /// Runs one target, or all, each for `seconds`. What it finds beyond the committed corpus stays in
-/// `log-broker/fuzz/target/found`, and is where the next run begins.
+/// `broker-adapters/log-broker/fuzz/target/found`, and is where the next run begins.
 pub fn run(only: Option<&str>, seconds: u32) -> Result<Option<Totals>> {
     let targets: Vec<_> = TARGETS
         .into_iter()
@@ -76,7 +76,7 @@ fn build(host: &str) -> Result<Command> {
         "build",
         "--release",
         "--manifest-path",
-        "log-broker/fuzz/Cargo.toml",
+        "broker-adapters/log-broker/fuzz/Cargo.toml",
     ]);
     // Named, so that build scripts are not instrumented.
     build
@@ -101,8 +101,8 @@ fn host() -> Result<String> {
 fn fuzz(program: &Path, name: &str, longest: u32, seconds: u32) -> Result<bool> {
     eprintln!("xtask: fuzz {name} for {seconds} s");
     let (found, artifacts) = (
-        root().join("log-broker/fuzz/target/found").join(name),
-        root().join("log-broker/fuzz/artifacts").join(name),
+        root().join("broker-adapters/log-broker/fuzz/target/found").join(name),
+        root().join("broker-adapters/log-broker/fuzz/artifacts").join(name),
     );
     for folder in [&found, &artifacts] {
         std::fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
@@ -110,7 +110,7 @@ fn fuzz(program: &Path, name: &str, longest: u32, seconds: u32) -> Result<bool> 
     let started = Instant::now();
     let mut child = Command::new(program)
         .arg(&found)
-        .arg(root().join("log-broker/fuzz/corpus").join(name))
+        .arg(root().join("broker-adapters/log-broker/fuzz/corpus").join(name))
         .arg(format!("-max_total_time={seconds}"))
         .arg(format!("-max_len={longest}"))
         .arg(format!("-artifact_prefix={}/", artifacts.display()))

@@ -7,7 +7,7 @@ use outbox_broker::METRICS;
 
 #[test]
 fn the_table_of_metrics_is_the_code() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/reference/telemetry.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs/reference/telemetry.md");
     let text = std::fs::read_to_string(path).expect("docs/reference/telemetry.md");
     let documented: BTreeSet<String> = text
         .lines()
