@@ -14,7 +14,7 @@ use tokio::process::{Child, Command};
 
 use crate::rig::{Rig, outbox};
 
-/// What the overview requests, and how often (`dashboard/web/views/overview.js`).
+/// What the overview requests, and how often (`operations/dashboard/web/views/overview.js`).
 const OVERVIEW: [&str; 5] = ["overview", "history", "failures", "doctor", "jobs"];
 const REFRESH: Duration = Duration::from_secs(2);
 

@@ -20,7 +20,7 @@ import jsonschema
 import psycopg
 
 TESTS = Path(__file__).parent.parent
-OPENAPI_FILE = TESTS / "../../docs/openapi/dashboard.json"
+OPENAPI_FILE = TESTS / "../../../docs/openapi/dashboard.json"
 OPENAPI = json.loads(OPENAPI_FILE.read_text())
 BINARY = os.environ["OUTBOX_TEST_BINARY"]
 ENVIRONMENT = {k: v for k, v in os.environ.items() if not k.startswith("OUTBOX_")}
