@@ -26,7 +26,7 @@ class Message:
     store: str
     topic: str
     key: str
-    # What the handler does. `xtask/chaos/src/service/consumer.rs` lists the values.
+    # What the handler does. `tests/chaos/src/service/consumer.rs` lists the values.
     behavior: str
     padding: int = 0
     fate: Fate = Fate.ARRIVES

@@ -187,7 +187,7 @@ const LIBRDKAFKA: [Need; 2] = [
 pub fn find(names: &[impl AsRef<str>]) -> Result<Vec<Need>> {
     let found = names.iter().map(AsRef::as_ref).map(|name| {
         let need = NEEDS.into_iter().find(|need| need.name == name);
-        need.with_context(|| format!("unknown need {name:?}. Hint: see xtask/src/setup.rs"))
+        need.with_context(|| format!("unknown need {name:?}. Hint: see tests/xtask/src/setup.rs"))
     });
     found.collect()
 }

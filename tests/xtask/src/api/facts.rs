@@ -30,7 +30,7 @@ impl Api {
         Self::collect(libraries).with_context(|| {
             format!(
                 "failed to read rustdoc's JSON (format {}). Hint: use the workspace's \
-                 rust-version, or extend xtask/src/api for this format",
+                 rust-version, or extend tests/xtask/src/api for this format",
                 libraries[0].json["format_version"]
             )
         })

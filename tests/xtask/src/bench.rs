@@ -32,7 +32,7 @@ pub fn run(name: &str, rest: &[&str]) -> Result<bool> {
     };
     let mut bench = if name == "handlers" {
         let mut python = Command::new("python3");
-        python.args(["xtask/bench/handlers", "--binary"]);
+        python.args(["tests/bench/handlers", "--binary"]);
         python.arg(built.program("outbox")?);
         python
     } else {

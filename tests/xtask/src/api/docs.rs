@@ -74,7 +74,7 @@ pub fn variant(value: &Value) -> (&str, &Value) {
 
 /// Path of a rustdoc that accepts [`JSON_FLAGS`] on the stable toolchain.
 pub fn rustdoc() -> std::path::PathBuf {
-    root().join("xtask/src/api/rustdoc.sh")
+    root().join("tests/xtask/src/api/rustdoc.sh")
 }
 
 /// Documents the workspace in `source`. Returns `None` if rustdoc reports an error or a warning.

@@ -46,7 +46,7 @@ enum Side {
     Pooled,
     /// Another build of the relay.
     Baseline,
-    /// The program in `xtask/bench/loop`, which only drains.
+    /// The program in `tests/bench/loop`, which only drains.
     Loop,
     Debezium,
 }
