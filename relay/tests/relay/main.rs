@@ -12,7 +12,6 @@ mod http;
 mod isolation;
 mod large;
 mod latency;
-mod layers;
 mod leases;
 mod maintenance;
 mod markers;

@@ -101,8 +101,12 @@ fn host() -> Result<String> {
 fn fuzz(program: &Path, name: &str, longest: u32, seconds: u32) -> Result<bool> {
     eprintln!("xtask: fuzz {name} for {seconds} s");
     let (found, artifacts) = (
-        root().join("broker-adapters/log-broker/fuzz/target/found").join(name),
-        root().join("broker-adapters/log-broker/fuzz/artifacts").join(name),
+        root()
+            .join("broker-adapters/log-broker/fuzz/target/found")
+            .join(name),
+        root()
+            .join("broker-adapters/log-broker/fuzz/artifacts")
+            .join(name),
     );
     for folder in [&found, &artifacts] {
         std::fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
@@ -110,7 +114,11 @@ fn fuzz(program: &Path, name: &str, longest: u32, seconds: u32) -> Result<bool> 
     let started = Instant::now();
     let mut child = Command::new(program)
         .arg(&found)
-        .arg(root().join("broker-adapters/log-broker/fuzz/corpus").join(name))
+        .arg(
+            root()
+                .join("broker-adapters/log-broker/fuzz/corpus")
+                .join(name),
+        )
         .arg(format!("-max_total_time={seconds}"))
         .arg(format!("-max_len={longest}"))
         .arg(format!("-artifact_prefix={}/", artifacts.display()))

@@ -26,6 +26,8 @@ mod dist;
 mod failures;
 mod fuzz;
 mod git;
+#[cfg(test)]
+mod layers;
 mod librdkafka;
 mod lint;
 mod passed;
