@@ -8,15 +8,15 @@ use crate::{FORBIDDEN, Jars, LIMITED, PASSWORD, Server, USER, versions};
 
 pub use crate::rights::forbid;
 
-/// One server that keeps what it has acknowledged. Queues come into being when they are used.
+/// Starts a durable server. It creates queues on first use.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     start_with(PASSWORD, "")
 }
 
-/// The same with another password, and with `settings` of the broker's URI, each behind a `&`.
+/// As [`start`], with another password, and `settings` for the broker's URI, each after a `&`.
 ///
 /// # Errors
 /// As [`start`].

@@ -14,10 +14,10 @@ pub(crate) const GREETING: Greeting = Greeting {
 
 pub use crate::rights::forbid;
 
-/// One server that keeps what it has acknowledged. An address is a queue, which comes into being when it is used.
+/// Starts a durable server. Each address is a queue, which is created on first use.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     let thrice = "<max-delivery-attempts>3</max-delivery-attempts>";
     start_with(PASSWORD, "", thrice)

@@ -1,4 +1,4 @@
-//! Several servers that are one.
+//! The nodes of a cluster.
 
 use crate::Server;
 
@@ -21,7 +21,7 @@ impl Cluster {
     }
 }
 
-/// A server alone.
+/// Wraps a single server.
 impl From<Server> for Cluster {
     fn from(server: Server) -> Self {
         let url = server.url().to_owned();

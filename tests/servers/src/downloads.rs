@@ -1,5 +1,5 @@
-//! What servers are made of: programs of this machine, and what is fetched from package registries, once, into
-//! cargo's `target` folder.
+//! Finds the servers' programs on this machine, or downloads them once into Cargo's target
+//! directory.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use anyhow::{Context, Result, bail};
 
 use crate::isolation::allow_downloads;
 
-/// Has `make` fill a folder called `name`, unless an earlier run has done so by the same `recipe`: the versions
-/// and sources that go into it.
+/// Calls `make` to fill the directory `name`, unless an earlier run did so with the same `recipe`
+/// of versions and sources.
 ///
 /// # Errors
 /// Those of `make`; the next run then tries again.
@@ -62,7 +62,7 @@ pub(crate) fn conda(name: &str, version: &str, packages: &[&str]) -> Result<Path
 /// When it is missing: with Debian's package that brings it.
 pub fn installed(program: &str, package: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    // Not everybody's path leads to servers, or to Go where its own installer puts it.
+    // Servers and Go's own installer use directories outside the default PATH.
     std::env::split_paths(&path)
         .chain(["/usr/sbin", "/usr/local/sbin", "/usr/local/go/bin"].map(PathBuf::from))
         .map(|folder| folder.join(program))
@@ -85,7 +85,7 @@ pub(crate) fn go(verb: &str) -> Result<Command> {
 /// A folder `name` with packages from PyPI, their programs in `bin`; filled once.
 ///
 /// # Errors
-/// When Python or a package cannot be had here.
+/// When Python or a package cannot be installed.
 pub(crate) fn python(name: &str, packages: &[&str]) -> Result<PathBuf> {
     const CURE: &str = "install Python 3 with venv (Debian: python3-venv)";
     keep(name, &packages.join(" "), |folder| {
@@ -126,7 +126,7 @@ pub fn target_folder() -> Result<PathBuf> {
 /// is not there.
 ///
 /// # Errors
-/// When it does not run, or ends badly: with the end of what it said.
+/// When it cannot start or fails. The error has the end of its output.
 pub fn run(command: &mut Command, purpose: &str, cure: &str) -> Result<()> {
     let program = command.get_program().to_string_lossy().into_owned();
     let output = match allow_downloads(command).stdin(Stdio::null()).output() {

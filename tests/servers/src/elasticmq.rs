@@ -10,10 +10,10 @@ const GREETING: Greeting = Greeting {
     hear: b" 200 OK",
 };
 
-/// One server that keeps its queues and what it has acknowledged.
+/// Starts a server with durable queues and messages.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     let mut server = Server::empty("sqs", GREETING)?;
     let port = server.port();

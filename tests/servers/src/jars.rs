@@ -7,7 +7,7 @@ use anyhow::{Result, bail};
 
 use crate::downloads::{keep, run};
 
-/// A small heap and a quick start: for what lives for seconds.
+/// A small heap and a quick start, for processes that run for seconds.
 pub(crate) const JVM: [&str; 5] = [
     "-Xmx512m",
     "-XX:+UseSerialGC",
@@ -16,7 +16,7 @@ pub(crate) const JVM: [&str; 5] = [
     "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn",
 ];
 
-/// What to do where a tool is missing.
+/// The hint for a missing tool.
 pub(crate) const CURE: &str =
     "install Java 17 or newer and Maven (Debian: default-jdk-headless and maven)";
 
@@ -30,7 +30,7 @@ impl Jars {
     /// Fetches `artifacts`, each `group:artifact:version`, with all that they need, into the folder `name`; once.
     ///
     /// # Errors
-    /// When Java, Maven or Maven Central cannot be had here.
+    /// When Java, Maven or Maven Central is unavailable.
     pub(crate) fn fetch(name: &str, artifacts: &[&str]) -> Result<Self> {
         let folder = keep(name, &artifacts.join(" "), |folder| {
             copy(name, artifacts, folder)

@@ -59,7 +59,7 @@ controller.quorum.fetch.timeout.ms=2000
 /// The server's jars, with Kafka's tools and Java clients.
 ///
 /// # Errors
-/// When Java, Maven or Maven Central cannot be had here: the same each time, without another try.
+/// When Java, Maven or Maven Central is unavailable. Later calls return the same error.
 pub fn jars() -> Result<Jars> {
     static FETCHED: OnceLock<Result<Jars, String>> = OnceLock::new();
     FETCHED
@@ -75,12 +75,11 @@ pub struct Listener<'a> {
     pub name: &'a str,
     /// Where it listens, `host:port`.
     pub address: &'a str,
-    /// Where clients are told to find it: through a proxy, say.
+    /// The advertised address, such as that of a proxy.
     pub advertised: &'a str,
 }
 
-/// What a node needs to know people apart: anonymous ones may do everything, others what nobody forbids them.
-/// [`forbid`] forbids.
+/// Enables ACLs. Anonymous clients may do everything, and users whatever [`forbid`] has not denied.
 pub const RIGHTS: [(&str, &str); 3] = [
     (
         "authorizer.class.name",
@@ -94,7 +93,7 @@ pub const RIGHTS: [(&str, &str); 3] = [
 /// port takes logins (SASL PLAIN).
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     let login = format!("127.0.0.1:{}", free_port()?);
     let user = format!(
@@ -116,7 +115,7 @@ pub fn start() -> Result<Server> {
     Ok(server)
 }
 
-/// One node as Kafka comes, without logins, and with `settings` of one's own as in `server.properties`:
+/// Starts a node without logins. `settings` are lines of `server.properties`, such as
 /// `("num.partitions", "4")`.
 ///
 /// # Errors
@@ -230,7 +229,7 @@ fn start_nodes(
     ))
 }
 
-/// Takes a user's right to write to a topic, which need not exist, and leaves all others.
+/// Denies a user writes to one topic, which need not exist.
 ///
 /// # Errors
 /// When the server does not do it.
@@ -238,7 +237,7 @@ pub fn forbid(server: &Server, user: &str, topic: &str) -> Result<()> {
     acl::forbid(server.port(), user, (acl::TOPIC, topic), acl::WRITE)
 }
 
-/// Takes a user's right to read from a topic, and leaves all others.
+/// Denies a user reads from one topic.
 ///
 /// # Errors
 /// When the server does not do it.
@@ -246,7 +245,7 @@ pub fn forbid_reading(server: &Server, user: &str, topic: &str) -> Result<()> {
     acl::forbid(server.port(), user, (acl::TOPIC, topic), acl::READ)
 }
 
-/// Takes all of a user's rights to a consumer group.
+/// Denies a user all access to a consumer group.
 ///
 /// # Errors
 /// When the server does not do it.
@@ -254,7 +253,7 @@ pub fn forbid_group(server: &Server, user: &str, group: &str) -> Result<()> {
     acl::forbid(server.port(), user, (acl::GROUP, group), acl::ALL)
 }
 
-/// Takes back what [`forbid`] did.
+/// Undoes [`forbid`].
 ///
 /// # Errors
 /// When the server does not do it.
@@ -262,8 +261,8 @@ pub fn allow(server: &Server, topic: &str) -> Result<()> {
     acl::allow(server.port(), topic)
 }
 
-/// Tells the cluster of a node 2 that is away for good. A topic with copies on nodes 1 and 2 has one copy in
-/// sync, and takes nothing once it asks for two.
+/// Registers a node 2 that never starts. A topic with replicas on nodes 1 and 2 has one in sync,
+/// and rejects writes once it requires two.
 ///
 /// # Errors
 /// When the server does not do it.

@@ -1,5 +1,5 @@
-//! Real servers for tests: child processes on free ports of loopback, in folders of their own, gone when they
-//! are dropped or whoever started them dies.
+//! Real servers for tests. Each is a child process with a free loopback port and its own directory,
+//! and ends when it is dropped or its parent dies.
 //!
 //! Each module starts one kind: `start()` gives a [`Server`], `cluster()` a [`Cluster`]. What is not on the
 //! machine is downloaded once into cargo's `target` folder ([`downloads`]) or named in the error. Calls block.

@@ -11,18 +11,18 @@ use crate::{FORBIDDEN, LIMITED, PASSWORD, Server, USER};
 /// Debian's package.
 const PACKAGE: &str = "mosquitto";
 
-/// A CONNECT of MQTT 3.1.1 with the first user's login, and the CONNACK that answers it, also where the password is
-/// another one.
+/// An MQTT 3.1.1 CONNECT with the first user's login, and the CONNACK that follows even if the
+/// password differs.
 const GREETING: Greeting = Greeting {
     say: b"\x10\x1c\0\x04MQTT\x04\xc2\0\x3c\0\0\0\x06outbox\0\x06secret",
     hear: b"\x20\x02\0",
 };
 
-/// One server with both users and nobody else. It writes to its file what it has acknowledged before it reads the
-/// next requests.
+/// Starts a server that accepts only the two users. It persists acknowledged messages before it
+/// reads the next requests.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     start_with(PASSWORD, "")
 }
@@ -72,13 +72,13 @@ pub fn start_with(password: &str, settings: &str) -> Result<Server> {
     Ok(server)
 }
 
-/// From now on the limited user may not write to these topics, and to all others.
+/// Denies the limited user writes to exactly these topics.
 ///
 /// # Errors
 /// When the server does not read it.
 pub fn forbid(server: &Server, topics: &[&str]) -> Result<()> {
     write_rights(server, topics)?;
-    // It says so first, and reads no request in between.
+    // It logs the reload first, but reads no request until the reload is done.
     server.reload("Reloading config")
 }
 

@@ -1,5 +1,5 @@
-//! Moto: Amazon's SQS and SNS behind one address. It takes any credentials, so there is no limited user, and
-//! keeps everything in memory: a restart is a new beginning.
+//! Moto: Amazon's SQS and SNS at one address. It accepts any credentials, so there is no limited
+//! user. A restart loses its data.
 
 use std::process::Command;
 
@@ -17,7 +17,7 @@ const GREETING: Greeting = Greeting {
 /// One server.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     let folder = python("moto", versions::MOTO)?;
     let mut server = Server::empty("moto", GREETING)?;

@@ -21,12 +21,12 @@ const NODES: usize = 3;
 /// One server.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     start_with("")
 }
 
-/// One server with further settings, as `nats.conf` takes them; those that stand there already are replaced.
+/// Starts a server with `settings` in the syntax of `nats.conf`, which override the defaults.
 ///
 /// # Errors
 /// As [`start`].

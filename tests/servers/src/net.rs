@@ -1,4 +1,4 @@
-//! Free ports, and asking a port whether its server is there.
+//! Free ports, and readiness probes.
 
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
@@ -8,28 +8,28 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 
-/// Below the ports that systems lend to outgoing connections: one of those could take the port of
-/// a server that was killed and is to be started again.
+/// Below the ephemeral range. An outgoing connection could otherwise take the port of a server that
+/// is being restarted.
 const PORTS: Range<u32> = 16_000..32_000;
 
-/// Longest silence of a server that has taken a connection.
+/// Timeout of a read from a server that has accepted the connection.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 
-/// Longest wait for servers that must come to terms with each other.
+/// Timeout for the nodes of a cluster to converge.
 const HOLDS_WITHIN: Duration = Duration::from_secs(60);
 
-/// Between two looks at a server.
+/// The pause between two probes.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// The longest pause of [`poll_interval`]. A test may miss a state that lasts less long.
 const POLL_INTERVAL_MAX: Duration = Duration::from_millis(400);
 
-/// The first words with a server, in its own protocol: an open port alone promises nothing.
+/// A readiness probe in the server's own protocol. An open port does not prove that it is ready.
 #[derive(Clone, Copy, Debug)]
 pub struct Greeting {
-    /// What we say; nothing when the server speaks first.
+    /// The request. Empty if the server speaks first.
     pub say: &'static [u8],
-    /// What occurs in the answer of a server that is ready.
+    /// Bytes that occur in the response of a ready server.
     pub hear: &'static [u8],
 }
 
@@ -46,18 +46,17 @@ impl Greeting {
     }
 }
 
-/// Whether anybody listens at a port of loopback.
+/// Returns whether a loopback port accepts connections.
 pub(crate) fn listens(port: u16) -> bool {
     TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
 }
 
-/// Says something to a port of loopback, and waits for `expected` in the answer; `false` when it does not come
-/// within seconds.
+/// Sends a request to a loopback port. Returns whether the response has `expected` within seconds.
 pub fn hears(port: u16, say: &[u8], expected: &[u8]) -> bool {
     ask(port, say, expected, ANSWERS_WITHIN).unwrap_or(false)
 }
 
-/// The same for what must not be said twice: a busy machine has a minute for it.
+/// The same for a request that must not be repeated. It waits for a minute, for busy machines.
 pub fn hears_once(port: u16, say: &[u8], expected: &[u8]) -> bool {
     ask(port, say, expected, HOLDS_WITHIN).unwrap_or(false)
 }
@@ -78,7 +77,7 @@ fn ask(port: u16, say: &[u8], expected: &[u8], patience: Duration) -> std::io::R
     Ok(true)
 }
 
-/// Waits for what nobody announces; `what` is a sentence that then holds.
+/// Polls until a condition holds. `what` describes it in the error.
 ///
 /// # Errors
 /// When it does not hold within a minute.
@@ -99,7 +98,7 @@ pub fn poll_interval(began: Instant) -> Duration {
     (began.elapsed() / 5).clamp(LOOK_EVERY, POLL_INTERVAL_MAX)
 }
 
-/// A port of loopback that nobody listens on, and that no other test gets while this process lives.
+/// Returns a free loopback port, which no other test gets while this process runs.
 ///
 /// # Errors
 /// When there is none.

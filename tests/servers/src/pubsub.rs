@@ -1,7 +1,7 @@
-//! Google Pub/Sub, as Google's own client libraries fake it for their tests, with the limits and refusals of the real
-//! one in front. It keeps everything in memory: a restart is a new beginning.
+//! The Pub/Sub fake of Google's client libraries, with the limits and errors of the real service
+//! added. A restart loses its data.
 //!
-//! Anybody may do everything, but for what [`forbid`] and [`accept_tokens`] say.
+//! Every call is allowed, unless [`forbid`] or [`accept_tokens`] restricts it.
 
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -24,7 +24,7 @@ const SOURCES: [(&str, &str); 2] = [
 /// One server; clients take its address as `PUBSUB_EMULATOR_HOST`.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     let recipe = SOURCES.map(|(_, source)| source).concat();
     let folder = keep("pubsub", &recipe, |folder| {
@@ -49,7 +49,7 @@ pub fn start() -> Result<Server> {
     Ok(server)
 }
 
-/// From now on only calls that show one of these are let in.
+/// Makes the server reject calls without one of these tokens.
 ///
 /// # Errors
 /// When the server's folder cannot be written.
@@ -60,9 +60,9 @@ pub fn accept_tokens(server: &Server, tokens: &[&str]) -> Result<()> {
     )?)
 }
 
-/// Has the server do or show something, past every client: `topic TOPIC` and `subscription NAME TOPIC` make one,
-/// `messages TOPIC` shows all that were ever published there, in JSON. Names are complete, as in
-/// `projects/shop/topics/orders`.
+/// Runs a command in the server, without a client. `topic TOPIC` and `subscription NAME TOPIC`
+/// create one, and `messages TOPIC` returns all published messages as JSON. Names are fully
+/// qualified, as in `projects/shop/topics/orders`.
 ///
 /// # Errors
 /// When it does not run.

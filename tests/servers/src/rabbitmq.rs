@@ -21,7 +21,7 @@ const PACKAGE: &str = "rabbitmq-server";
 /// Where it puts the server's own script. The one in `/usr/sbin` would start it as another user.
 const RELEASES: &str = "/usr/lib/rabbitmq/lib";
 
-/// The header of AMQP 0-9-1, after which the server says who it is.
+/// The protocol header of AMQP 0-9-1. The response names the product.
 const GREETING: Greeting = Greeting {
     say: b"AMQP\0\0\x09\x01",
     hear: b"RabbitMQ",
@@ -36,13 +36,13 @@ const MAPPER_GREETING: Greeting = Greeting {
 /// Nodes of a cluster, and copies of each quorum queue.
 const NODES: usize = 3;
 
-/// Queues that begin so hold one message, and refuse more.
+/// Queues with this prefix hold one message, and reject more.
 pub const FULL: &str = "full";
 
 /// One node.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     start_with(PASSWORD, "")
 }
@@ -73,16 +73,16 @@ pub fn start_newest() -> Result<Server> {
     Ok(server)
 }
 
-/// Has a running node do something, as `rabbitmqctl` does it: `["set_permissions", …]`.
+/// Runs `rabbitmqctl` on a node, with arguments such as `["set_permissions", …]`.
 ///
 /// # Errors
-/// When it does not: with what it says.
+/// When the command fails. The error has its output.
 pub fn ctl(server: &Server, arguments: &[&str]) -> Result<()> {
     let tell = |arguments: &[&str]| {
         let mut command = command(server, "rabbitmqctl")?;
         run(command.args(arguments), "tell RabbitMQ what to do", PACKAGE)
     };
-    // A node lets clients in a moment before it does as it is told. To ask first costs seconds each time.
+    // A node accepts clients a moment before it accepts commands. A check first would cost seconds.
     tell(arguments).or_else(|_| {
         tell(&["await_startup"])?;
         tell(arguments)
@@ -130,7 +130,7 @@ fn prepare(first: Option<&str>, password: &str, settings: &str) -> Result<Server
     std::fs::write(folder.join("rabbitmq.conf"), lines)?;
     std::fs::write(folder.join("definitions.json"), definitions(password))?;
     std::fs::write(folder.join("plugins"), "[].")?;
-    // Nodes with one cookie are one cluster, and Erlang insists that nobody else reads it.
+    // The nodes of a cluster share a cookie, and Erlang requires that only its owner can read it.
     let cookie = folder.join(".erlang.cookie");
     std::fs::write(&cookie, PASSWORD)?;
     std::fs::set_permissions(&cookie, PermissionsExt::from_mode(0o400))?;
@@ -159,7 +159,7 @@ fn definitions(password: &str) -> String {
     )
 }
 
-/// As Erlang calls the node.
+/// Returns the node's Erlang name.
 fn name(server: &Server) -> String {
     format!("r{}@localhost", server.port())
 }
@@ -201,8 +201,8 @@ fn script(program: &str) -> Result<PathBuf> {
         .with_context(|| format!("RabbitMQ is not in {RELEASES}: install Debian's {PACKAGE}"))
 }
 
-/// Erlang's nodes find each other through one daemon. A node that finds none starts one that outlives everybody,
-/// so all nodes of this process share one that dies with it.
+/// Erlang's nodes find each other through epmd. A node that finds none starts one that never exits,
+/// so all nodes of this process share one that ends with it.
 fn port_mapper() -> Result<u16> {
     static MAPPER: Mutex<Option<Server>> = Mutex::new(None);
     let mut mapper = MAPPER

@@ -13,7 +13,7 @@ use crate::{Cluster, FORBIDDEN, LIMITED, PASSWORD, Server, USER, versions};
 /// Debian's package.
 const PACKAGE: &str = "redis-server";
 
-/// Only who may log in learns that the data is loaded.
+/// The probe logs in, because only then does the server report whether its data is loaded.
 const LOGIN: Greeting = Greeting {
     say: b"AUTH outbox secret\r\nPING\r\n",
     hear: b"+PONG",
@@ -28,10 +28,10 @@ const PING: Greeting = Greeting {
 /// What the sentinels call their master.
 pub const MASTER: &str = "main";
 
-/// One server that keeps what it has acknowledged, with both users and nobody else.
+/// Starts a durable server that accepts only the two users.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     start_program(installed("redis-server", PACKAGE)?)
 }
@@ -157,8 +157,8 @@ fn plain(settings: &str) -> Result<Server> {
 fn command(program: PathBuf, server: &Server, settings: &str) -> Result<Command> {
     let common = format!("bind 127.0.0.1\nport {}\n", server.port());
     let is_sentinel = settings.starts_with("sentinel");
-    // By default Redis answers before it writes while an earlier sync is still under way: `kill -9` then takes
-    // what was acknowledged.
+    // By default, Redis responds before it writes while an earlier fsync is running. `kill -9`
+    // would then lose acknowledged data.
     let storage = if is_sentinel {
         ""
     } else {

@@ -1,13 +1,13 @@
-//! The limited user's rights at ActiveMQ, both kinds: a few lines of Java ask a file.
+//! The limited user's permissions in both kinds of ActiveMQ. A Java plugin reads them from a file.
 
 use anyhow::Result;
 
 use crate::Server;
 
-/// What decides at every message, beside each server's own class.
+/// The check of each message, which both servers' plugins call.
 pub(crate) const SOURCE: (&str, &str) = ("Rights.java", include_str!("../java/Rights.java"));
 
-/// From now on the limited user may not write to these places, and to all others.
+/// Denies the limited user writes to exactly these addresses.
 ///
 /// # Errors
 /// When the server's folder cannot be written.

@@ -34,20 +34,20 @@ pub struct RocketMq {
     pub server: Server,
     /// `127.0.0.1:port` of the name server, which remoting clients ask.
     pub name_server: String,
-    /// The broker's port on loopback. It speaks the remoting protocol, and lets everybody do everything.
+    /// The broker's loopback port. It speaks the remoting protocol, without access control.
     pub broker: u16,
 }
 
-/// One server that lets everybody do everything.
+/// Starts a server without access control.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<RocketMq> {
     launch("", "")
 }
 
-/// One server with TLS, on the same port, and with users: [`USER`], who may do everything, and [`LIMITED`], who may do
-/// it until [`RocketMq::permit`] says something else. Certificate and key are PEM files.
+/// Starts a server with TLS on the same port. [`USER`] may do everything, and so may [`LIMITED`]
+/// until [`RocketMq::permit`] restricts it. The certificate and the key are PEM files.
 ///
 /// # Errors
 /// As [`start`].
@@ -124,7 +124,7 @@ fn configure(
         folder.join("store").display()
     );
     std::fs::write(folder.join("broker.conf"), settings)?;
-    // The proxy remembers for so many seconds that there is no such topic.
+    // How many seconds the proxy caches the absence of a topic.
     let proxy = format!(
         "{{\"rocketMQClusterName\":\"DefaultCluster\",\"grpcServerPort\":{},\
          \"localServeAddr\":\"127.0.0.1\",\"topicRouteServiceCacheRefreshSeconds\":1{proxy_settings}}}",

@@ -21,10 +21,11 @@ use crate::net::{Greeting, LOOK_EVERY, free_port, listens, until};
 /// Longest start on a busy machine.
 const STARTED_WITHIN: Duration = Duration::from_secs(300);
 
-/// How long an asked server may take to end by itself.
+/// How long a server may take to stop after SIGTERM.
 const STOPPED_WITHIN: Duration = Duration::from_secs(30);
 
-/// Some servers refuse every message on a disk that is nine tenths full: from this share on, their folders are in memory.
+/// Some servers reject messages on a disk that is 90 % full. From this usage on, their directories
+/// are in memory.
 const DISK_IS_FULL: f64 = 0.8;
 
 /// Enough for an assertion and its stack trace.
@@ -88,12 +89,12 @@ impl Server {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Address and login of somebody who may do everything.
+    /// Returns the URL of a user with every permission.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// Address and login of somebody who may do everything but write to [`FORBIDDEN`](crate::FORBIDDEN).
+    /// Returns the URL of a user who may not write to [`FORBIDDEN`](crate::FORBIDDEN).
     ///
     /// # Panics
     /// When this kind of server has no such user; its module says so.
@@ -104,8 +105,7 @@ impl Server {
         url
     }
 
-    /// Some servers answer at their first port before they listen at the second. From now on this one is not ready
-    /// before it does.
+    /// Makes readiness also wait for a second port, which some servers open later.
     ///
     /// # Errors
     /// As [`Self::spawn`], when it runs already.
@@ -216,7 +216,7 @@ impl Server {
         self.wait_until_ready()
     }
 
-    /// Freezes it (SIGSTOP): connections stay open, and nobody answers.
+    /// Freezes it with SIGSTOP. Connections stay open, and get no response.
     ///
     /// # Errors
     /// When it does not run.
@@ -228,7 +228,7 @@ impl Server {
         Ok(())
     }
 
-    /// Lets it go on after [`Self::pause`].
+    /// Resumes it after [`Self::pause`].
     ///
     /// # Errors
     /// When it does not run.
@@ -236,7 +236,7 @@ impl Server {
         self.signal(Signal::CONT).map(drop)
     }
 
-    /// SIGTERM; answers whether it ended well, by itself, in time.
+    /// Sends SIGTERM, and returns whether it exited successfully in time.
     ///
     /// # Errors
     /// When it cannot be signalled or waited for.
@@ -256,7 +256,7 @@ impl Server {
         Ok(status.is_some_and(|status| status.success()))
     }
 
-    /// Has it read its settings again (SIGHUP), and waits until its log says so.
+    /// Sends SIGHUP, and waits until the server logs that it has reloaded its settings.
     pub(crate) fn reload(&self, says: &str) -> Result<()> {
         let reloads = || self.read_log().matches(says).count();
         let before = reloads();
@@ -302,7 +302,7 @@ fn folders() -> Result<PathBuf> {
     Ok(memory.to_owned())
 }
 
-/// As those servers reckon it: of what users may use at all.
+/// Those servers leave out the blocks that are reserved for root.
 fn share_used(folder: &Path) -> Result<f64> {
     let blocks = statvfs(folder)?;
     let used = blocks.f_blocks - blocks.f_bfree;

@@ -10,10 +10,10 @@ const MODE: Greeting = Greeting {
     hear: b"Mode: ",
 };
 
-/// One server that keeps what it has acknowledged. Whoever comes first under a name has that name's nodes.
+/// Starts a durable server. It has no list of users: a node belongs to the login that created it.
 ///
 /// # Errors
-/// When it cannot be had, or does not start: with the end of its log.
+/// When it cannot be installed or does not start. The error has the end of its log.
 pub fn start() -> Result<Server> {
     let jars = Jars::fetch("zookeeper", versions::ZOOKEEPER)?;
     let mut server = Server::empty("zookeeper", MODE)?;

@@ -8,7 +8,7 @@ use outbox_test_servers::isolation::isolate;
 use crate::cargo::{build, root, step};
 use crate::setup;
 
-/// The benchmarks, and beside them the command and the node, which some of them run.
+/// Builds the benchmarks, and the programs that some of them start.
 const BUILD: [&str; 9] = [
     "build",
     "--release",

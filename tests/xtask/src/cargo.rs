@@ -1,4 +1,4 @@
-//! Running cargo, the one that runs us.
+//! Runs Cargo, and reads what it has built.
 
 use std::collections::BTreeSet;
 use std::ffi::OsStr;
@@ -19,7 +19,7 @@ pub const BROKERS: &str = "--features=outbox-test-features/brokers,outbox-cli/te
 /// With those, lets the tests start PostgreSQL in a container.
 pub const DOCKER: &str = "--features=outbox-test-features/docker";
 
-/// The folder of the workspace.
+/// Returns the workspace's directory.
 pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .ancestors()
@@ -31,7 +31,8 @@ pub fn root() -> &'static Path {
 pub fn cargo<I: IntoIterator<Item = S>, S: AsRef<OsStr>>(arguments: I) -> Command {
     let mut command = Command::new(program());
     command.args(arguments).current_dir(root());
-    // Cargo tells us about our own package. Some build scripts would take that for news, and build all TLS again.
+    // Cargo sets these variables for xtask itself. Some build scripts watch them, and would rebuild
+    // the TLS libraries.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("CARGO_PKG_")
             || name.to_string_lossy().starts_with("CARGO_MANIFEST_")
@@ -63,8 +64,7 @@ pub fn metadata(source: &Path) -> Result<serde_json::Value> {
     Ok(serde_json::from_slice(&output.stdout)?)
 }
 
-/// OpenSSL, which librdkafka uses, is built from its source unless told otherwise: minutes, where the
-/// machine has it.
+/// Links the machine's OpenSSL if there is one. Building it for librdkafka takes minutes.
 pub fn with_installed_openssl(command: &mut Command) {
     let mut asked = Command::new("pkg-config");
     let is_there = asked
@@ -102,12 +102,12 @@ pub fn with_clippy(command: &mut Command) -> &mut Command {
     command.env("RUSTC_WORKSPACE_WRAPPER", "clippy-driver")
 }
 
-/// The cargo that runs us, so that a chosen toolchain stays chosen.
+/// Returns the Cargo that started this process, so that the toolchain stays the same.
 pub fn program() -> PathBuf {
     std::env::var_os("CARGO").map_or_else(|| "cargo".into(), PathBuf::from)
 }
 
-/// Runs one step to its end, and says how long it took.
+/// Runs one step to its end, and prints how long it took.
 ///
 /// # Errors
 /// When the program could not be started; a step that ran and failed is `false`.
@@ -227,7 +227,7 @@ pub fn target_name(target: &serde_json::Value) -> Option<&str> {
     }
 }
 
-/// What one of cargo's messages says to have built, if it is a program.
+/// Returns the program that one of Cargo's messages reports, if any.
 fn program_of(message: &serde_json::Value) -> Option<Program> {
     let file = message["executable"].as_str()?;
     let folder = Path::new(message["manifest_path"].as_str()?).parent()?;

@@ -1,4 +1,4 @@
-//! `cargo xtask chaos`: the outside witness, on the release binary or on any other one.
+//! `cargo xtask chaos`: checks the release binary, or another, against a ledger under faults.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use outbox_test_servers::isolation::isolate;
 
 use crate::cargo::{Built, build, root, step};
 
-/// The witness, and beside it the command that it tries.
+/// Builds the checker and the binary under test.
 const BUILD: [&str; 8] = [
     "build",
     "--release",
@@ -19,10 +19,10 @@ const BUILD: [&str; 8] = [
     "--features=outbox-chaos/kafka",
 ];
 
-/// Runs the witness with these arguments.
+/// Runs the checker with these arguments.
 ///
 /// # Errors
-/// When something cannot be built or started; `false` when a promise was broken.
+/// When something cannot be built or started; `false` when a guarantee was violated.
 pub fn run(rest: &[&str]) -> Result<bool> {
     let Some(built) = build_witness()? else {
         return Ok(false);
@@ -35,7 +35,7 @@ pub fn run(rest: &[&str]) -> Result<bool> {
     )
 }
 
-/// Witness and command, in release mode; `None` when that failed.
+/// Builds the checker and the binary in release mode. Returns `None` if that fails.
 ///
 /// # Errors
 /// When cargo cannot be started.

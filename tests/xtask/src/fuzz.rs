@@ -1,8 +1,7 @@
-//! `cargo xtask fuzz [TARGET] [--seconds N]`: the fuzz targets, on the toolchain that is there.
+//! `cargo xtask fuzz [TARGET] [--seconds N]`: runs the fuzz targets on the stable toolchain.
 //!
-//! `broker-adapters/log-broker/fuzz` is laid out for cargo-fuzz, which works on it as well. It is not needed: what its
-//! `--sanitizer none` does is a matter of compiler flags, and allocations are bounded by the targets
-//! themselves.
+//! The fuzz crate also works with cargo-fuzz, but does not need it. Its `--sanitizer none` only
+//! sets compiler flags, and the targets bound their own allocations.
 
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
@@ -24,7 +23,7 @@ const TARGETS: [(&str, u32); 5] = [
     ("storage", 512),
 ];
 
-/// Seconds for each target, unless told otherwise.
+/// The default number of seconds for each target.
 pub const SECONDS: u32 = 60;
 
 /// What cargo-fuzz builds with, without a sanitizer.
@@ -33,8 +32,8 @@ const FLAGS: &str = "--cfg fuzzing -Cpasses=sancov-module -Cllvm-args=-sanitizer
                      -Cllvm-args=-sanitizer-coverage-pc-table \
                      -Cllvm-args=-sanitizer-coverage-trace-compares -Cdebug-assertions";
 
-/// Runs one target, or all, each for `seconds`. What it finds beyond the committed corpus stays in
-/// `broker-adapters/log-broker/fuzz/target/found`, and is where the next run begins.
+/// Runs one target, or all, each for `seconds`. New inputs stay in the fuzz crate's `target/found`,
+/// and the next run starts from them.
 pub fn run(only: Option<&str>, seconds: u32) -> Result<Option<Totals>> {
     let targets: Vec<_> = TARGETS
         .into_iter()
@@ -66,7 +65,7 @@ pub fn run(only: Option<&str>, seconds: u32) -> Result<Option<Totals>> {
     Ok(Some(totals))
 }
 
-/// Beside everything else that is built, so that one cache has it all.
+/// Inside the workspace's target directory, so that one cache holds every build.
 fn built_in() -> Result<PathBuf> {
     Ok(target_folder()?.join("fuzz"))
 }

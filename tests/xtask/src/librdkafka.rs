@@ -10,7 +10,7 @@ use crate::runner::{Show, run_tests};
 use crate::setup;
 use crate::test::report;
 
-/// The suite's runner, and beside it the command that is the broker.
+/// Builds the suite's runner, and the binary that serves as the broker.
 const BUILD: [&str; 6] = ["build", "-p", "outbox-cli", "-p", "outbox-tests", "--bins"];
 
 /// Runs all of them, or with `--listed` those that must pass, or some numbers.

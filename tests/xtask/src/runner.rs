@@ -1,4 +1,4 @@
-//! Running tests: their output is passed on, their results are added up, and a run that hangs is ended and named.
+//! Runs tests: forwards their output, adds up their results, and ends and reports a run that hangs.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::{BufRead, BufReader, Write};
@@ -13,7 +13,7 @@ use crate::failures;
 use crate::processes::{Process, descendants};
 use crate::totals::Totals;
 
-/// How long tests may say nothing. The longest single test takes a fifth of it on two busy cores.
+/// How long tests may print nothing. The longest test takes a fifth of this on two busy cores.
 const SILENCE: Duration = Duration::from_mins(12);
 /// How long programs that tests left behind may hold the output open once the run is over.
 const LEFT_BEHIND: Duration = Duration::from_secs(10);
@@ -23,7 +23,7 @@ const LEFT_BEHIND: Duration = Duration::from_secs(10);
 pub struct Ran {
     /// Exit status of the command; `None` when a signal ended it, or when it hung.
     pub code: Option<i32>,
-    /// What its tests said.
+    /// The totals that its tests reported.
     pub totals: Totals,
 }
 
@@ -49,7 +49,7 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(output.stdout)?.trim().to_owned())
 }
 
-/// Runs tests to their end, or until they have said nothing for [`SILENCE`].
+/// Runs tests to their end, or until they have printed nothing for [`SILENCE`].
 ///
 /// # Errors
 /// When the command could not be started.
@@ -116,7 +116,7 @@ pub fn run_tests(what: &str, command: &mut Command, show: Show) -> Result<Ran> {
     })
 }
 
-/// What tests say, on its way to our own output.
+/// Forwards the output of tests, and keeps what the report needs.
 struct Output {
     show: Show,
     kept: Vec<u8>,
@@ -165,7 +165,7 @@ impl Output {
     }
 }
 
-/// Ends a process in good order, and all that it started without any.
+/// Asks a process to stop, and kills its descendants.
 fn end_with_descendants(process: Pid) {
     let descendants = descendants(process).unwrap_or_default();
     for descendant in &descendants {

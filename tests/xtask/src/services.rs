@@ -1,4 +1,4 @@
-//! `cargo xtask services`: the real servers of the tests, for people.
+//! `cargo xtask services`: starts the tests' servers for manual use.
 
 #![allow(clippy::print_stdout, reason = "the addresses are what this is for")]
 
@@ -8,7 +8,7 @@ use outbox_test_servers::{
     rabbitmq, redis, rocketmq,
 };
 
-/// What can be started: its name, what it is, and how.
+/// Each service's name, description and start function.
 type Service = (&'static str, &'static str, fn() -> Result<Cluster>);
 
 const SERVICES: [Service; 18] = [
@@ -60,11 +60,11 @@ pub fn list() -> Result<bool> {
     Ok(true)
 }
 
-/// Starts servers, prints the address of each as a destination's `broker` has it, and waits for Ctrl-C: they end,
-/// and their data goes, with this process.
+/// Starts servers, prints each one's address as a destination's `broker`, and waits for Ctrl-C.
+/// They stop with this process, and their data is deleted.
 ///
 /// # Errors
-/// When one is unknown, or cannot be had.
+/// When a server is unknown, or cannot be installed.
 pub fn up(names: &[&str]) -> Result<bool> {
     let mut running = Vec::new();
     for name in names {
@@ -84,7 +84,7 @@ pub fn up(names: &[&str]) -> Result<bool> {
     }
 }
 
-/// Amazon's services have a region for an address, and an option for where else they are.
+/// The address of an AWS service is a region, so the emulator's endpoint is an option.
 fn destination(url: &str) -> String {
     match url.starts_with("http:") {
         true => format!("sqs://key:secret@eu-central-1/{{topic}}.fifo?endpoint={url}"),

@@ -195,7 +195,7 @@ pub fn find(names: &[impl AsRef<str>]) -> Result<Vec<Need>> {
 /// Installs a C compiler and the needs `names`, where they are missing.
 ///
 /// # Errors
-/// When something is missing and cannot be installed: in one sentence, all of it.
+/// When something is missing and cannot be installed. The error lists all of it.
 pub fn provide(names: &[impl AsRef<str>]) -> Result<()> {
     provide_all(&[find(&["cc"])?, find(names)?].concat())?;
     if can_install() && !is_there(&JEMALLOC) {
@@ -204,7 +204,7 @@ pub fn provide(names: &[impl AsRef<str>]) -> Result<()> {
     Ok(())
 }
 
-/// The same for what is compared with librdkafka.
+/// Installs what librdkafka's own tests need.
 pub fn provide_librdkafka() -> Result<()> {
     provide_all(&LIBRDKAFKA)
 }
@@ -245,7 +245,7 @@ fn is_there(need: &Need) -> bool {
     let Some((program, arguments)) = need.probe.split_first() else {
         return true;
     };
-    // PgBouncer and Go lie where not everybody's path leads.
+    // PgBouncer and Go are installed outside the default PATH.
     let path = std::env::var("PATH").unwrap_or_default();
     Command::new(program)
         .args(arguments)
@@ -268,7 +268,7 @@ fn can_install() -> bool {
     is_root && Path::new("/usr/bin/apt-get").exists()
 }
 
-/// Quiet unless it fails; whether it worked is seen by probing again.
+/// Prints only on failure. The caller probes again to see whether it worked.
 fn install(packages: &[&str]) {
     let apt = |arguments: &[&str]| {
         let output = Command::new("apt-get")

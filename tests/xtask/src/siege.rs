@@ -1,4 +1,4 @@
-//! `cargo xtask siege`: hostile clients against the broker, beside honest ones who must not notice.
+//! `cargo xtask siege`: measures well-behaved clients of the broker beside hostile ones.
 
 use std::process::Command;
 
@@ -11,7 +11,7 @@ use crate::chaos;
 /// Runs a siege with these arguments, against the release binary or any other one.
 ///
 /// # Errors
-/// When something cannot be built or started; `false` when honest users noticed too much.
+/// When something cannot be built or started; `false` when well-behaved clients missed a target.
 pub fn run(rest: &[&str]) -> Result<bool> {
     let Some(built) = chaos::build_witness()? else {
         return Ok(false);

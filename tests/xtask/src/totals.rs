@@ -1,4 +1,4 @@
-//! Adds up what the test runner says.
+//! Adds up the summaries of test runners.
 
 use std::fmt;
 use std::ops::AddAssign;

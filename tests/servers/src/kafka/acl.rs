@@ -1,4 +1,4 @@
-//! Kafka's requests about access rights, by hand: its own tool is a virtual machine that takes seconds.
+//! Hand-encoded ACL requests. Kafka's own tool starts a JVM, which takes seconds.
 
 use anyhow::Result;
 
@@ -19,12 +19,13 @@ pub(super) const WRITE: u8 = 4;
 const DENY: u8 = 2;
 const ALLOW: u8 = 3;
 
-/// Answers' correlation id, no throttling, and then no error for the first of the two rights.
+/// The expected response: the correlation id, no throttling, and no error for the first of two
+/// ACLs.
 const CREATED: [u8; 14] = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 2, 0, 0];
 /// The same for the one filter.
 const DELETED: [u8; 14] = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0];
 
-/// Takes one of the user's rights to a topic or group, which need not exist, and none of the others.
+/// Denies a user one operation on a topic or group, which need not exist.
 pub(super) fn forbid(port: u16, user: &str, (kind, name): (u8, &str), right: u8) -> Result<()> {
     let mut rights = vec![0, 0, 0, 2];
     for right in [[ALL, ALLOW], [right, DENY]] {
@@ -40,14 +41,14 @@ pub(super) fn forbid(port: u16, user: &str, (kind, name): (u8, &str), right: u8)
         hears(port, &create, &CREATED)
     })?;
 
-    // The node that took it learns it a moment later, as all others do.
+    // Every node applies the ACL asynchronously, including the one that accepted it.
     let describe = request(DESCRIBE_ACLS, &filter(None));
     until("Kafka knows the access right", || {
         hears(port, &describe, name.as_bytes())
     })
 }
 
-/// Lets everybody write to a topic again.
+/// Lets every user write to a topic again.
 pub(super) fn allow(port: u16, topic: &str) -> Result<()> {
     let filters = [&[0, 0, 0, 1][..], &filter(Some(topic))].concat();
     let delete = request(DELETE_ACLS, &filters);
@@ -56,7 +57,7 @@ pub(super) fn allow(port: u16, topic: &str) -> Result<()> {
     })
 }
 
-/// All rights, or those for one topic.
+/// A filter for all ACLs, or for those of one topic.
 fn filter(topic: Option<&str>) -> Vec<u8> {
     let nothing = vec![0xff, 0xff];
     let name = topic.map_or(nothing.clone(), string);

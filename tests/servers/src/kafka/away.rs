@@ -1,5 +1,4 @@
-//! A node that its cluster knows, and that is never there: topics may have copies on it, which are not in
-//! sync.
+//! A registered node that never starts. Its replicas are always out of sync.
 
 use anyhow::{Context, Result};
 
@@ -12,7 +11,7 @@ const BROKER_REGISTRATION: u8 = 62;
 /// The answer's correlation id, no tags, no throttling, no error.
 const REGISTERED: [u8; 11] = [0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0];
 
-/// What a node must know to be let in, in any version that there may be.
+/// The features that a node must support to register, in any version.
 const FEATURES: [&str; 7] = [
     "eligible.leader.replicas.version",
     "group.version",
@@ -43,7 +42,7 @@ pub(super) fn register(server: &Server, id: u8) -> Result<()> {
     request.extend([0, 0, 0, id]);
     request.extend(string(CLUSTER_ID));
     request.extend([id; 16]);
-    // One listener, at a port where nobody is.
+    // One listener, on a closed port.
     request.push(2);
     request.extend(string("PLAINTEXT"));
     request.extend(string("127.0.0.1"));
@@ -65,7 +64,7 @@ pub(super) fn register(server: &Server, id: u8) -> Result<()> {
     })
 }
 
-/// With its length and one, in one byte.
+/// Encodes a compact string: one byte holds its length plus one.
 fn string(text: &str) -> Vec<u8> {
     [&[text.len() as u8 + 1], text.as_bytes()].concat()
 }

@@ -27,7 +27,7 @@ fn keeps_its_word(mut server: Server, words: &Words) {
     lives_and_dies(server);
 }
 
-/// A right that is given back is there at once, and gone at once when it is taken.
+/// Granting and revoking a permission take effect at once.
 fn changes_rights(server: &Server, words: &Words, forbid: fn(&Server, &[&str]) -> Result<()>) {
     let allowed = words.allowed.as_ref().expect("words for it");
     forbid(server, &["elsewhere"]).expect("a right is given back");

@@ -1,8 +1,8 @@
-//! A few words of each server's protocol, written out: its client would take longer to build than all the rest.
+//! Hand-encoded requests in each server's protocol. The real clients would dominate the build.
 
 use outbox_test_servers::{hears, hears_once, until};
 
-/// Something to say on a new connection, and what must occur in the answer.
+/// A request on a new connection, and bytes that must occur in the response.
 pub struct Exchange {
     say: Vec<u8>,
     hear: Vec<u8>,
@@ -19,16 +19,16 @@ impl Exchange {
         hears_once(port, &self.say, &self.hear)
     }
 
-    /// Whether it does before long: Kafka says that it has made a topic before all of its parts know it.
+    /// The same with polling, because Kafka confirms a new topic before it can serve it.
     pub fn will_be_answered(&self, port: u16) -> bool {
         let heard = || hears(port, &self.say, &self.hear);
         until("the answer is right", heard).is_ok()
     }
 }
 
-/// How to find out whether a server keeps what it has taken, and who may write.
+/// Requests that check a server's durability and permissions.
 pub struct Words {
-    /// Leaves something that lasts.
+    /// Writes durable data.
     pub keep: Exchange,
     /// Finds it.
     pub find: Exchange,
@@ -104,7 +104,7 @@ fn amqp(user: &str, frames: &[(u8, u8, Vec<u8>)]) -> Vec<u8> {
     login.extend((response.len() as u32).to_be_bytes());
     login.extend(response.as_bytes());
     login.extend(b"\x05en_US");
-    // 2047 channels, frames of 128 KiB, no heart beat.
+    // 2047 channels, frames of 128 KiB, no heartbeat.
     let tuned = vec![0, 10, 0, 31, 7, 255, 0, 2, 0, 0, 0, 0];
     let open = vec![0, 10, 0, 40, 1, b'/', 0, 0];
     let channel = vec![0, 20, 0, 10, 0];
@@ -179,7 +179,7 @@ pub fn mosquitto() -> Words {
         ),
         // Version 5 has an answer for it: not authorized.
         forbidden: Some(Exchange::new(&*forbidden, b"\0\x01\x87")),
-        // Nobody has subscribed to it.
+        // The reason code for "no matching subscribers".
         allowed: Some(Exchange::new(forbidden, b"\0\x01\x10")),
     }
 }
