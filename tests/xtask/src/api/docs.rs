@@ -12,8 +12,8 @@ use crate::cargo::{BROKERS, DOCKER, cargo, metadata, root, step, with_clippy};
 const FORMAT_MIN: u64 = 57;
 /// Packages in these directories are not meant as dependencies.
 const INTERNAL: [&str; 3] = ["examples", "tests", "xtask"];
-/// Makes rustdoc write JSON. Needs [`rustdoc`].
-pub const JSON_FLAGS: &str = "-Z unstable-options --output-format json";
+/// Makes rustdoc write JSON. Needs [`rustdoc`]. A hidden item still compiles in users' programs.
+pub const JSON_FLAGS: &str = "-Z unstable-options --output-format json --document-hidden-items";
 
 /// A library crate that users can depend on.
 pub struct Library {

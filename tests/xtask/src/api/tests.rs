@@ -63,6 +63,16 @@ fn edited(edits: &[(&str, &str)]) -> String {
 }
 
 #[test]
+fn hidden_item_is_not_removed() {
+    let hidden = edited(&[("pub fn removed", "#[doc(hidden)] pub fn removed")]);
+    let found = compare(
+        &libraries(&[("a", RELEASED)]),
+        &libraries(&[("a", &hidden)]),
+    );
+    assert!(found.is_empty(), "{found:?}");
+}
+
+#[test]
 fn member_is_required_only_if_every_release_required_it() {
     let api = |source| Api::of(&libraries(&[("a", source)])).expect("an API");
     let required = api("pub trait Store { fn open(&self); }");
