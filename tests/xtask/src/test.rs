@@ -143,7 +143,7 @@ impl<'a> Plan<'a> {
         if !self.has_new_seeds && !self.options.is_incremental {
             let names = all.all.iter().map(|suite| suite.name.as_str());
             let left: Vec<_> = names
-                .filter(|name| self.suites.iter().all(|s| s.name != *name))
+                .filter(|name| *name != CORE && self.suites.iter().all(|s| s.name != *name))
                 .collect();
             eprintln!("xtask: left out: {}", left.join(", "));
             eprintln!("xtask: run one with `cargo xtask test NAME`; --list describes them");
