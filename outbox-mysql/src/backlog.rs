@@ -66,7 +66,8 @@ pub(crate) async fn measure(db: &mut Db, depth: Depth) -> Result<Measured, Store
 
 /// The committed rows that have no seq yet.
 struct Unsequenced {
-    /// Of the first ones: each topic, its rows, the due ones, and the microseconds since the oldest.
+    /// For each topic among the first rows: its rows, its due rows, and the oldest one's age in
+    /// microseconds.
     topics: Vec<(String, i64, i64, Option<f64>)>,
     read: i64,
     /// An estimate, if it is more than were read.

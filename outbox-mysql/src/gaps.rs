@@ -6,8 +6,8 @@ use serde::{Deserialize, Serialize};
 /// A run stays within one block of this many seqs. The schema has the same number.
 pub(crate) const BLOCK: i64 = 64;
 
-/// Numbers from the first through the second that had no committed row when a higher one did. The
-/// third is when that higher row was created, in microseconds since 1970.
+/// The first and last number of a range that had no committed row when a higher number did, and
+/// that higher row's creation time in microseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Gap(pub i64, pub i64, pub i64);
 

@@ -16,7 +16,7 @@ use crate::row::{bytes, get};
 use crate::server::{SERVER, SETTINGS};
 use crate::sql::{Sql, sql};
 
-/// The server that answered, and the store's history there. Seqs mean nothing under another one.
+/// The server that responded, and the store's history there. A seq is valid only within one origin.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Origin {
     pub server: String,
@@ -207,7 +207,7 @@ impl Head {
     }
 }
 
-/// Returns the entry that stands in the head for `spilled`. It is an empty range.
+/// Returns the entry that represents `spilled` in the head. It is an empty range.
 fn summary(spilled: &[Gap]) -> Option<Gap> {
     let count = spilled.len() as i64;
     spilled.first().map(|first| Gap(0, -count, first.0))

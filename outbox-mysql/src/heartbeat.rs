@@ -1,6 +1,6 @@
 //! Heartbeats that stay out of the binary log.
 //!
-//! A relay holds two named locks on one connection. The first says that it is present. The second
+//! A relay holds two named locks on one connection. The first shows that it is present. The second
 //! has the current slot of the server's clock in its name, and is replaced at each heartbeat, so a
 //! frozen relay is noticed like a dead one. Its row in `outbox_relay` is written only:
 //!
@@ -33,7 +33,8 @@ const SLOT_MICROS: i64 = 500_000;
 /// They ascend, so a probe finds a lock that is being replaced under its old name or its new one.
 const PROBED_SLOTS: std::ops::RangeInclusive<i64> = -64..=16;
 
-/// A lock that is lost at this age, in slots, belonged to a frozen relay. Its loss is no sign of life.
+/// A lock that is lost at this age, in slots, belonged to a frozen relay. Its loss does not count
+/// as a heartbeat.
 const FROZEN_SLOTS: i64 = 40;
 
 /// Returns the current slot.
@@ -52,7 +53,7 @@ fn lock(instance: &Sql) -> Sql {
     )
 }
 
-/// A relay as others see it.
+/// A relay's last heartbeat, as other processes see it.
 pub(crate) struct Pulse {
     pub instance: String,
     /// The counter in its row.

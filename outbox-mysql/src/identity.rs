@@ -31,9 +31,9 @@ const PLACES_MAX: usize = 32;
 /// Relays that find a restarted store at the same time write one after the other.
 const ATTEMPTS_MAX: usize = 100;
 
-/// Tells apart servers that have the same id and started in the same second, as MariaDB's with the
-/// default `server_id` can after a reboot. A UUID ends with the machine's network address. None of
-/// these changes while a server runs.
+/// Distinguishes servers that have the same id and started in the same second, as MariaDB's with
+/// the default `server_id` can after a reboot. A UUID ends with the machine's network address. None
+/// of these changes while a server runs.
 const PROCESS: Sql = Sql::fixed(
     "left(sha2(concat_ws(' ', @@hostname, @@port, @@datadir, right(uuid(), 12)), 256), 16)",
 );
@@ -48,7 +48,7 @@ pub(crate) struct Home {
     /// See [`PROCESS`]. Releases up to 1.0.0 record none.
     #[serde(default)]
     process: Option<String>,
-    /// How relays reached it, the latest last.
+    /// The addresses by which relays reached it, the latest last.
     places: Vec<String>,
 }
 

@@ -86,7 +86,7 @@ impl MySqlInbox {
         DeferralOutcome::parse(&text(outcome), attempts.unwrap_or_default(), error)
     }
 
-    /// Returns what is left to a login for which `outbox_inbox_check` failed with `error`.
+    /// Returns the reduced access of a login for which `outbox_inbox_check` failed with `error`.
     async fn lesser_access(
         &self,
         consumer: &str,

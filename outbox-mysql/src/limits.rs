@@ -36,13 +36,13 @@ pub(crate) const REPLICA_CONNECTION_LIFETIME: Duration = Duration::from_secs(1);
 /// A connection is replaced after this long, so that it follows an address that has moved.
 pub(crate) const CONNECTION_LIFETIME: Duration = Duration::from_secs(20);
 
-/// How long a connection attempt may take, unless the URL says otherwise.
+/// How long a connection attempt may take, unless the URL sets a timeout.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// While a statement runs, another connection checks this often that the server still has it.
 pub(crate) const WATCH_INTERVAL: Duration = Duration::from_secs(4);
 
-/// What the slowest link that is waited for carries in one [`WATCH_INTERVAL`]: 20 kB/s.
+/// The bytes that the slowest supported link, at 20 kB/s, carries in one [`WATCH_INTERVAL`].
 pub(crate) const UPLOAD_BYTES_PER_WATCH: usize = 80_000;
 
 /// A visit waits this long for a lock. It is below [`WATCH_INTERVAL`], so one connection suffices.

@@ -23,7 +23,8 @@ use crate::server::{SERVER, SETTINGS};
 use crate::sql::sql;
 pub(crate) use db::Db;
 
-/// Who a connection is for. The first three have one each, so that nothing else can delay them.
+/// A connection's purpose. The first three have one connection each, so nothing else can delay
+/// them.
 #[derive(Clone, Copy)]
 pub(crate) enum Lane {
     Heartbeat,

@@ -201,7 +201,8 @@ fn after(wait: Duration) -> Sql {
     sql!("utc_timestamp(6) + interval {micros} microsecond", micros)
 }
 
-/// Tells a repeated request from another message with the same id. It is stored, so it must not change.
+/// Distinguishes a repeated request from another message with the same id. The digest is stored, so
+/// its algorithm must not change.
 fn digest(client: &str, message: &Message) -> Uuid {
     let times =
         [message.deliver_after, message.expires_at].map(|t| t.map(|t| t.timestamp_micros()));

@@ -18,7 +18,7 @@ use crate::sweep::{self, Window};
 /// A repair starts again when another sequencer has written.
 const ATTEMPTS_MAX: usize = 20;
 
-/// Who repairs.
+/// What has started a repair.
 #[derive(Clone, Copy)]
 pub(crate) enum Caller<'a> {
     /// A round of the sequencer. Its sessions must end before the sequence is raised.

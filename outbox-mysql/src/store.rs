@@ -1,4 +1,4 @@
-//! The store: its connections, and the calls that are not one destination's.
+//! Opens and migrates the store, and implements its ports.
 
 mod append;
 
@@ -41,9 +41,9 @@ struct Inner {
     heart: Heart,
     /// The routes that were read last. Sessions share them.
     routes: Mutex<Arc<Routes>>,
-    /// Calls for prepared messages may wait for locks, so they get only half of the connections.
     /// See [`Store::set_name`].
     name: std::sync::OnceLock<String>,
+    /// Calls for prepared messages may wait for locks, so they get only half of the connections.
     preparing: Semaphore,
 }
 

@@ -31,10 +31,10 @@ const AMONG: &str = "select message_id, accepted_at from outbox_inbox
      where consumer = ?1 and message_id in (select unhex(value, '-') from json_each(?2))";
 
 impl SqliteInbox {
-    /// The consumers that have applied something, or given it up, by name.
+    /// Returns the sorted names of the consumers that have applied or dead-lettered a message.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn consumers(&self) -> Result<Vec<String>, InboxError> {
         let rows = sqlx::query(CONSUMERS).fetch_all(self.pool()).await;
         let rows = rows.map_err(failed)?;
@@ -45,7 +45,7 @@ impl SqliteInbox {
     /// Whether `consumer` has applied something before `time` that was not pruned.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn reaches_back(
         &self,
         consumer: &str,
@@ -57,11 +57,12 @@ impl SqliteInbox {
         older.try_get(0).map_err(failed)
     }
 
-    /// Up to when ids of `consumer` were pruned; `None`: none ever was. Asked behind what was read, it also tells of what was
-    /// pruned meanwhile. An inbox that an older version has made does not know.
+    /// Returns the time up to which the ids of `consumer` were pruned, or `None` if none was. Call
+    /// it after reading the ids, so that it also covers a concurrent prune. An inbox of an older
+    /// version does not record it.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn pruned_up_to(&self, consumer: &str) -> Result<Option<DateTime<Utc>>, InboxError> {
         let there = sqlx::query(NOTES_PRUNED).fetch_optional(self.pool()).await;
         if there.map_err(failed)?.is_none() {
@@ -78,7 +79,7 @@ impl SqliteInbox {
     /// What `consumer` has applied since `since`: at most `limit` messages whose ids come after `after`, by id.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn applied(
         &self,
         consumer: &str,

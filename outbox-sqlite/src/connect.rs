@@ -1,4 +1,4 @@
-//! Connections with the pragmas that the promises rest on.
+//! Opens connections with the pragmas that the guarantees depend on.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -101,8 +101,8 @@ fn common_options(path: &Path) -> SqliteConnectOptions {
 const OPEN_ATTEMPTS: u32 = 100;
 const OPEN_PAUSE: Duration = Duration::from_millis(20);
 
-/// A pool of at most `max` connections that live as long as it does, until SQLite takes back a
-/// transaction of theirs, or until the file is replaced.
+/// Opens a pool of at most `max` connections. A connection is replaced only if SQLite rolls its
+/// transaction back by itself, or if the file is replaced.
 pub(crate) async fn open_pool(
     options: SqliteConnectOptions,
     max: u32,
@@ -113,10 +113,10 @@ pub(crate) async fn open_pool(
         .max_connections(max)
         .idle_timeout(None)
         .max_lifetime(None)
-        // A local file does not go away between two statements.
+        // A connection to a local file cannot drop between two statements.
         .test_before_acquire(false)
-        // Where SQLite ended a transaction by itself (disk full, I/O error), sqlx believes for ever
-        // that it is open, and begins no other on that connection.
+        // If SQLite rolls a transaction back by itself (full disk, I/O error), sqlx still counts it
+        // as open, and never begins another on that connection.
         .before_acquire(move |connection, opened| {
             let free = !connection.is_in_transaction() && watched.is_current(opened.age);
             Box::pin(async move { Ok(free) })
@@ -165,8 +165,8 @@ where
     }
 }
 
-/// The file at a pool's path. A connection stays with the file that it opened, so it would commit
-/// to a replaced one, which nobody reads.
+/// The file at a pool's path. A connection keeps the file that it opened, so after a replacement it
+/// would commit to a file that no relay reads.
 struct OpenFile {
     path: PathBuf,
     /// A connection to an immutable file never sees a change.
@@ -200,7 +200,7 @@ impl OpenFile {
     }
 }
 
-/// A missing folder gets a cure instead of SQLite's "unable to open database file".
+/// Reports a missing directory with a hint, instead of SQLite's "unable to open database file".
 pub(crate) fn check_folder(path: &Path) -> Result<(), StoreError> {
     let folder = match path.parent() {
         Some(folder) if !folder.as_os_str().is_empty() => folder,

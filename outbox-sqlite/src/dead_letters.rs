@@ -1,4 +1,4 @@
-//! What a consumer's inbox keeps of the records that no handler could apply.
+//! A consumer's dead letters: the records that its handler could not apply.
 
 use chrono::DateTime;
 use outbox_core::{DeadLetter, DeadLetterContent, DeadLetterFilter, InboxError};
@@ -30,7 +30,7 @@ impl SqliteInbox {
     /// Dead letters, oldest first.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn dead_letters(
         &self,
         filter: &DeadLetterFilter,
@@ -57,10 +57,10 @@ impl SqliteInbox {
         rows.await.map_err(failed)?.iter().map(letter).collect()
     }
 
-    /// One dead letter with what it says; `None` when there is none of that id.
+    /// Returns a dead letter with its content, or `None` if the id is unknown.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn dead_letter_content(
         &self,
         id: i64,
@@ -79,11 +79,11 @@ impl SqliteInbox {
         .transpose()
     }
 
-    /// Forgets a dead letter, whose record is in the log again; `false` when there is none of that
-    /// id.
+    /// Deletes a dead letter, after its record was published again. Returns `false` if the id is
+    /// unknown.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn remove_dead_letter(&self, id: i64) -> Result<bool, InboxError> {
         let removed = sqlx::query(REMOVE).bind(id).execute(self.pool()).await;
         Ok(removed.map_err(failed)?.rows_affected() > 0)

@@ -1,4 +1,4 @@
-//! What is known to hurt, looked for.
+//! The checks of `outbox doctor`.
 
 use outbox_core::store_rules::{
     dead_finding, destinations_finding, finding, protection_finding, timers_finding,
@@ -42,13 +42,13 @@ const UNROUTED: &str = "SELECT coalesce(sum(count), 0) FROM outbox_unrouted";
 
 /// Every check, the good ones too.
 pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreError> {
-    // Before the first read, which fixes what `tx` sees: relays go on handing out.
+    // Read before `tx` takes its snapshot, because running relays keep advancing the witness.
     let handed_out = store.witness().highest()?;
     let mut tx = store.read().await?;
     let schema = match migrate::check_version(&mut tx).await {
         Ok(()) => finding("schema", "the schema is at this binary's version", None),
         Err(StoreError::Schema { problem, cure }) => {
-            // Nothing else can be asked of it.
+            // The other checks need the current schema.
             return Ok(vec![finding(
                 "schema",
                 &problem,

@@ -28,7 +28,7 @@ static INSERT_MANY: LazyLock<String> =
 ///
 /// The transaction must have begun as a writer, `pool.begin_with("BEGIN IMMEDIATE")`. A plain
 /// `BEGIN` that has read fails with `SQLITE_BUSY_SNAPSHOT` as soon as another writer commits,
-/// whatever its timeout, so it is refused at once instead of under load.
+/// whatever its timeout, so it is rejected at once instead of under load.
 ///
 /// Cheap to clone; keep one for the process.
 #[derive(Clone, Debug, Default)]
@@ -38,8 +38,8 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    /// Calls `current` for each message without a `traceparent` header, and adds the headers it answers
-    /// (`traceparent` and `tracestate` of the current span; none when there is no span).
+    /// Calls `current` for each message without a `traceparent` header, and adds the headers that
+    /// it returns: `traceparent` and `tracestate` of the current span, or none.
     #[must_use]
     pub fn with_trace_context(
         mut self,
@@ -49,7 +49,7 @@ impl Outbox {
         self
     }
 
-    /// Enqueues one message; answers its id.
+    /// Enqueues one message and returns its id.
     ///
     /// # Errors
     /// [`StoreError::Invalid`] when it breaks a limit, [`StoreError::Refused`] outside of a write
@@ -67,8 +67,7 @@ impl Outbox {
         Ok(ids[0])
     }
 
-    /// Enqueues messages in their order; answers their ids. All are checked before the first is
-    /// written.
+    /// Enqueues messages in order and returns their ids. It validates all before it writes one.
     ///
     /// # Errors
     /// As [`Outbox::enqueue`]. After an error from the database, roll the transaction back: some
@@ -119,7 +118,7 @@ async fn execute(
     }
     match query.execute(tx).await {
         Ok(_) => Ok(()),
-        // A writer already holds the lock and never meets this.
+        // A write transaction holds the lock already, so it is never busy.
         Err(e) if is_busy(&e) => Err(not_a_writer()),
         Err(e) => Err(failed("enqueue", e)),
     }

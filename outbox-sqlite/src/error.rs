@@ -1,8 +1,8 @@
-//! One mapping of what SQLite says to what the contract knows.
+//! Maps SQLite's errors to those of the store contract.
 
 use outbox_core::StoreError;
 
-/// What makes or mends the schema.
+/// The hint for a missing or outdated schema.
 pub(crate) const MIGRATE: &str = "run `outbox migrate`";
 
 /// The hint for a corrupt file.
@@ -24,7 +24,7 @@ mod code {
     pub(super) const PRIMARY: i32 = 0xff;
 }
 
-/// The contract's error for `source`, met while trying to `context` ("read a page").
+/// Returns the contract's error for `source`. `context` completes "failed to …".
 pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
     match &source {
         sqlx::Error::Database(e) if is_missing_table(e.message()) => StoreError::Schema {
@@ -56,7 +56,7 @@ pub(crate) fn failed(context: &str, source: sqlx::Error) -> StoreError {
     }
 }
 
-/// Whether SQLite says that another connection has, or took, the write lock.
+/// Returns whether another connection holds the write lock, or has written since the snapshot.
 pub(crate) fn is_busy(error: &sqlx::Error) -> bool {
     matches!(primary_code(error), Some(code::BUSY | code::LOCKED))
 }

@@ -1,4 +1,4 @@
-//! Notices that rows were deleted behind which a session parks messages ([`HeldKeys`]).
+//! Detects the deletion of the records and markers that block a session's keys ([`HeldKeys`]).
 
 use std::time::Instant;
 

@@ -1,23 +1,21 @@
-//! Which file this is: what tells a store from its copy.
+//! Distinguishes a store from its copy.
 //!
-//! A copy of the file holds the same destinations, cursors and leases. If it published too, every
-//! message would be sent twice, and its new messages would carry seqs that the original also uses. So
-//! the store keeps, beside its random `store_id`, the identity of the file it was at home in: the
-//! inode and its time of birth.
+//! A copy of the file has the same destinations, cursors and leases. If it published too, every
+//! message would be sent twice, and its new messages would have seqs that the original also uses.
+//! So beside its random `store_id`, the store records its file's inode and creation time.
 //!
-//! - `cp`, a restored backup, a dump, `VACUUM INTO`, another machine: another inode or birth. The
-//!   store stops with [`StoreError::Foreign`]; nothing is lost; `outbox adopt` gives it a
-//!   `store_id` of its own and it goes on where the copy was made.
-//! - `mv` within a file system: the same inode. It goes on.
-//! - A reboot or another mount: the same inode and birth. The device number is left out because
-//!   it changes then.
-//! - A backup written over the file in place (`cp backup.db outbox.db`): the same inode and
-//!   birth, but [`crate::witness`] sees that the sequence was set back.
-//! - **Not seen:** a clone of the whole disk, and a backup that was written over the file and its
-//!   witness. The bundled log sees it, by the ids of messages: it refuses the one that comes second, and
-//!   nothing is lost. Run `outbox adopt` on a cloned disk before its relay.
+//! - `cp`, a restored backup, a dump, `VACUUM INTO` or another machine changes one of them. The
+//!   store stops with [`StoreError::Foreign`], and loses nothing. `outbox adopt` gives it a new
+//!   `store_id`, and it resumes from the copied cursors.
+//! - `mv` within a file system keeps the inode, and the store continues.
+//! - A reboot or a remount keeps both. It changes the device number, which is therefore left out.
+//! - A backup written over the file (`cp backup.db outbox.db`) keeps both, but [`crate::witness`]
+//!   detects that the sequence moved backwards.
+//! - **Not detected:** a clone of the whole disk, and a backup written over both the file and its
+//!   witness. The bundled log detects these by the messages' ids and rejects the store that
+//!   publishes second, so nothing is lost. Run `outbox adopt` on a cloned disk before its relay.
 //!
-//! Where a file system keeps no time of birth, the inode alone decides.
+//! On a file system without creation times, only the inode is compared.
 
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -46,7 +44,7 @@ fn inode(metadata: &std::fs::Metadata) -> u64 {
     std::os::unix::fs::MetadataExt::ino(metadata)
 }
 
-/// Elsewhere the time of birth decides alone.
+/// Other systems compare only the creation time.
 #[cfg(not(unix))]
 fn inode(_: &std::fs::Metadata) -> u64 {
     0

@@ -15,8 +15,9 @@ use sqlx::sqlite::{Sqlite, SqlitePool};
 use sqlx::{Connection, Row, SqlSafeStr, Transaction};
 use uuid::Uuid;
 
-/// Begins every transaction. However the pool was opened, a commit that returned survives power loss: the broker is told
-/// next that the record is done, and never sends it again. SQLite takes that setting outside of transactions only.
+/// Begins every transaction. A commit must survive power loss however the pool was opened, because
+/// the record is acknowledged next, and the broker never sends it again. SQLite accepts the pragma
+/// only outside a transaction.
 const BEGIN: &str = "pragma synchronous = extra; begin immediate";
 
 const ACCEPT: &str = "insert into outbox_inbox (consumer, message_id, accepted_at)
@@ -27,26 +28,25 @@ const ACCEPT_MANY: &str = "insert into outbox_inbox (consumer, message_id, accep
      select ?1, unhex(value), ?3 from json_each(?2) where true
      on conflict do nothing returning message_id";
 
-/// A record that is delivered and given up again replaces its row, under a new number: whoever forgets the old one by its
-/// number has not seen this.
+/// A record that is dead-lettered again replaces its row under a new id. An operator who deletes
+/// the old letter by its id then cannot delete the new one unseen.
 const DEAD_LETTER: &str = r#"insert or replace into outbox_inbox_dead (consumer, message_id, topic,
             "partition", "offset", key, payload, content_type, headers, attempts, error, dead_at)
      values (?1, ?2, ?3, ?4, ?5, ?6, ?7, ?8, ?9, ?10, ?11, ?12)"#;
 
-/// Finds the newest thing of an inbox.
+/// Returns a row if the dead letters' table has its current form.
 const NEWEST: &str = "select 1 from sqlite_schema where name = 'outbox_inbox_dead_record'";
 
 /// An inbox in SQLite: four tables in the consumer's own file. Clones share the pool.
 ///
-/// The tables are those that the outbox' migration makes; where there is no outbox,
-/// [`SqliteInbox::migrate`] makes them alone.
+/// The outbox's migrations create them. Without an outbox, [`SqliteInbox::migrate`] does.
 #[derive(Clone, Debug)]
 pub struct SqliteInbox {
     pool: SqlitePool,
 }
 
 impl SqliteInbox {
-    /// An inbox in the file of `pool`, which `pool` opens with the right settings.
+    /// Returns the inbox in the file of `pool`. [`crate::pool`] opens one with the right settings.
     pub fn new(pool: SqlitePool) -> Self {
         Self { pool }
     }
@@ -55,8 +55,8 @@ impl SqliteInbox {
         &self.pool
     }
 
-    /// One that can begin a transaction. Where SQLite ended one by itself (disk full, I/O error), sqlx
-    /// believes for ever that it is open; and a pool that is not ours does not look.
+    /// Returns a connection that can begin a transaction. If SQLite rolled one back by itself (full
+    /// disk, I/O error), sqlx still counts it as open. A service's own pool does not check that.
     async fn connection(&self) -> Result<PoolConnection<Sqlite>, InboxError> {
         loop {
             let connection = self.pool.acquire().await.map_err(failed)?;
@@ -67,11 +67,11 @@ impl SqliteInbox {
         }
     }
 
-    /// Makes the inbox' tables where they are missing. Needs no outbox; one that is migrated later
-    /// keeps them.
+    /// Creates the inbox's tables where they are missing. It needs no outbox, and a later migration
+    /// of an outbox keeps them.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn migrate(&self) -> Result<(), InboxError> {
         let mut tx = self.begin().await?;
         sqlx::raw_sql(outbox_migrations::SQLITE_INBOX)
@@ -135,7 +135,7 @@ impl Inbox for SqliteInbox {
             .map_err(failed)?;
         let accepted: Result<HashSet<Vec<u8>>, _> = rows.iter().map(|row| row.try_get(0)).collect();
         let mut accepted = accepted.map_err(failed)?;
-        // Taken out at its first place, an id that stands there twice is not found again.
+        // An id is removed at its first occurrence, so a second one counts as a duplicate.
         Ok(ids
             .iter()
             .map(|id| accepted.remove(&id.as_bytes()[..]))
@@ -172,8 +172,8 @@ impl Inbox for SqliteInbox {
     }
 
     async fn commit(&self, tx: Self::Tx) -> Result<(), InboxError> {
-        // A failed statement leaves the rest of the transaction in force; where SQLite rolls all
-        // of it back by itself (disk full, I/O error), COMMIT fails: nothing is lost unseen.
+        // A failed statement leaves the rest of the transaction intact. If SQLite rolled all of it
+        // back by itself (full disk, I/O error), COMMIT fails, so no write is lost silently.
         tx.commit().await.map_err(failed)
     }
 
@@ -204,8 +204,8 @@ pub(crate) fn failed(error: sqlx::Error) -> InboxError {
     }
 }
 
-/// Whether the file, rather than what was asked of it, is the trouble: held by another writer for
-/// longer than the busy timeout, unreadable, or its disk is full.
+/// Returns whether the file is at fault, rather than the statement: it is locked for longer than
+/// the busy timeout, it is unreadable, or its disk is full.
 fn away(error: &sqlx::Error) -> bool {
     /// Primary result codes: BUSY, LOCKED, READONLY, IOERR, FULL, CANTOPEN.
     const AWAY: [i32; 6] = [5, 6, 8, 10, 13, 14];
@@ -227,7 +227,7 @@ mod tests {
     use sqlx::sqlite::{SqliteConnectOptions, SqlitePoolOptions, SqliteSynchronous};
     use std::time::Duration;
 
-    /// A fresh file with the inbox' tables in it.
+    /// Returns a new file with the inbox's tables.
     async fn fresh() -> (tempfile::TempDir, SqliteInbox) {
         let dir = tempfile::tempdir().expect("a folder");
         let inbox = open(&dir).await;
@@ -354,7 +354,7 @@ mod tests {
         }
     }
 
-    /// Gives a record up; answers the number of its dead letter.
+    /// Dead-letters a record, and returns the letter's id.
     async fn bury(inbox: &SqliteInbox, record: &Record) -> i64 {
         let mut tx = inbox.begin().await.expect("begun");
         let kept = inbox.dead_letter(&mut tx, "a", record, 1, "no").await;
@@ -367,7 +367,7 @@ mod tests {
     async fn the_number_of_a_dead_letter_is_never_used_again() {
         let dir = tempfile::tempdir().expect("a folder");
         let inbox = open(&dir).await;
-        // As an earlier program made it.
+        // The schema of an earlier release.
         let older = sqlx::raw_sql(outbox_migrations::SQLITE_INBOX);
         older.execute(&inbox.pool).await.expect("made");
         let first = bury(&inbox, &record(1)).await;
@@ -379,7 +379,7 @@ mod tests {
         inbox.migrate().await.expect("migrated again");
         let third = bury(&inbox, &record(3)).await;
         assert!(third > second);
-        // The same record again, while somebody forgets what it was given up for before.
+        // The same record fails again, while an operator deletes its earlier letter.
         let again = bury(&inbox, &record(3)).await;
         assert!(!inbox.remove_dead_letter(third).await.expect("asked"));
         assert!(inbox.remove_dead_letter(again).await.expect("removed"));

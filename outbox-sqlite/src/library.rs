@@ -1,11 +1,11 @@
-//! The SQLite library in this program. The service that we are a part of may link another than ours.
+//! Checks the linked SQLite library. A service may link another version than the bundled one.
 
 use sqlx::SqliteConnection;
 
 use crate::error::failed;
 use crate::row::get;
 
-/// What to do about a library that is not sound.
+/// The hint for a version that can lose commits.
 pub(crate) const CURE: &str = "link SQLite 3.51.3 or newer: libsqlite3-sys 0.37 bundles it unless \
      its `unbundled` feature is enabled";
 
@@ -18,13 +18,13 @@ pub(crate) async fn version(
     get(&row, 0)
 }
 
-/// Whether `version` keeps what was committed. Before it was mended, a checkpoint could pass by a transaction
-/// that began the log again meanwhile: <https://www.sqlite.org/wal.html#walresetbug>.
+/// Returns whether `version` has the fix for <https://www.sqlite.org/wal.html#walresetbug>. Without
+/// it, a checkpoint can skip a transaction that restarted the write-ahead log meanwhile.
 pub(crate) fn is_sound(version: &str) -> bool {
     let mut parts = version.split('.').map(|part| part.parse().unwrap_or(0));
     let mut part = || parts.next().unwrap_or(0_u32);
     match (part(), part(), part()) {
-        // Two older lines were mended, too.
+        // The fix was backported to two older release lines.
         (3, 44, patch) => patch >= 6,
         (3, 50, patch) => patch >= 7,
         version => version >= (3, 51, 3),

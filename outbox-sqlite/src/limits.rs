@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// How long a writer waits for another process's transaction. Past it the store counts as away: the
-/// relay backs off, a service gets `database is locked`.
+/// How long a writer waits for another process's transaction. After that the store counts as
+/// unavailable: the relay backs off, and a service gets `database is locked`.
 pub const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long house-keeping waits for a lock before it puts the step off.
+/// How long maintenance waits for a lock before it defers the step.
 pub const HOUSEKEEPING_TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Connections for short reads. Each costs a thread and a page cache of 2 MB at most.
@@ -24,37 +24,35 @@ pub const ROW_BUFFER: usize = 1_024;
 /// nothing is gained.
 pub const INSERT_ROWS: usize = 64;
 
-/// Messages of one request row, and of one answer to a leader.
+/// Messages in one request row, and in one read of the requests by a leader.
 pub const REQUEST_MESSAGES_MAX: usize = outbox_core::limits::REQUEST_MESSAGES_MAX;
 
-/// Seqs of the log that one look behind a marker goes through at most. A read transaction that
-/// lasts holds up the checkpoint.
+/// Seqs that one read after a marker examines. A long read transaction delays the checkpoint.
 pub const MARKER_SCAN_SEQS: i64 = 100_000;
 
-/// Messages that retention goes through in one write transaction. Writers wait for so long: about
-/// 5 ms.
+/// Messages that retention examines in one write transaction, which blocks writers for about 5 ms.
 pub const RETENTION_CHUNK_MESSAGES: i64 = 2_000;
 
 /// Retention transactions of one round, so that a round ends.
 pub const RETENTION_CHUNKS_MAX: u32 = 50;
 
-/// Size of the write-ahead log (64 MiB) past which house-keeping empties it, and to which it is
-/// cut after a checkpoint.
+/// Size of the write-ahead log (64 MiB) above which maintenance empties it, and to which it is
+/// truncated after a checkpoint.
 pub const WAL_BYTES_MAX: u64 = 64 * 1024 * 1024;
 
-/// Size of the write-ahead log (512 MiB) past which the doctor says that some reader holds up the
-/// checkpoint.
+/// Size of the write-ahead log (512 MiB) above which `outbox doctor` reports that a reader blocks
+/// the checkpoint.
 pub const WAL_BYTES_ALARM: u64 = 8 * WAL_BYTES_MAX;
 
-/// Age of a beat after which house-keeping throws the relay's row out. Far beyond any lease TTL:
-/// the row decides nothing.
+/// Maintenance deletes a relay's row this long after its last heartbeat. That is far beyond any
+/// lease TTL, so it does not affect leadership.
 pub const RELAY_ROW_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Rows of the message table that are counted for each destination. More are estimated.
 pub const BACKLOG_ROWS_ASKED: u32 = 10_000;
 
-/// A relay that was silent for so long is not there any more, as far as people are told. Who leads is decided by
-/// the relays, on their own clocks.
+/// Operators see a relay as gone after this long without a heartbeat. Relays decide leadership by
+/// their own clocks.
 pub const RELAY_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// Unused: a relay's gauges read [`BACKLOG_ROWS_ASKED`] rows too.
@@ -68,10 +66,10 @@ pub const RATE_WINDOW: Duration = Duration::from_secs(2);
 #[deprecated(note = "relays measure the rate; see `LeadReport::sent_per_second`")]
 pub const RATE_IDLE: Duration = Duration::from_secs(10);
 
-/// Delivery rows of one answer to an operator, when no limit was given.
+/// Delivery records in one page of a listing, if the caller sets no limit.
 pub const EXCEPTIONS_DEFAULT: usize = outbox_core::limits::EXCEPTIONS_DEFAULT;
 
-/// Most delivery rows of one answer, whatever the caller says: about 4 MB with the longest error texts.
+/// The most delivery records in one page of a listing: about 4 MB with the longest error texts.
 pub const EXCEPTIONS_MAX: usize = outbox_core::limits::EXCEPTIONS_MAX;
 
 const _: () = assert!(INSERT_ROWS * 9 < 32_766, "SQLite's limit of parameters");

@@ -1,7 +1,7 @@
-//! House-keeping: retention in small transactions, and the write-ahead log kept short.
+//! Maintenance: retention in small transactions, and truncation of the write-ahead log.
 //!
-//! It has a connection of its own that waits for a lock 50 ms at most, and puts off what it does
-//! not get; so it may run in several processes at once.
+//! Its own connection waits at most 50 ms for a lock, and defers a step that does not get it. So
+//! several processes can run it at once.
 
 use outbox_core::{Maintained, Maintenance, StoreError};
 use sqlx::{ConnectOptions, Connection, SqliteConnection};
@@ -18,7 +18,7 @@ use crate::{dedup, visit};
 const GONE_RELAYS: &str = "DELETE FROM outbox_relay WHERE beat_at < ? \
      AND instance NOT IN (SELECT owner FROM outbox_lease WHERE owner IS NOT NULL)";
 
-/// When messages were sent is asked for as long as they are there.
+/// Send times are kept as long as their messages.
 const OLD_HISTORY: &str = "DELETE FROM outbox_progress_history \
      WHERE destination IN (SELECT name FROM outbox_destination) AND settled_at < ?";
 const OLD_SENT_LATE: &str = "DELETE FROM outbox_sent_late WHERE sent_at < ?";
@@ -26,7 +26,7 @@ const OLD_SENT_LATE: &str = "DELETE FROM outbox_sent_late WHERE sent_at < ?";
 const OLD_ATTEMPTS: &str = "DELETE FROM outbox_attempt WHERE failed_at < ?";
 const OLD_AUDIT: &str = "DELETE FROM outbox_audit WHERE at < ?";
 
-/// What was decided is kept for at least 90 days, in microseconds.
+/// Audit records are kept for at least 90 days. In microseconds.
 const AUDIT_AGE_MIN: i64 = 90 * 86_400 * 1_000_000;
 
 /// One round. `messages` is the policy for the messages, which a size limit may have shortened.
@@ -70,7 +70,7 @@ pub(crate) async fn round(
     Ok(done)
 }
 
-/// The retention; in a round that may not remove what is older, one that nothing is older than.
+/// Returns the retention in microseconds. It is unlimited in a round that must delete nothing.
 fn micros(policy: &Maintenance) -> i64 {
     match policy.removes {
         true => i64::try_from(policy.retention.as_micros()).unwrap_or(i64::MAX),
@@ -78,7 +78,7 @@ fn micros(policy: &Maintenance) -> i64 {
     }
 }
 
-/// Deletes rows beside the log that were written before a time.
+/// Runs one of the statements that delete records from before the time `before`.
 async fn forget(
     connection: &mut SqliteConnection,
     sql: &'static str,
@@ -95,8 +95,8 @@ async fn forget(
     }
 }
 
-/// The checkpoint that SQLite makes by itself cannot start the log again while some reader is in
-/// it, and there is always one when there are many. This one waits for a moment without.
+/// SQLite's automatic checkpoint cannot restart the write-ahead log while a reader uses it, and
+/// with many readers one always does. This checkpoint waits for a moment without readers.
 async fn shorten_wal(
     store: &SqliteStore,
     connection: &mut SqliteConnection,

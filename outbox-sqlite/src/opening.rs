@@ -12,11 +12,11 @@ use crate::store::{Home, SqliteStore, holds, lost};
 
 const CONTEXT: &str = "open the session";
 
-/// Config, control version, cursor, and by what brokers know it.
+/// The declaration, the control version, the cursor, and the publisher name that brokers see.
 const DESTINATION: &str = "SELECT d.config, d.control_version, p.cursor, d.publisher \
      FROM outbox_destination d JOIN outbox_progress p ON p.destination = d.name WHERE d.name = ?";
 
-/// Rows with a time.
+/// Counts the delivery records that have a next attempt.
 const WAITING: &str = "SELECT count(*) FROM outbox_delivery WHERE destination = ? \
      AND state IN ('retrying', 'scheduled')";
 
@@ -27,13 +27,14 @@ const KEYS: &str = "SELECT topic, key, sum(state <> 'parked'), sum(state = 'park
 
 const MARKERS: &str = "SELECT topic, key, from_seq FROM outbox_parked_key WHERE destination = ?";
 
-/// Verifies the lease, the file and the sequence, and loads everything. `tx` must not have read yet.
+/// Verifies the lease, the file and the sequence, and loads the destination's state. `tx` must not
+/// have read yet.
 pub(crate) async fn load(
     store: &SqliteStore,
     tx: &mut SqliteConnection,
     lease: &Lease,
 ) -> Result<Opened, StoreError> {
-    // Before the first read, which fixes what `tx` sees: others go on handing out.
+    // Read before `tx` takes its snapshot, because other sessions keep advancing the witness.
     let handed_out = store.witness().highest()?;
     crate::admin::migrate::check_version(tx).await?;
     if !holds(tx, lease).await? {
@@ -63,7 +64,7 @@ pub(crate) async fn load(
     })
 }
 
-/// A destination as declared.
+/// Parses a destination as it was declared.
 pub(crate) fn config(json: &str) -> Result<Destination, StoreError> {
     serde_json::from_str(json).map_err(|e| corrupt("destination", e))
 }
@@ -91,8 +92,8 @@ async fn check_sequence(
     })
 }
 
-/// The hint for a file that knows fewer seqs than were handed out. With only its sequence advanced,
-/// it would publish under a name that brokers know for other messages.
+/// The hint for a file whose sequence is below its witness. Advancing only the sequence would let
+/// it publish under a store id that brokers know for other messages.
 pub(crate) const RESTORED: &str =
     "the store was overwritten with a backup. To make it the authoritative one, run `outbox adopt`";
 

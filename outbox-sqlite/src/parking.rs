@@ -1,4 +1,4 @@
-//! Parked messages: those with a row each, and the followers behind a marker.
+//! Messages that wait: parked ones with a delivery record, the followers of a marker, and edits.
 
 use futures_util::TryStreamExt;
 use outbox_core::store_rules::Interner;
@@ -87,7 +87,7 @@ pub(crate) async fn marker(
     row.map(|row| get(&row, 0)).transpose()
 }
 
-/// What is behind a marker.
+/// Where to find a marker's followers: the later messages of its key.
 pub(crate) struct Behind<'a> {
     pub(crate) destination: &'a str,
     pub(crate) key: &'a KeyRef,
@@ -97,7 +97,7 @@ pub(crate) struct Behind<'a> {
     pub(crate) to: Seq,
 }
 
-/// The followers behind a marker, re-read from a bounded stretch of the log.
+/// Reads the followers of a marker from a bounded range of the message table.
 pub(crate) async fn followers(
     tx: &mut SqliteConnection,
     behind: Behind<'_>,

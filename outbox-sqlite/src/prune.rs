@@ -1,4 +1,4 @@
-//! Forgetting what was accepted long ago, while consumers go on.
+//! Deletes old ids from the inbox while consumers run.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use outbox_core::{Inbox, InboxError};
 
 use crate::inbox::{SqliteInbox, failed, now};
 
-/// Ids that one statement deletes: it must keep nobody waiting, also where there is one connection for all.
+/// Ids that one statement deletes. It must be short, because consumers may share its connection.
 const PRUNE_ROWS: u32 = 10_000;
 
 const HAS_OLD: &str =
@@ -17,15 +17,15 @@ const PRUNE: &str = "delete from outbox_inbox
             select message_id from outbox_inbox where consumer = ?1 and accepted_at < ?2 limit ?3)";
 
 impl SqliteInbox {
-    /// Forgets ids that were accepted longer ago than `age`, in small steps, and the dead letters of these messages, which
-    /// were applied since; answers how many ids.
-    /// It keeps writers waiting only while it deletes.
+    /// Deletes the ids that were accepted more than `age` ago, in small transactions, and returns
+    /// how many. It also deletes the dead letters of those messages, which have been applied since.
+    /// It blocks writers only while it deletes.
     ///
-    /// A message that is delivered again after that is applied again, so `age` must be longer
-    /// than whatever can deliver again: the broker's retention, and resends by operators.
+    /// A message that is delivered again after that is applied again. So `age` must exceed the
+    /// broker's retention, and the time in which operators may resend.
     ///
     /// # Errors
-    /// What the database says; what was removed before stays removed.
+    /// The database's error. Earlier transactions stay committed.
     pub async fn prune(&self, age: Duration) -> Result<u64, InboxError> {
         let age = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
         let before = now().saturating_sub(age);

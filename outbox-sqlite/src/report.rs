@@ -1,4 +1,4 @@
-//! What relays say of themselves.
+//! What relays report about themselves.
 
 use outbox_core::store_rules::StoredReport;
 use outbox_core::{FiringAlert, RelayReport, RelayStatus, StoreError};
@@ -9,7 +9,7 @@ use crate::error::{failed, other};
 use crate::row::{get, now};
 use crate::store::{SqliteStore, commit};
 
-/// Leaves what `instance` says of itself.
+/// Stores the report of `instance`.
 pub(crate) async fn leave(
     store: &SqliteStore,
     instance: &str,
@@ -25,7 +25,7 @@ pub(crate) async fn leave(
     commit(tx).await
 }
 
-/// Takes `instance` off the board: it will not beat again.
+/// Removes a relay that has stopped.
 pub(crate) async fn gone(store: &SqliteStore, instance: &str) -> Result<(), StoreError> {
     const GONE: &str = "DELETE FROM outbox_relay WHERE instance = ?";
     let mut tx = store.write().await?;
@@ -36,7 +36,7 @@ pub(crate) async fn gone(store: &SqliteStore, instance: &str) -> Result<(), Stor
     commit(tx).await
 }
 
-/// Every relay with what it says of itself.
+/// Returns every relay with its report.
 pub(crate) async fn relays(
     tx: &mut SqliteConnection,
 ) -> Result<Vec<(RelayStatus, RelayReport)>, StoreError> {

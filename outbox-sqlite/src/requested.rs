@@ -1,4 +1,4 @@
-//! Requests as the leader reads them: whole ones, up to a bound.
+//! Operators' requests, as the leader reads them.
 
 use outbox_core::{Request, RequestAction, Requested, StoreError};
 use sqlx::SqliteConnection;
@@ -18,7 +18,8 @@ const REQUESTED: &str = concat!(
      LEFT JOIN outbox_delivery d ON d.destination = ?2 AND d.seq = m.seq ORDER BY m.seq"
 );
 
-/// Whole requests up to the bound: oldest first, and those with a rate last, for they may take days.
+/// Returns whole requests up to the limit, oldest first. Those with a rate come last, because they
+/// may take days.
 pub(crate) async fn requests(
     tx: &mut SqliteConnection,
     destination: &str,

@@ -25,8 +25,8 @@ const CUTOFF: &str = "UPDATE outbox_store SET retention_cutoff = max(retention_c
 const CHUNK: &str = "SELECT max(seq), min(created_at) FROM (SELECT seq, created_at \
      FROM outbox_message WHERE seq >= ? AND seq <= ? ORDER BY seq LIMIT ?)";
 
-/// The old messages of a chunk that no record, marker or request needs. Nobody needs what was
-/// discarded, nor what expired longer ago than the retention.
+/// The old messages of a chunk that no record, marker or request needs. A record does not keep a
+/// message that was discarded, or that expired longer ago than the retention.
 macro_rules! unneeded {
     () => {
         "FROM outbox_message AS m \
@@ -43,7 +43,7 @@ macro_rules! unneeded {
 const HAS_UNNEEDED: &str = concat!("SELECT EXISTS (SELECT 1 ", unneeded!(), ")");
 const DELETE: &str = concat!("DELETE ", unneeded!());
 
-/// The records that said what became of those messages go with them, and so do their edits.
+/// The delivery records and the edits of those messages are deleted with them.
 const DELETE_RECORDS: &str = "DELETE FROM outbox_delivery AS d \
      WHERE d.seq >= ?1 AND d.seq <= ?2 AND d.state IN ('discarded', 'expired') \
      AND NOT EXISTS (SELECT 1 FROM outbox_message m WHERE m.seq = d.seq)";

@@ -8,7 +8,7 @@ use crate::error::{corrupt, failed};
 use crate::limits::RELAY_SILENCE_MAX;
 use crate::row::{get, now};
 
-/// The routes of all destinations that still matter behind some seq.
+/// The routes of all destinations that are effective after some seq.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Routes {
     all: Vec<Route>,
@@ -17,11 +17,11 @@ pub(crate) struct Routes {
 }
 
 impl Routes {
-    /// Reads those in force behind `after`.
+    /// Reads the routes that are effective after the seq `after`.
     pub(crate) async fn read(tx: &mut SqliteConnection, after: Seq) -> Result<Self, StoreError> {
         const ROUTES: &str = "SELECT destination, pattern, from_seq, to_seq FROM outbox_route \
              WHERE to_seq IS NULL OR to_seq > ? ORDER BY id";
-        // One that nobody serves would count nothing for ever.
+        // A destination with a live leader comes first, because any other would count nothing.
         const COUNTER: &str = "SELECT d.name FROM outbox_destination d \
              LEFT JOIN outbox_lease l ON l.destination = d.name \
              LEFT JOIN outbox_relay r ON r.instance = l.owner WHERE NOT d.paused \
@@ -59,8 +59,8 @@ impl Routes {
         own.any(|r| r.covers(topic, seq))
     }
 
-    /// An SQL expression over `m` that is true where `destination` covers the message. Patterns
-    /// and seqs stand in it as literals: a parsed pattern has no character that could leave them.
+    /// Returns an SQL condition that `destination` covers the message `m`. Patterns and seqs are
+    /// literals in it, which is safe because a parsed pattern cannot contain a quote.
     pub(crate) fn condition(&self, destination: &str) -> String {
         any(self.all.iter().filter(|r| r.destination == destination))
     }
@@ -79,7 +79,7 @@ fn any<'a>(routes: impl Iterator<Item = &'a Route>) -> String {
     }
 }
 
-/// A star of a pattern and of GLOB mean the same; GLOB minds the case, LIKE does not.
+/// `*` means the same in a pattern and in GLOB. Unlike LIKE, GLOB is case-sensitive.
 fn term(route: &Route) -> String {
     let mut term = format!("(m.seq >= {}", route.from);
     if let Some(to) = route.to {

@@ -19,8 +19,8 @@ pub(crate) use large::{Listing, small_payload};
 /// The column of a message's payload, after [`message_columns`].
 const PAYLOAD: usize = 9;
 
-/// The columns that [`pending`] reads, in its order; `payload` comes first, for it may be an
-/// expression.
+/// The columns that [`pending`] reads, in order. The caller appends the payload, because it may be
+/// an expression.
 macro_rules! message_columns {
     () => {
         "m.seq, m.id, m.topic, m.key, m.content_type, m.headers, m.created_at, m.deliver_after, \
@@ -29,7 +29,7 @@ macro_rules! message_columns {
 }
 pub(crate) use message_columns;
 
-/// The columns that [`exception`] reads, behind `offset` others.
+/// The columns that [`exception`] reads.
 macro_rules! delivery_columns {
     () => {
         "d.seq, d.topic, d.key, d.state, d.attempts, d.next_attempt, d.last_error, d.redelivery, \
@@ -65,7 +65,7 @@ fn get_time(row: &SqliteRow, at: usize) -> Result<Option<DateTime<Utc>>, StoreEr
     get::<Option<i64>>(row, at)?.map(from_micros).transpose()
 }
 
-/// A message from [`message_columns`] at column 0 and its payload behind them.
+/// Reads a message from [`message_columns`] at column 0, and the payload after them.
 pub(crate) fn pending(row: &SqliteRow, strings: &mut Interner) -> Result<Pending, StoreError> {
     let mut raw = MessageRow::default();
     (raw.seq, raw.id, raw.topic) = (get(row, 0)?, get(row, 1)?, get(row, 2)?);
@@ -77,7 +77,7 @@ pub(crate) fn pending(row: &SqliteRow, strings: &mut Interner) -> Result<Pending
     Ok(raw.decode(strings))
 }
 
-/// The text of column `at`, as far as it is one: SQLite takes any bytes.
+/// Reads column `at` as text, and replaces invalid UTF-8. SQLite accepts any bytes as text.
 pub(crate) fn shown(row: &SqliteRow, at: usize) -> Result<Option<Cow<'_, str>>, StoreError> {
     Ok(get::<Option<&[u8]>>(row, at)?.map(String::from_utf8_lossy))
 }
@@ -94,7 +94,7 @@ pub(crate) fn state(row: &SqliteRow, at: usize) -> Result<DeliveryState, StoreEr
     DeliveryState::from_word(word).ok_or_else(|| corrupt("state", word))
 }
 
-/// A delivery row from [`delivery_columns`] at column `at`; `None` when they are null.
+/// Reads [`delivery_columns`] from column `at` on. Returns `None` if they are null.
 pub(crate) fn exception(row: &SqliteRow, at: usize) -> Result<Option<Exception>, StoreError> {
     let Some(seq) = get::<Option<i64>>(row, at)? else {
         return Ok(None);
@@ -112,10 +112,10 @@ pub(crate) fn exception(row: &SqliteRow, at: usize) -> Result<Option<Exception>,
     }))
 }
 
-/// Columns of a message and its payload, before those of the delivery row in the same row.
+/// The first column of a delivery record that follows a message and its payload.
 pub(crate) const DELIVERY: usize = 10;
 
-/// A message with what its delivery row adds.
+/// Reads a message, and the delivery record that follows it in the row.
 pub(crate) fn with_row(
     row: &SqliteRow,
     strings: &mut Interner,

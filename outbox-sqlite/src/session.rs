@@ -1,4 +1,4 @@
-//! One leader's conversation: pages, due and parked messages, requests.
+//! One leader's session: pages, due and parked messages, and requests.
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
@@ -46,7 +46,7 @@ pub(crate) struct SqliteSession {
 }
 
 impl SqliteSession {
-    /// Verifies the lease and the file, and loads what the store knows.
+    /// Verifies the lease and the file, and loads the destination's state.
     pub(crate) async fn open(store: SqliteStore, lease: &Lease) -> Result<Self, StoreError> {
         let file = identity::of_file(store.path())?;
         let connected = options(store.path()).connect().await;
@@ -98,10 +98,10 @@ impl SqliteSession {
     }
 }
 
-/// Columns of a page's row behind the message: whether it is covered.
+/// The column after a page's message: whether the destination's routes cover it.
 const COVERED: usize = 10;
 
-/// The messages behind a seq, payloads of other destinations left out.
+/// Selects the messages after a seq. It omits the payloads of other destinations' messages.
 fn page_sql(covered: &str) -> AssertSqlSafe<String> {
     AssertSqlSafe(format!(
         "SELECT {}, CASE WHEN {covered} THEN {} ELSE x'' END, {covered} \
@@ -111,7 +111,7 @@ fn page_sql(covered: &str) -> AssertSqlSafe<String> {
     ))
 }
 
-/// Delivery rows with a time, earliest first, whether due or not.
+/// Delivery records with a next attempt, earliest first, whether due or not.
 const DUE: &str = concat!(
     "SELECT ",
     message_columns!(),
@@ -136,8 +136,7 @@ impl Session for SqliteSession {
         Ok(self.anchor.check(&mut self.connection).await? > self.read_to)
     }
 
-    /// One read transaction: routes and messages of the same moment, so that a change of patterns
-    /// is never passed by.
+    /// Reads routes and messages in one snapshot, so that it never misses a change of patterns.
     async fn page(&mut self, limit: PageLimit) -> Result<Page, StoreError> {
         const CONTEXT: &str = "read a page of messages";
         self.check().await?;
@@ -236,7 +235,7 @@ impl Session for SqliteSession {
         if !parked.messages.is_empty() {
             parked.more |= marker.is_some();
         } else if let Some(from) = marker {
-            // Every change of routes is behind this, or in the routes of the last page.
+            // The marker may be older than the last page's routes, so this reads closed ones too.
             let routes = Routes::read(&mut tx, 0).await?;
             let covered = routes.condition(destination);
             let behind = Behind {

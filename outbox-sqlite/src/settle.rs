@@ -14,7 +14,7 @@ use crate::store::{holds, lost};
 const CURSOR: &str = "UPDATE outbox_progress SET cursor = ?2, settled_at = ?3 \
      WHERE destination = ?1 AND cursor < ?2";
 
-/// Keeps where the cursor stood before it moves, unless that was kept within the last ten seconds.
+/// Adds the cursor's old position to its history, unless that has an entry from the last 10 s.
 const KEEP: &str = "INSERT OR IGNORE INTO outbox_progress_history (destination, settled_at, cursor) \
      SELECT destination, settled_at, cursor FROM outbox_progress p \
      WHERE destination = ?1 AND cursor < ?2 AND NOT EXISTS (SELECT 1 FROM outbox_progress_history h \
@@ -106,7 +106,7 @@ pub(crate) async fn write(
     list(tx, APPLIED, destination, &settlement.requests).await
 }
 
-/// An operator may have taken back what the relay is about to do: it reads again what is asked.
+/// Fails if an operator has cancelled one of `requests`. The relay then reads them again.
 async fn check_asked(
     tx: &mut SqliteConnection,
     destination: &str,

@@ -1,4 +1,4 @@
-//! How far consumers are: their processes leave it beside the inbox, and whoever watches them reads it.
+//! Consumers' progress. Each process reports it beside the inbox, and monitoring reads it.
 
 use chrono::{DateTime, Utc};
 use outbox_core::{ConsumerReport, ConsumerStatus, Inbox, InboxError};
@@ -7,7 +7,8 @@ use sqlx::sqlite::SqliteRow;
 
 use crate::inbox::{SqliteInbox, failed, now};
 
-/// Milliseconds after which a process that says nothing is gone: the next one of its consumer removes it.
+/// Milliseconds without a report after which another process of the consumer deletes a process's
+/// row.
 const GONE: i64 = 86_400_000;
 
 const FORGET: &str =
@@ -18,7 +19,7 @@ const REPORT: &str =
             applied_per_second, arrived_per_second, reported_at)
      values (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
 
-/// What a process said before it went counts no longer than half a minute beside the others.
+/// A process that has stopped counts for 30 s beside the others.
 const STANDINGS: &str = "select c.consumer, (?1 - max(c.reported_at)) / 1000.0, (?1 - min(c.waits_since)) / 1000.0,
             cast(min(sum(c.waiting * 1.0), 9e18) as integer), sum(c.applied_per_second), sum(c.arrived_per_second)
        from (select *, max(reported_at) over (partition by consumer) as latest from outbox_inbox_consumer) c
@@ -32,10 +33,11 @@ const ENQUEUE_TIMES: &str = "select distinct c.consumer, c.waits_since
       where c.reported_at > c.latest - 30000 and c.waits_since is not null";
 
 impl SqliteInbox {
-    /// How far each consumer is that has said so here, the worst first, at most ten thousand.
+    /// Returns the progress that consumers have reported, for the 10,000 that lag most, worst
+    /// first.
     ///
     /// # Errors
-    /// What the database says.
+    /// The database's error.
     pub async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxError> {
         let rows = sqlx::query(STANDINGS).bind(now());
         let rows = rows.fetch_all(self.pool()).await.map_err(failed)?;

@@ -1,4 +1,4 @@
-//! The store: leases, beats, and the connections that everything else goes through.
+//! Opens and migrates the store, and implements its ports.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -114,7 +114,7 @@ impl SqliteStore {
         self.inner.writer.close().await;
     }
 
-    /// What was handed out, as written down beside the file.
+    /// Returns the record of the highest seq that a relay has read.
     pub(crate) fn witness(&self) -> &Witness {
         &self.inner.witness
     }
@@ -172,7 +172,7 @@ pub(crate) async fn holds(tx: &mut SqliteConnection, lease: &Lease) -> Result<bo
         .map_err(|e| failed("check the lease", e))
 }
 
-/// What whoever lost `lease` is told.
+/// The error for a relay that has lost `lease`.
 pub(crate) fn lost(lease: &Lease) -> StoreError {
     StoreError::LeaseLost {
         destination: lease.destination.clone(),
@@ -180,7 +180,7 @@ pub(crate) fn lost(lease: &Lease) -> StoreError {
     }
 }
 
-/// Last seq taken: that of the last commit, for a rolled-back insert takes its seq back.
+/// Returns the last committed seq. A rollback also rolls the sequence back.
 pub(crate) async fn last_seq(connection: &mut SqliteConnection) -> Result<i64, StoreError> {
     const LAST: &str = "SELECT coalesce(CAST(seq AS integer), 0) FROM sqlite_sequence WHERE name = 'outbox_message'";
     let row = sqlx::query(LAST).fetch_optional(connection).await;
@@ -338,7 +338,7 @@ impl Store for SqliteStore {
     }
 }
 
-/// Everybody's beats and leases.
+/// Reads all heartbeats and leases.
 async fn board(tx: &mut SqliteConnection) -> Result<Board, StoreError> {
     const BEATS: &str = "SELECT instance, beat FROM outbox_relay ORDER BY instance";
     const LEASES: &str = "SELECT l.destination, l.owner, l.epoch, d.paused, d.control_version \
@@ -373,7 +373,7 @@ async fn board(tx: &mut SqliteConnection) -> Result<Board, StoreError> {
     })
 }
 
-/// The store's identity, and the file it is at home in.
+/// The store's id, with the recorded and the actual identity of its file.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Home {
     pub(crate) store_id: String,
@@ -384,7 +384,7 @@ pub(crate) struct Home {
 }
 
 impl Home {
-    /// Reads it.
+    /// Reads the store's record, and examines the file.
     pub(crate) async fn read(
         store: &SqliteStore,
         tx: &mut SqliteConnection,
@@ -401,12 +401,12 @@ impl Home {
         })
     }
 
-    /// Whether it is where it was.
+    /// Returns whether this is the file that the store has recorded.
     pub(crate) fn is_home(&self) -> bool {
         self.stored == self.found
     }
 
-    /// What is wrong when it is not.
+    /// Describes how the file differs from the recorded one.
     pub(crate) fn problem(&self) -> String {
         if self.stored.is_empty() {
             return "the row of table outbox_store was deleted, so this may be a copy".to_owned();

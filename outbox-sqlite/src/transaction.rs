@@ -1,11 +1,10 @@
-//! Whether the caller of enqueue holds the write lock.
+//! Checks that the caller of enqueue holds the write lock.
 //!
-//! SQLite knows (`sqlite3_txn_state`) but sqlx does not say, and asking SQLite itself would take
-//! `unsafe`. So we ask from outside: a second connection to the same file tries to begin a write
-//! transaction without waiting. If it can, the caller is not the writer. If it cannot, somebody
-//! is; and when that is not the caller, its insert either waits for the lock or fails as busy, which
-//! enqueue turns into the same error. In a service that begins as it should the attempt never
-//! succeeds, so it never takes the lock from anybody.
+//! sqlx does not expose `sqlite3_txn_state`, and calling it directly would need `unsafe`. So a
+//! second connection to the same file tries to begin a write transaction without waiting. If that
+//! succeeds, the caller does not hold the lock. If it fails, some connection does. If that is not
+//! the caller's, the insert either waits for the lock or fails as busy, which enqueue maps to the
+//! same error. With `BEGIN IMMEDIATE` the probe never succeeds, so it blocks no writer.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,7 +19,7 @@ use crate::error::{failed, is_busy};
 /// `PRAGMA synchronous` from which on a commit that returned survives power loss.
 const SYNCHRONOUS_FULL: i64 = 2;
 
-/// Files of one process that are remembered: one connection each.
+/// The most files for which a probe's connection is kept open.
 const PROBES_MAX: usize = 16;
 
 /// The probes, by file.
@@ -30,7 +29,7 @@ pub(crate) struct TransactionCheck {
 }
 
 impl TransactionCheck {
-    /// Refuses a connection that is not in a write transaction, or whose commits are not durable.
+    /// Rejects a connection that is not in a write transaction, or whose commits are not durable.
     pub(crate) async fn check(&self, tx: &mut SqliteConnection) -> Result<(), StoreError> {
         if !tx.is_in_transaction() && !in_plain_transaction(tx).await? {
             return Err(not_in_a_transaction());
@@ -68,8 +67,7 @@ impl TransactionCheck {
     }
 }
 
-/// Whether the write lock could be had at once; it is given back. Dropping this future at any
-/// point gives it back too.
+/// Returns whether the write lock was free. The lock is released, also if the future is dropped.
 async fn try_lock(probe: &mut SqliteConnection) -> Result<bool, sqlx::Error> {
     match probe.begin_with("BEGIN IMMEDIATE").await {
         Ok(held) => held.rollback().await.map(|()| true),
@@ -111,7 +109,7 @@ async fn settings(tx: &mut SqliteConnection) -> Result<(String, i64), StoreError
     Ok((file.unwrap_or_default(), synchronous))
 }
 
-/// The cure of every misuse here.
+/// The hint for a missing or deferred transaction.
 const BEGIN: &str = "begin with pool.begin_with(\"BEGIN IMMEDIATE\") and enqueue inside it";
 
 fn not_in_a_transaction() -> StoreError {
@@ -124,7 +122,7 @@ fn not_in_a_transaction() -> StoreError {
     }
 }
 
-/// What a deferred transaction gets.
+/// The error for a deferred transaction.
 pub(crate) fn not_a_writer() -> StoreError {
     StoreError::Refused {
         problem:

@@ -1,8 +1,8 @@
-//! Messages that no route covers: counted once, whoever passes them.
+//! Counts each message that no route covers, once.
 //!
-//! Every session sees them. In the store a watermark says up to where they were counted; the settle
-//! that moves a cursor past it counts those in between and moves it, in the same transaction. In
-//! pages only one destination, the first that is not paused, reports them.
+//! Every session sees them. A watermark in the store records the last seq that was counted. A
+//! settle that moves a cursor past it counts the messages in between and advances it, in the same
+//! transaction. Only one destination, the first that is not paused, reports them in its pages.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,21 +13,21 @@ use sqlx::SqliteConnection;
 use crate::error::failed;
 use crate::row::get;
 
-/// What one session has seen and not settled.
+/// The unrouted messages that a session has read and not settled.
 #[derive(Debug)]
 pub(crate) struct Uncovered {
     seen: VecDeque<(Seq, Arc<str>)>,
-    /// Nothing at or below it was looked at by this session.
+    /// The cursor at which the session opened. It has read nothing at or below this seq.
     behind: Seq,
     /// This destination reports in its pages.
     reports: bool,
-    /// Up to here the store has counted.
+    /// The store's watermark.
     counted: Seq,
     page: BTreeMap<Arc<str>, Unrouted>,
 }
 
 impl Uncovered {
-    /// A session that reads on behind `cursor`.
+    /// Returns the state of a session that opens at `cursor`.
     pub(crate) fn behind(cursor: Seq) -> Self {
         Self {
             seen: VecDeque::new(),
@@ -38,7 +38,7 @@ impl Uncovered {
         }
     }
 
-    /// Reads the watermark of the page's moment.
+    /// Reads the watermark in the page's snapshot.
     pub(crate) async fn begin_page(
         &mut self,
         tx: &mut SqliteConnection,
@@ -49,7 +49,7 @@ impl Uncovered {
         Ok(())
     }
 
-    /// A message without a route went by.
+    /// Records an unrouted message of the current page.
     pub(crate) fn saw(&mut self, seq: Seq, topic: Arc<str>) {
         if seq <= self.counted {
             return;
@@ -103,7 +103,7 @@ impl Uncovered {
             .map_err(|e| failed("count unrouted messages", e))
     }
 
-    /// That settlement is committed.
+    /// Drops the messages up to `through`, after their settlement has committed.
     pub(crate) fn settled(&mut self, through: Seq) {
         while self.seen.front().is_some_and(|(seq, _)| *seq <= through) {
             self.seen.pop_front();

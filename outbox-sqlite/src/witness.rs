@@ -1,13 +1,12 @@
-//! What was handed out, written down outside of the file.
+//! Records the highest seq that a relay has read, outside the database file.
 //!
-//! A backup that is written over the file in place has the same inode and birth, and everything in
-//! it agrees with itself: only the seqs that were taken since the backup would be taken again, for
-//! other messages. So the highest seq that a
-//! page has handed out is also kept beside the file, in `<file>-witness`, before the page is: a file
-//! whose sequence stands below it was set back, and stops with the cure.
+//! A backup that is written over the file keeps its inode and creation time, and is consistent. But
+//! the seqs that were used since the backup would be used again, for other messages. So before a
+//! page is returned, its highest seq is written to `<file>-witness`. A store whose sequence is
+//! below that was restored from a backup, and stops until `outbox adopt`.
 //!
-//! It is one write to the page cache for each page, and not synced: what it guards against is a
-//! person with a backup. Losing the witness loses the guard, nothing else.
+//! Each page costs one write to the page cache. It is not synced, because it guards against a
+//! manual restore, not a crash. Losing the witness disables only this check.
 
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Seek, SeekFrom, Write};
@@ -55,7 +54,7 @@ impl Witness {
         options.open(&self.path)
     }
 
-    /// The highest seq that any process has handed out; 0 when nothing is known.
+    /// Returns the highest seq that any process has read, or 0 if none is recorded.
     pub(crate) fn highest(&self) -> Result<Seq, StoreError> {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         match File::open(&self.path).and_then(|mut file| read(&mut file)) {
@@ -64,10 +63,10 @@ impl Witness {
         }
     }
 
-    /// Notes that seqs up to `seq` are about to be handed out.
+    /// Records that a page with seqs up to `seq` is about to be returned.
     pub(crate) fn hand_out(&self, seq: Seq) -> Result<(), StoreError> {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
-        // Another process may have come further.
+        // Another process may have recorded a higher seq.
         let noted = self
             .create()
             .and_then(|mut file| match read(&mut file)? < seq {
@@ -78,7 +77,7 @@ impl Witness {
     }
 }
 
-/// A text that is no number (somebody edited it) counts as nothing known.
+/// Content that is not a number, as after a manual edit, counts as 0.
 fn read(file: &mut File) -> std::io::Result<Seq> {
     let mut text = Vec::with_capacity(DIGITS);
     file.seek(SeekFrom::Start(0))?;

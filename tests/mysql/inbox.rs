@@ -1,4 +1,4 @@
-//! The inbox with transactions that meet.
+//! The inbox under concurrent transactions.
 
 use outbox_core::{Inbox, InboxError};
 use outbox_mysql::MySqlInbox;

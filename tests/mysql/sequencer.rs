@@ -138,7 +138,7 @@ async fn sweep_delivers_a_row_that_was_passed(flavor: Flavor) {
     nothing_more(&mut *session).await;
 }
 
-/// The numbers start again at 1, and may pass the old ones before a relay looks.
+/// The numbers start again at 1, and may pass the old ones before a relay polls.
 async fn truncated_message_table_loses_no_new_message(flavor: Flavor) {
     let f = MySqlFixture::new(flavor).await;
     let mut session = lead_all(&f, "d").await;

@@ -233,7 +233,7 @@ fn _operations_are_send(
     }
 }
 
-/// A prune comes to ids in any order of their age: one from before the window is still there.
+/// Pruning does not delete ids in order of age, so one from before the window can remain.
 #[tokio::test]
 async fn what_is_pruned_between_two_pages_may_have_been_applied() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -12,8 +12,9 @@ use crate::row::get;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 
-/// A transaction that holds the operators' lock. Such transactions and retention take turns, so
-/// each statement sees the destinations and the requests as they stay. Settles do not wait for it.
+/// A transaction that holds the operators' lock. The lock serializes such transactions and
+/// retention, so the destinations and the requests do not change under it. Settles do not wait for
+/// it.
 pub(super) struct Deciding {
     db: Db,
     actor: Option<Arc<str>>,

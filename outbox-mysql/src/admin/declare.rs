@@ -102,7 +102,7 @@ async fn create(
     let name = &destination.name;
     let (epoch, renamed_to) = former(tx, name).await?.unzip();
     let plan = Declaration::create(destination, renamed_to.flatten().as_deref())?;
-    // Brokers must not take what an earlier destination of this name sent for this one's.
+    // Brokers must not attribute the messages of an earlier destination of this name to this one.
     let publisher = match epoch {
         Some(_) => format!("{name}.{:08x}", Uuid::now_v7().as_u128() as u32),
         None => name.clone(),

@@ -1,4 +1,4 @@
-//! Repairs what a dump has brought to a server that lacks the account in its `DEFINER` clauses.
+//! Repairs the procedures and the trigger of a dump whose `DEFINER` account this server lacks.
 
 use outbox_core::StoreError;
 use outbox_migrations::mysql;

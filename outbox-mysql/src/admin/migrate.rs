@@ -1,4 +1,4 @@
-//! Creates the schema, and checks it before use.
+//! Creates or upgrades the schema and the roles.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;

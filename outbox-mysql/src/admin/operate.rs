@@ -251,7 +251,7 @@ async fn retire_name(db: &mut Db, name: &str) -> Result<(), StoreError> {
     db.run(keep).await.map(drop)
 }
 
-/// Returns who serves each destination.
+/// Returns each destination with the relay that leads it.
 pub(crate) async fn served(db: &mut Db) -> Result<Vec<Served>, StoreError> {
     let query = sql!(
         "select d.config, d.paused, \

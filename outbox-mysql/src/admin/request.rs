@@ -1,4 +1,4 @@
-//! What operators ask for. Only the leader applies it.
+//! Queues operators' requests, which only the leader applies.
 
 use std::collections::{BTreeMap, HashSet};
 

@@ -1,7 +1,7 @@
 //! Checks a request against the database, and installs or removes the trigger.
 //!
 //! DDL commits implicitly. So a new trigger is created before the old one is dropped, both under
-//! the table lock, and no insert meets neither or both.
+//! the table lock. Every insert then fires exactly one of them.
 
 use outbox_core::capture::{Change, Error, Mapping, Options, Report, invalid, rejected};
 use outbox_migrations::MYSQL_SETUP;

@@ -1,4 +1,4 @@
-//! What the catalog says about a table and its capture triggers.
+//! Reads a table's definition and its capture triggers from the catalog.
 
 use outbox_core::capture::{Column, Error, Kind, Origin, invalid, rejected};
 

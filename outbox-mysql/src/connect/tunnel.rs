@@ -120,7 +120,7 @@ async fn log_in(
     }
 }
 
-/// The first end closes both: a silent server would never answer a half-close.
+/// When either side closes, both are closed: an unresponsive server would ignore a half-close.
 async fn copy(mut client: UnixStream, server: TlsStream<TcpStream>) {
     let (mut from_client, mut to_client) = client.split();
     let (from_server, mut to_server) = tokio::io::split(server);

@@ -145,7 +145,7 @@ impl Address {
         }
     }
 
-    /// Names the way to the server. A local address means another server on each machine.
+    /// Returns the server's address as text. A local address means another server on each machine.
     pub fn place(&self) -> String {
         let host = self.host().to_ascii_lowercase();
         let is_loopback = host

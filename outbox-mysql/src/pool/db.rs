@@ -36,7 +36,8 @@ pub(crate) struct Db {
     context: &'static str,
 }
 
-/// Retires the pool's connections unless it is forgotten. They are as dead as one that was given up.
+/// Retires the pool's connections unless it is passed to `mem::forget`. If one connection had to be
+/// abandoned, the others are probably dead too.
 struct Suspect<'a>(&'a Pool);
 
 impl Drop for Suspect<'_> {

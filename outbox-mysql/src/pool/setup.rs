@@ -32,7 +32,7 @@ const RARE: [(&str, &[&str]); 4] = [
     ("range_optimizer_max_mem_size", &["0", "8388608"]),
 ];
 
-/// What a connection found when it opened.
+/// The state of the server and the session when a connection opened.
 pub(crate) struct Found {
     pub id: u64,
     pub server: String,

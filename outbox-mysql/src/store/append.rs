@@ -21,7 +21,7 @@ impl MySqlStore {
     ) -> Result<Appended, AppendError> {
         let mut db = self.db(DOING).await?;
         db.check_writable()?;
-        // The relay's cursor passes what is appended, so a crash must not take it back.
+        // The relay's cursor passes the appended messages, so a crash must not roll them back.
         let allowed = self.pool().connector.settings.allow_non_durable;
         db.variables().check(allowed)?;
         let (messages, data) = packed(records);

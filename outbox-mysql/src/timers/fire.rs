@@ -66,8 +66,8 @@ pub(crate) async fn fire(store: &MySqlStore) -> Result<FiredTimers, StoreError> 
 
 /// Lists the latest 1,000 timers that have been due for 50 ms.
 ///
-/// InnoDB shows a lock's holder only to logins with `PROCESS`. So the traces are what writers leave:
-/// a timer's id, and the newest of the last 1,000 messages that has its strict key.
+/// InnoDB shows a lock's holder only to logins with `PROCESS`. So a writer's activity is inferred
+/// from the timer's id, and from the newest of the last 1,000 messages that has its strict key.
 pub(crate) async fn held(store: &MySqlStore) -> Result<Vec<HeldTimer>, StoreError> {
     let select = sql!(
         "select t.name, hex(t.id), newest.n \

@@ -1,4 +1,4 @@
-//! A copy, or a backup that was written back, becomes a store of its own.
+//! Makes a copied or restored store the authoritative one.
 
 use outbox_core::{Adoption, Standing, StoreError};
 use sqlx::sqlite::SqliteRow;
@@ -18,17 +18,17 @@ const CONTEXT: &str = "adopt the store";
 const HOME: &str = "INSERT INTO outbox_store (one, store_id, file) VALUES (1, ?1, ?2) \
      ON CONFLICT (one) DO UPDATE SET store_id = ?1, file = ?2";
 
-/// A leader that is running on the file reopens, under the new name.
+/// Makes running leaders open the store again, under its new id.
 const RELEASE: &str = "UPDATE outbox_lease SET owner = NULL";
 
-/// Whichever log a destination is delivered to next is the one.
+/// Lets each destination accept the next broker log that it is delivered to.
 const ANY_LOG: &str = "UPDATE outbox_destination SET log = NULL";
 
 const DESTINATIONS: &str = "SELECT destination, cursor FROM outbox_progress ORDER BY destination";
 
 /// What [`adopt`] would do.
 pub(crate) async fn adoption(store: &SqliteStore) -> Result<Adoption, StoreError> {
-    // Before the first read, which fixes what `tx` sees: a relay may be handing out.
+    // Read before `tx` takes its snapshot, because a running relay keeps advancing the witness.
     let handed_out = store.witness().highest()?;
     let mut tx = store.read().await?;
     migrate::check_version(&mut tx).await?;
@@ -52,8 +52,8 @@ pub(crate) async fn adoption(store: &SqliteStore) -> Result<Adoption, StoreError
     })
 }
 
-/// Gives the file a `store_id` of its own and sets the sequence behind what was handed out. A leader that
-/// is running on it opens it again, under the new name.
+/// Gives the file a new `store_id`, and advances the sequence past every seq that a relay has read.
+/// Running leaders open the store again, under the new id.
 pub(crate) async fn adopt(store: &SqliteStore) -> Result<Vec<String>, StoreError> {
     let mut tx = store.write().await?;
     migrate::check_version(&mut tx).await?;

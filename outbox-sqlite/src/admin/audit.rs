@@ -1,4 +1,4 @@
-//! What operators have decided.
+//! An operator's transaction, and its audit records.
 
 use std::ops::{Deref, DerefMut};
 use std::sync::Arc;
@@ -64,7 +64,7 @@ impl DerefMut for Deciding {
     }
 }
 
-/// Notes a decision, in its own transaction.
+/// Writes an audit record, in the transaction of the change that it describes.
 pub(crate) async fn note(
     tx: &mut SqliteConnection,
     action: &'static str,

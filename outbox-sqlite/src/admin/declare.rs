@@ -14,16 +14,17 @@ const CONTEXT: &str = "declare the destinations";
 
 const FIND: &str = "SELECT config, paused FROM outbox_destination WHERE name = ?";
 
-/// Which destination was once called so.
+/// Finds the destination that formerly had a name.
 const FORMER: &str =
     "SELECT d.name FROM outbox_destination d, json_each(d.former) f WHERE f.value = ?";
 
-/// What another one has sent that had its name before must not pass for its own.
+/// A reused name gets a new publisher, so that brokers do not attribute the earlier destination's
+/// messages to this one.
 const CREATE: &str = "INSERT INTO outbox_destination (name, config, paused, publisher) \
      VALUES (?1, ?2, ?3, ?1 || coalesce((SELECT '.' || lower(hex(randomblob(4))) \
      FROM outbox_removed WHERE name = ?1), ''))";
 
-/// Behind the last epoch that brokers know of the name.
+/// The lease continues from the last epoch that brokers have seen for this name.
 const CREATE_LEASE: &str = "INSERT OR IGNORE INTO outbox_lease (destination, epoch) VALUES \
      (?1, coalesce((SELECT epoch FROM outbox_removed WHERE name = ?1), 0))";
 
@@ -33,7 +34,7 @@ const CREATE_PROGRESS: &str = "INSERT OR IGNORE INTO outbox_progress \
 /// Without foreign keys, a destination that is deleted by hand leaves its cursor.
 const LEFT_CURSOR: &str = "SELECT cursor FROM outbox_progress WHERE destination = ?";
 
-/// The first destination counts what no route covers from its own start on.
+/// Unrouted messages are counted from the first destination's start.
 const START_COUNTING: &str = "UPDATE outbox_store SET unrouted_through = max(unrouted_through, ?) \
      WHERE (SELECT count(*) FROM outbox_destination) = 1";
 
@@ -45,14 +46,14 @@ const OPEN_ROUTE: &str = "INSERT INTO outbox_route (destination, pattern, from_s
      SELECT ?1, ?2, ?3 WHERE NOT EXISTS \
      (SELECT 1 FROM outbox_route WHERE destination = ?1 AND pattern = ?2 AND to_seq IS NULL)";
 
-/// A route that was never in force goes.
+/// Deletes a route that never covered a seq.
 const DROP_ROUTE: &str = "DELETE FROM outbox_route \
      WHERE destination = ?1 AND pattern = ?2 AND to_seq IS NULL AND from_seq > ?3";
 
 const CLOSE_ROUTE: &str = "UPDATE outbox_route SET to_seq = ?3 \
      WHERE destination = ?1 AND pattern = ?2 AND to_seq IS NULL";
 
-/// What a new destination covers and will read is unrouted no longer.
+/// Messages that a new destination covers and will read are no longer unrouted.
 const COVERED: &str = "DELETE FROM outbox_unrouted WHERE first > ?2 AND EXISTS (SELECT 1 \
      FROM outbox_route r WHERE r.destination = ?1 AND outbox_unrouted.topic GLOB r.pattern)";
 
@@ -62,7 +63,7 @@ const BEGINNING: &str = "SELECT seq - 1 FROM outbox_message ORDER BY seq LIMIT 1
 /// Before the first message created at or after a time.
 const AT: &str = "SELECT seq - 1 FROM outbox_message WHERE created_at >= ? ORDER BY seq LIMIT 1";
 
-/// Makes the store's destinations be these, in one transaction.
+/// Creates or updates destinations, in one transaction.
 pub(crate) async fn declare(
     store: &SqliteStore,
     destinations: &[Destination],
@@ -70,8 +71,8 @@ pub(crate) async fn declare(
     for destination in destinations {
         check_destination(destination)?;
     }
-    // A time is looked for before the lock is taken: it may take a walk through the log. Messages
-    // that arrive meanwhile are later than what is found.
+    // Finding a start time may scan the message table, so it comes before the write lock. Messages
+    // that arrive meanwhile have later seqs than the result.
     let mut starts = Vec::with_capacity(destinations.len());
     let mut read = store.read().await?;
     for destination in destinations {

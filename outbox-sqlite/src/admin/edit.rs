@@ -1,4 +1,4 @@
-//! Messages that an operator has mended: what they are sent as, and that they are sent again.
+//! Messages that an operator has edited.
 
 use bytes::Bytes;
 use outbox_core::{Edit, Edited, Headers, Seq, StoreError, Waiting};
@@ -22,7 +22,8 @@ const EDIT: &str = "INSERT INTO outbox_edited (destination, seq, payload, header
      ON CONFLICT (destination, seq) DO UPDATE SET payload = excluded.payload, \
      headers = excluded.headers, edited_at = excluded.edited_at";
 
-/// Keeps `edits` of messages that are dead or retrying, and asks for those again, all in one transaction; answers how many.
+/// Stores the edits of messages that are dead, expired or retrying, and queues their retry in the
+/// same transaction. Returns how many it stored.
 pub(crate) async fn edit(
     store: &SqliteStore,
     destination: &str,
@@ -74,7 +75,7 @@ pub(crate) async fn edits(tx: &mut SqliteConnection, seq: Seq) -> Result<Vec<Edi
     rows.iter().map(edited).collect()
 }
 
-/// Puts what was edited in the place of what was committed.
+/// Replaces the payload and headers of each due message that an operator has edited.
 pub(crate) async fn apply(
     connection: &mut SqliteConnection,
     destination: &str,

@@ -43,7 +43,7 @@ impl CommitLedger for SqliteStore {
         since: DateTime<Utc>,
         until: DateTime<Utc>,
     ) -> Result<Extent, StoreError> {
-        // Times grow with seqs, for writers take turns.
+        // Creation times ascend with seqs, because SQLite serializes writers.
         let from = *self.seqs_between(Some(since), None).await?.start();
         let mut tx = self.read().await?;
         let last = last_seq(&mut tx).await?;
@@ -69,7 +69,8 @@ impl CommitLedger for SqliteStore {
         let mut tx = self.read().await?;
         check_name(&mut tx, destination).await?;
         let covered = Routes::read(&mut tx, 0).await?.condition(destination);
-        // Requests are few, so all of them are opened once for a page; and where the cursor stood is read once.
+        // The statement expands all requests once for each page, because they are few. It also
+        // reads the cursor's position at `sent_by` only once.
         let sql = format!(
             "SELECT m.seq, m.id, m.topic, m.created_at, CASE \
                  WHEN m.seq IN (SELECT j.value FROM outbox_request r, json_each(r.seqs) j \
@@ -138,7 +139,7 @@ fn committed(row: &SqliteRow, topics: &mut Interner) -> Result<Committed, StoreE
     let word: &str = get(row, 4)?;
     Ok(Committed {
         seq: get(row, 0)?,
-        // One that cannot be read was never sent: its delivery row says that it is dead.
+        // A message with an invalid id was never sent: its delivery record is dead.
         id: uuid(row, 1).unwrap_or_default(),
         topic: topics.shared(&shown(row, 2)?.unwrap_or_default()),
         created_at: from_micros(get(row, 3)?).unwrap_or_default(),

@@ -10,8 +10,8 @@ use crate::report::relays;
 use crate::row::get;
 use crate::store::{SqliteStore, commit};
 
-/// Compares `log` with the one that `destination` was delivered to, or notes it when there is none or the
-/// address is another.
+/// Compares `log` with the broker log that `destination` was delivered to. Records it if none is
+/// recorded, or the broker's address has changed.
 pub(crate) async fn note_log(
     store: &SqliteStore,
     destination: &str,

@@ -14,25 +14,25 @@ use crate::error::failed;
 use crate::routes::Routes;
 use crate::row::{from_micros, get, message_columns, pending, state, uuid};
 
-/// There is no index by id: this reads the log once. It is an operator's question, not a service's.
+/// Ids have no index, so this scans the message table. Only operators run it.
 const MESSAGE: &str = concat!(
     "SELECT ",
     message_columns!(),
     ", m.payload FROM outbox_message m WHERE m.id = ? LIMIT 1"
 );
 
-/// Each destination's cursor, the row of a seq if any, and whether a marker stands for it.
+/// Each destination's cursor, the state of a seq's delivery record, and whether a marker parks it.
 const STATUSES: &str = "SELECT d.name, p.cursor, v.state, EXISTS (SELECT 1 FROM outbox_parked_key k \
      WHERE k.destination = d.name AND k.topic = ?2 AND k.key = ?3 AND k.from_seq <= ?1) \
      FROM outbox_destination d JOIN outbox_progress p ON p.destination = d.name \
      LEFT JOIN outbox_delivery v ON v.destination = d.name AND v.seq = ?1 ORDER BY d.name";
 
-/// Delivery rows that match, by seq and destination.
+/// Returns the delivery records that match, by seq and destination.
 pub(crate) async fn exceptions(
     tx: &mut SqliteConnection,
     filter: &ExceptionFilter,
 ) -> Result<ExceptionPage, StoreError> {
-    // Nothing found at a mistyped destination would read as if all were well there.
+    // An empty list for a mistyped destination would suggest that nothing has failed.
     if let Some(wanted) = &filter.destination {
         check_name(tx, wanted).await?;
     }
@@ -58,7 +58,7 @@ pub(crate) async fn exceptions(
         .bind(filter.state.map(|s| s.as_str()))
         .bind(after.map_or(0, |after| after.seq))
         .bind(after.and_then(|after| after.destination.clone()))
-        // One more says whether there is more.
+        // One extra row shows whether another page follows.
         .bind(exception_limit(filter) as i64 + 1)
         .fetch_all(tx)
         .await;
@@ -71,7 +71,7 @@ fn exception_row(row: &SqliteRow) -> Result<ExceptionRow, StoreError> {
     Ok(ExceptionRow {
         destination: get(row, 0)?,
         seq: get(row, 1)?,
-        // What cannot be read of a message is no reason to hide its row.
+        // The record is listed even if its message has invalid columns.
         id: uuid(row, 2).unwrap_or_default(),
         topic: get(row, 3)?,
         key: get(row, 4)?,

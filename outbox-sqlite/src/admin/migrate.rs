@@ -1,4 +1,4 @@
-//! The schema: made in one transaction, and checked before use.
+//! Creates or upgrades the schema, in one transaction.
 
 use outbox_core::StoreError;
 use outbox_migrations::{Compatibility, History, SQLITE_VERSION, Script, sqlite};
@@ -18,7 +18,7 @@ const ADDITIVE: &str = "outbox_additive_migrations";
 
 const READ_VERSION: &str = "read the schema's version";
 
-/// Runs the scripts that were not run. Two processes that migrate at once take turns.
+/// Runs the missing migrations. The write lock serializes concurrent calls.
 pub(crate) async fn run(store: &SqliteStore) -> Result<u32, StoreError> {
     check_integrity(store).await?;
     let mut tx = store.write().await?;
@@ -98,7 +98,7 @@ async fn apply(tx: &mut SqliteConnection, script: &Script) -> Result<(), StoreEr
     Ok(())
 }
 
-/// The first migration makes this file the store's home; a later one leaves that alone.
+/// Records a new store's id and the identity of its file. Later migrations keep both.
 async fn settle_in(store: &SqliteStore, tx: &mut SqliteConnection) -> Result<(), StoreError> {
     const HOME: &str = "INSERT INTO outbox_store (one, store_id, file) VALUES (1, ?, ?) \
          ON CONFLICT (one) DO NOTHING";

@@ -18,7 +18,7 @@ use crate::store::{SqliteStore, last_seq};
 
 const CONTEXT: &str = "update a destination";
 
-/// The relay that holds each lease, and since when anything is as it is.
+/// Each lease's owner, and the time of the last change of the lease or heartbeat of its owner.
 const SERVED: &str = "SELECT d.config, d.paused, l.owner, r.beat_at, \
      max(coalesce(l.changed_at, 0), coalesce(r.beat_at, 0)) \
      FROM outbox_destination d JOIN outbox_lease l ON l.destination = d.name \
@@ -30,7 +30,7 @@ const PAUSE: &str = "UPDATE outbox_destination SET paused = ?2, \
 const ROWS: &str = "SELECT coalesce(sum(state IN ('retrying', 'parked', 'scheduled')), 0), \
      coalesce(sum(state = 'dead'), 0) FROM outbox_delivery WHERE destination = ?";
 
-/// What brokers know of a name outlives the destination that had it.
+/// Keeps the last epoch of a name, because brokers remember it after the destination is gone.
 const LEAVE_NAME: &str = "INSERT INTO outbox_removed (name, epoch) \
      SELECT destination, epoch FROM outbox_lease WHERE destination = ? \
      ON CONFLICT (name) DO UPDATE SET epoch = max(epoch, excluded.epoch)";
@@ -201,7 +201,7 @@ impl Operate for SqliteStore {
         let searched = last_seq(&mut read).await?;
         let mut missed = unrouted_from(&mut read, topic, first).await?;
         drop(read);
-        // Nobody else writes from here on: only what came meanwhile is still to be searched.
+        // Under the write lock, only the messages that arrived meanwhile remain to be searched.
         let mut tx = audit::Deciding::begin(self).await?;
         if first_unrouted(&mut tx, topic).await?.is_none() {
             return Ok(0);
@@ -209,7 +209,7 @@ impl Operate for SqliteStore {
         missed.extend(unrouted_from(&mut tx, topic, searched + 1).await?);
         let last = last_seq(&mut tx).await?;
         for destination in destinations {
-            // It covers them from now on, so that those behind its cursor come by themselves.
+            // With this route, the destination reads those after its cursor in its ordinary pages.
             let route = sqlx::query(ROUTE)
                 .bind(destination.to_owned())
                 .bind(topic.to_owned())
@@ -258,7 +258,7 @@ async fn check_idle(tx: &mut SqliteConnection, name: &str) -> Result<(), StoreEr
     check_not_led(name, led_by.and_then(|d| d.led_by).as_deref())
 }
 
-/// Who serves each destination.
+/// Returns each destination with the relay that leads it.
 pub(crate) async fn served(tx: &mut SqliteConnection) -> Result<Vec<Served>, StoreError> {
     let rows = sqlx::query(SERVED).fetch_all(tx).await;
     let now = now();
@@ -269,7 +269,7 @@ pub(crate) async fn served(tx: &mut SqliteConnection) -> Result<Vec<Served>, Sto
         let (beat_at, since): (Option<i64>, i64) = (get(&row, 3)?, get(&row, 4)?);
         let alive = beat_at.is_some_and(|at| at > silent);
         let led_by = get::<Option<String>>(&row, 2)?.filter(|_| alive);
-        // A lease of before this was noted says nothing.
+        // A lease from before the column `changed_at` has no known idle time.
         let idle = if since > 0 { now - since } else { 0 };
         all.push(Served {
             name: declared.name,

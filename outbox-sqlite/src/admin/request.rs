@@ -1,4 +1,4 @@
-//! What operators ask for. Only the leader applies it.
+//! Queues operators' requests, which only the leader applies.
 
 use std::collections::HashSet;
 
@@ -15,7 +15,7 @@ use crate::store::SqliteStore;
 
 const CONTEXT: &str = "queue an operator request";
 
-/// Nobody is sent what somebody has given up, though the relay has not come to that yet.
+/// A discard counts from when it is requested, before the leader has applied it.
 const DEAD: &str = "SELECT d.seq FROM outbox_delivery d JOIN outbox_message m ON m.seq = d.seq \
      WHERE d.destination = ?1 AND (d.state = 'dead' OR (?2 AND d.state = 'expired')) \
      AND (?3 IS NULL OR m.created_at >= ?3) AND (?4 IS NULL OR m.created_at < ?4) \
@@ -39,8 +39,8 @@ pub(crate) async fn count(
     Ok(select(&mut read, destination, selection).await?.len() as u64)
 }
 
-/// Leaves one row for each 1,000 messages, all in one transaction; answers how many they are. With a `rate` a row
-/// has at most those of a second.
+/// Queues a request for the selected messages in one transaction, and returns their number. A row
+/// holds up to 1,000 messages, and with a `rate` at most one second's.
 pub(crate) async fn leave(
     store: &SqliteStore,
     destination: &str,
@@ -48,7 +48,7 @@ pub(crate) async fn leave(
     selection: &Selection,
     rate: Option<u32>,
 ) -> Result<u64, StoreError> {
-    // The log is read without the lock: what comes after it is not asked for.
+    // The selection runs without the write lock. Later messages are not part of the request.
     let mut read = store.read().await?;
     check_name(&mut read, destination).await?;
     let seqs = select(&mut read, destination, selection).await?;
@@ -62,8 +62,8 @@ pub(crate) async fn leave(
     Ok(seqs.len() as u64)
 }
 
-/// Leaves rows for these messages, and tells the leader. What is to be sent again already is not asked for a second time:
-/// who is impatient, or not alone, would have it sent twice.
+/// Writes the request's rows, and notifies the leader. It skips messages whose resend is already
+/// queued, so that a repeated or concurrent command does not send them twice.
 pub(crate) async fn write(
     tx: &mut SqliteConnection,
     destination: &str,
@@ -78,7 +78,7 @@ pub(crate) async fn write(
     let plan = RequestPlan::new(action, seqs, rate, &asked);
     insert(tx, destination, action, &plan, false).await?;
     if action == RequestAction::Discard {
-        // An earlier resend may be a slow one, and would send them after all.
+        // An earlier resend may have a low rate, and would send them after all.
         take_back(tx, destination, seqs).await?;
     }
     let written: usize = plan.parts.iter().map(Vec::len).sum();
@@ -146,7 +146,8 @@ async fn insert(
     bump.await.map(drop).map_err(|e| failed(CONTEXT, e))
 }
 
-/// What is to be sent again, and was not yet; what is slowly so only for who is not in a hurry either.
+/// Returns the messages whose resend is queued. Rate-limited resends count only if the new request
+/// has a rate too, so that an unlimited one can overtake them.
 async fn asked(
     tx: &mut SqliteConnection,
     destination: &str,
@@ -160,8 +161,8 @@ async fn asked(
     rows.iter().map(|row| get(row, 0)).collect()
 }
 
-/// Takes messages out of the resends that the leader has not come to yet; answers how many they were. What is left of a
-/// request is another one: the leader may have read it as it was, and is told so when it settles.
+/// Removes messages from the queued resends, and returns how many. The rest of a request gets a new
+/// id, so the settle of a leader that has read the old request fails.
 pub(crate) async fn take_back(
     tx: &mut SqliteConnection,
     destination: &str,
@@ -190,7 +191,7 @@ pub(crate) async fn take_back(
     Ok(taken)
 }
 
-/// A name that is not there is answered with those that are.
+/// Rejects an unknown destination. The error lists those that exist.
 pub(crate) async fn check_name(tx: &mut SqliteConnection, name: &str) -> Result<(), StoreError> {
     check_exists(name, &names(tx).await?)
 }
@@ -215,7 +216,7 @@ async fn select(
             let open = matches!(selection, Selection::Open(_));
             let ids: Vec<String> = ids.iter().map(|id| id.simple().to_string()).collect();
             let json = serde_json::to_string(&ids).map_err(|e| other(CONTEXT, e))?;
-            // One walk through the log for any number of ids.
+            // One scan of the message table for any number of ids.
             let sql = format!(
                 "SELECT m.seq FROM outbox_message m \
                  WHERE m.id IN (SELECT unhex(value) FROM json_each(?1)) AND (({covered} AND NOT ?3) OR EXISTS \

@@ -76,7 +76,7 @@ fn destination(
     let Destination {
         patterns, broker, ..
     } = config(get(row, 0)?)?;
-    // One that cannot be read is none.
+    // An unreadable result counts as none.
     let reconciled =
         get::<Option<&str>>(row, 4)?.and_then(|found| serde_json::from_str(found).ok());
     Ok(DestinationStatus {

@@ -197,7 +197,7 @@ impl Rows {
             ),
             "UPDATE outbox_relay SET report = '{}' WHERE beat_at < ?3 - 120000000".to_owned(),
             format!("DELETE FROM outbox_edited WHERE seq IN {SEQS}"),
-            // A marker stays while it stands for a message that is not erased.
+            // A marker stays while it parks a message that is not erased.
             format!(
                 "DELETE FROM outbox_parked_key AS k WHERE (topic, key) IN {keys} AND NOT EXISTS ( \
                  SELECT 1 FROM outbox_message m WHERE m.seq >= k.from_seq AND m.topic = k.topic \

@@ -44,7 +44,7 @@ async fn a_file_copied_byte_by_byte_does_not_open() {
     f.enqueue(messages("t", 3)).await.expect("enqueue");
     drop(session);
     let copy = f.folder.path().join("copy.db");
-    // With the write-ahead log beside it, as a copied folder has it.
+    // Includes the write-ahead log, as a copy of the directory does.
     std::fs::copy(f.path(), &copy).expect("copy");
     std::fs::copy(
         f.folder.path().join("outbox.db-wal"),
@@ -112,7 +112,7 @@ async fn a_leader_that_runs_while_its_copy_is_adopted_loses_its_lease() {
     let mut session = lead(&*copy.store(), "d", "copy").await;
     copy.enqueue(messages("t", 1)).await.expect("enqueue");
     let all = read(&mut *session, 1).await;
-    // The copy is copied again, in place of itself: its leader must not go on under the old name.
+    // The copy is copied again. Its leader must not continue under the old store id.
     let again = copy.copied().await;
     again.admin().adopt().await.expect("adopt");
     let row = lease_row(&*again.store(), "d").await;
@@ -186,7 +186,7 @@ async fn a_backup_written_back_in_place_stops_until_it_is_adopted() {
     );
 }
 
-/// Waits for `reading`, while between any two steps of it a message is enqueued and handed out.
+/// Waits for `reading`. Between any two polls of it, a message is enqueued and read by a session.
 async fn amid_traffic<T>(
     f: &SqliteFixture,
     session: &mut dyn Session,
@@ -244,7 +244,7 @@ async fn publish(
     Ok(outcomes.iter().filter(is_new).count())
 }
 
-/// Its sequence is past what was handed out, so that the store cannot notice: the log does.
+/// The sequence is past the witness, so the store cannot detect the restore. The broker log does.
 #[tokio::test]
 async fn a_backup_written_back_and_then_written_to_loses_nothing_once_it_is_adopted() {
     let f = fixture().await;

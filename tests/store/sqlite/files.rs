@@ -86,7 +86,7 @@ async fn a_store_of_every_earlier_version_is_told_so_and_upgraded() {
     const NOTE: &str = "INSERT INTO outbox_migrations VALUES (?, 'by hand', 0)";
     const TABLE: &str = "CREATE TABLE outbox_migrations \
          (version integer PRIMARY KEY, description text NOT NULL, run_at integer NOT NULL) STRICT";
-    // Of one place, which is allowed by now.
+    // Two letters with the same topic, partition and offset, which the current schema allows.
     const LETTERS: &str = "INSERT INTO outbox_inbox_dead \
          (consumer, message_id, topic, partition, offset, payload, attempts, error, dead_at) \
          VALUES ('c', x'01', 't', 0, 0, x'', 1, 'no', 0), ('c', x'02', 't', 0, 0, x'', 1, 'no', 0)";

@@ -1,4 +1,4 @@
-//! A full disk: SQLite takes the transaction back by itself, and sqlx does not notice.
+//! A full disk: SQLite rolls the transaction back by itself, and sqlx does not notice.
 
 use outbox_core::Store;
 
@@ -8,7 +8,7 @@ async fn execute(f: &SqliteFixture, sql: &'static str) {
     sqlx::raw_sql(sql).execute(&f.pool).await.expect("execute");
 }
 
-/// Has SQLite do to whoever writes a beat what it does when the disk is full.
+/// Simulates a full disk: writing a heartbeat rolls its transaction back.
 async fn fill(f: &SqliteFixture) {
     let full = "CREATE TRIGGER full BEFORE INSERT ON outbox_relay \
                 BEGIN SELECT RAISE(ROLLBACK, 'database or disk is full'); END";

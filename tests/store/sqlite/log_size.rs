@@ -1,4 +1,4 @@
-//! The write-ahead log: it cannot start again while a reader is in the middle of it.
+//! The write-ahead log, which cannot restart while a reader uses it.
 
 use outbox_core::{Message, Store};
 use outbox_sqlite::limits::WAL_BYTES_MAX;
@@ -12,7 +12,7 @@ fn wal_bytes(f: &SqliteFixture) -> u64 {
     std::fs::metadata(wal).expect("a log").len()
 }
 
-/// More than the log may hold, in some transactions.
+/// Writes more than the write-ahead log's limit, in several transactions.
 async fn fill(f: &SqliteFixture) {
     let payload = vec![7_u8; outbox_core::limits::PAYLOAD_BYTES_MAX];
     let count = WAL_BYTES_MAX as usize / payload.len() / 8 + 1;
@@ -55,7 +55,7 @@ async fn sessions_between_their_calls_are_no_readers() {
     session.requests().await.expect("requests");
     session.settle(&through(all[0].seq)).await.expect("settle");
     status(&f).await;
-    // A full checkpoint that may not wait for anybody.
+    // A full checkpoint, which no reader may block.
     let checkpoint = "PRAGMA wal_checkpoint(TRUNCATE)";
     let row = sqlx::query(checkpoint)
         .fetch_one(&f.pool)

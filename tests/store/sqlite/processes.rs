@@ -64,7 +64,7 @@ async fn nothing_is_skipped_while_processes_write() {
     let mut next: HashMap<String, usize> = HashMap::new();
     let (mut last, mut running) = (0, true);
     loop {
-        // The writers are looked at before the page, so that the last page sees all they wrote.
+        // The writers are checked before the page is read, so the last page sees all they wrote.
         let ended = writers
             .iter_mut()
             .all(|w| w.try_wait().expect("wait").is_some());

@@ -1,4 +1,4 @@
-//! Enqueue belongs into a write transaction of the caller's.
+//! Enqueue needs the caller's write transaction.
 
 use std::future::poll_fn;
 use std::task::Poll;
@@ -25,7 +25,7 @@ async fn enqueue(tx: &mut SqliteConnection) -> Result<(), StoreError> {
     Outbox::default().enqueue(tx, message).await.map(drop)
 }
 
-/// The error that names the cure.
+/// Asserts that the error names `problem`, and has the hint.
 fn assert_cure(result: Result<(), StoreError>, problem: &str) {
     let error = result.expect_err("refused");
     assert!(matches!(error, StoreError::Refused { .. }), "{error}");

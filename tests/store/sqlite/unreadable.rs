@@ -1,5 +1,4 @@
-//! Rows that somebody wrote by hand, and that are no messages: each says so for itself, and the rest of the log is
-//! read as ever.
+//! Invalid rows that were inserted by hand. Each is reported, and the other messages are read.
 
 use outbox_core::{Admin, DeliveryState, ExceptionFilter, RequestAction, Selection};
 use outbox_tests::conformance::Fixture;
@@ -8,7 +7,7 @@ use sqlx::AssertSqlSafe;
 
 use super::fixture;
 
-/// Columns `id, topic, key, headers, created_at, expires_at`, and what is said of them.
+/// Columns `id, topic, key, headers, created_at, expires_at`, and the expected error.
 const ROWS: [(&str, &str); 7] = [
     (
         "x'01', 't', 'k', null, 1, null",
