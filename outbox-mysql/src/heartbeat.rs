@@ -18,11 +18,11 @@ use outbox_core::{Beat, Board, LeaseRow, StoreError};
 use sqlx::mysql::MySqlRow;
 use tokio::sync::Mutex;
 
-use crate::identity;
+use crate::connect::pool::{Db, Lane, Pool};
+use crate::connect::server::SETTINGS;
 use crate::limits::{CONNECTION_LIFETIME, HEARTBEAT_ROW_INTERVAL, RELAY_SILENCE_SECONDS};
-use crate::pool::{Db, Lane, Pool};
-use crate::row::get;
-use crate::server::SETTINGS;
+use crate::schema::identity;
+use crate::sql::row::get;
 use crate::sql::{Sql, sql};
 
 const CONTEXT: &str = "send a heartbeat";

@@ -15,62 +15,22 @@
 //! to committed rows only, so destinations see no gaps and no late commits. It reads no binary log
 //! and locks no writer's row. `docs/internals/mysql.md` explains why this loses nothing.
 
-mod connect;
-mod error;
-mod limits;
-mod pool;
-mod replication;
-mod row;
-mod server;
-mod sql;
-
-mod dedup;
-mod enqueue;
-mod erase;
-mod payload_limit;
-mod roles;
-mod timers;
-
-mod gaps;
-mod head;
-mod integrity;
-mod provisional;
-mod recovery;
-mod runs;
-mod sequencer;
-mod sweep;
-
-mod heartbeat;
-mod identity;
-mod lease;
-mod listing;
-mod opening;
-mod parking;
-mod requested;
-mod routes;
-mod session;
-mod settle;
-mod store;
-mod unrouted;
-mod visit;
-
 mod admin;
-mod backlog;
-pub mod capture;
-mod disk;
-mod doctor;
-mod maintain;
-mod prepared;
-mod protect;
-mod report;
-
+mod connect;
+mod enqueue;
+mod error;
+mod heartbeat;
 mod inbox;
-mod inbox_admin;
-mod inbox_contract;
+mod limits;
+mod read;
+mod schema;
+mod sequencer;
+mod sql;
+mod store;
 
 pub use connect::{ConnectionSettings, Login, PasswordProvider, check_url, is_url, standard_url};
-pub use enqueue::Outbox;
+pub use enqueue::{Outbox, capture};
 pub use inbox::MySqlInbox;
-pub use roles::Role;
+pub use read::visit::MySqlVisitor;
+pub use schema::role::Role;
 pub use store::MySqlStore;
-pub use visit::MySqlVisitor;

@@ -29,52 +29,18 @@
 //! than 64 MiB, and `outbox doctor` says when it grows all the same, because some other program
 //! holds a read transaction open.
 
-mod connect;
-mod dedup;
-mod enqueue;
-mod erase;
-mod error;
-mod identity;
-mod library;
-pub mod limits;
-mod payload_limit;
-mod row;
-mod timers;
-mod transaction;
-mod witness;
-
-mod store;
-
-mod fitness;
-mod held;
-mod opening;
-mod parking;
-mod recovery;
-mod requested;
-mod routes;
-mod session;
-mod settle;
-mod unrouted;
-mod visit;
-
 mod admin;
-mod backlog;
-mod disk;
-mod doctor;
-mod maintain;
-mod protect;
-mod report;
-mod retain;
-
-mod applied;
-mod dead_letters;
+mod connect;
+mod enqueue;
+mod error;
 mod inbox;
-mod inbox_admin;
-mod prune;
-mod standing;
+pub mod limits;
+mod read;
+mod schema;
+mod store;
 
 pub use connect::{existing_pool, pool};
 pub use enqueue::Outbox;
 pub use inbox::SqliteInbox;
+pub use read::visit::SqliteVisitor;
 pub use store::SqliteStore;
-pub use visit::SqliteVisitor;

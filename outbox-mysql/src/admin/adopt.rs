@@ -3,16 +3,17 @@
 use outbox_core::{Adoption, Seq, Standing, StoreError};
 
 use super::audit::Deciding;
-use super::{declare, migrate};
-use crate::identity::{Identity, new_history};
-use crate::pool::Db;
+use super::declare;
+use crate::connect::pool::Db;
+use crate::schema::identity::{Identity, new_history};
+use crate::schema::routes;
+use crate::sequencer::{integrity, recovery};
 use crate::sql::sql;
-use crate::store::MySqlStore;
-use crate::{integrity, recovery, routes};
+use crate::store::{MySqlStore, migrate};
 
 const CONTEXT: &str = "adopt the store";
 
-pub(super) async fn adoption(store: &MySqlStore) -> Result<Adoption, StoreError> {
+pub(crate) async fn adoption(store: &MySqlStore) -> Result<Adoption, StoreError> {
     let mut db = store.read(CONTEXT).await?;
     migrate::check_version(&mut db).await?;
     let destinations = destinations(&mut db).await?;
@@ -42,7 +43,7 @@ pub(super) async fn adoption(store: &MySqlStore) -> Result<Adoption, StoreError>
 }
 
 /// Starts a new history here. Running leaders lose their leases, and open the store again.
-pub(super) async fn adopt(store: &MySqlStore) -> Result<Vec<String>, StoreError> {
+pub(crate) async fn adopt(store: &MySqlStore) -> Result<Vec<String>, StoreError> {
     let mut db = store.db(CONTEXT).await?;
     migrate::check_version(&mut db).await?;
     db.run(sql!("call outbox_restore_rows()")).await?;

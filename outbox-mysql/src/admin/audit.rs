@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use outbox_core::{AuditFilter, Decision, StoreError};
 
+use crate::connect::pool::Db;
 use crate::error::{failed, is_denied, missing_row};
-use crate::pool::Db;
-use crate::row::get;
+use crate::sql::row::get;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 
@@ -110,7 +110,7 @@ impl DerefMut for Deciding {
 }
 
 /// Returns the newest decisions that match.
-pub(super) async fn read(db: &mut Db, filter: &AuditFilter) -> Result<Vec<Decision>, StoreError> {
+pub(crate) async fn read(db: &mut Db, filter: &AuditFilter) -> Result<Vec<Decision>, StoreError> {
     let query = sql!(
         "select id, decided_at, login, action, subject, messages from outbox_audit \
           where decided_at >= {since} and id < {before} order by id desc limit {limit}",

@@ -5,18 +5,18 @@ use outbox_core::{Destination, Seq, Start, StoreError, TopicPattern};
 use uuid::Uuid;
 
 use super::audit::Deciding;
+use crate::connect::pool::Db;
 use crate::error::other;
-use crate::opening::config;
-use crate::pool::Db;
-use crate::row::get;
+use crate::read::opening::config;
+use crate::schema::{routes, runs};
+use crate::sql::row::get;
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
-use crate::{routes, runs};
 
 const CONTEXT: &str = "declare the destinations";
 
 /// Creates or updates destinations, in one transaction.
-pub(super) async fn declare(
+pub(crate) async fn declare(
     store: &MySqlStore,
     destinations: &[Destination],
 ) -> Result<(), StoreError> {
@@ -62,7 +62,7 @@ fn find<'a>(
 }
 
 /// Returns each destination as it was declared, and whether it is paused, by name.
-pub(super) async fn declared(db: &mut Db) -> Result<Vec<(Destination, bool)>, StoreError> {
+pub(crate) async fn declared(db: &mut Db) -> Result<Vec<(Destination, bool)>, StoreError> {
     let query = sql!("select config, paused from outbox_destination order by name");
     db.map(query, |row| {
         Ok((config(&get::<String>(row, 0)?)?, get(row, 1)?))

@@ -4,15 +4,15 @@ use outbox_core::{Edit, Edited, Seq, StoreError};
 
 use super::audit::Deciding;
 use super::{request, selection};
+use crate::connect::pool::Db;
+use crate::enqueue::payload_limit::stored_max;
 use crate::error::corrupt;
-use crate::payload_limit::stored_max;
-use crate::pool::Db;
-use crate::row::get;
+use crate::sql::row::get;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 
 /// Stores the edits of messages that are dead or retrying, and requests those. Returns how many.
-pub(super) async fn edit(
+pub(crate) async fn edit(
     store: &MySqlStore,
     name: &str,
     edits: &[Edit],

@@ -2,14 +2,14 @@
 
 use outbox_core::{Message, StoreError, store_rules};
 
+use crate::connect::pool::Db;
 use crate::enqueue::batches;
-use crate::payload_limit::stored_max;
-use crate::pool::Db;
+use crate::enqueue::payload_limit::stored_max;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 
 /// Enqueues `messages` and moves the position of `source`, in one transaction.
-pub(super) async fn import(
+pub(crate) async fn import(
     store: &MySqlStore,
     source: &str,
     from: u64,
@@ -50,7 +50,7 @@ pub(super) async fn import(
     db.commit().await
 }
 
-pub(super) async fn position(db: &mut Db, source: &str) -> Result<u64, StoreError> {
+pub(crate) async fn position(db: &mut Db, source: &str) -> Result<u64, StoreError> {
     let query = sql!(
         "select position from outbox_import where source_hash = unhex(sha2({source}, 256))",
         source

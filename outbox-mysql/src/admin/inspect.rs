@@ -11,13 +11,13 @@ use outbox_core::{Admin, DeliveryEvent, Inspect, Scan, Scanned, Seq, StoreError,
 use serde_json::Value;
 
 use super::audit::{self, Deciding};
-use super::look;
-use crate::gaps::BLOCK;
-use crate::pool::Db;
-use crate::provisional::Provisional;
-use crate::routes::Routes;
-use crate::row::{MESSAGE, PAYLOAD, get, pending};
-use crate::runs::{self, SEQ};
+use super::messages;
+use crate::connect::pool::Db;
+use crate::schema::routes::Routes;
+use crate::schema::runs::{self, SEQ};
+use crate::sequencer::gaps::BLOCK;
+use crate::sequencer::provisional::Provisional;
+use crate::sql::row::{MESSAGE, PAYLOAD, get, pending};
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 
@@ -93,7 +93,7 @@ impl Inspect for MySqlStore {
         let mut messages = Vec::new();
         for (found, bytes) in found.await? {
             let times = (found.deliver_after, found.expires_at);
-            let mut detail = look::detail(&mut db, &routes, found).await?;
+            let mut detail = messages::detail(&mut db, &routes, found).await?;
             for edit in &mut detail.edits {
                 edit.payload.truncate(payload_max as usize);
             }

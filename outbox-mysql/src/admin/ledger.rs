@@ -6,14 +6,14 @@ use outbox_core::{CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, Sto
 use sqlx::mysql::MySqlRow;
 
 use super::audit::Deciding;
+use super::erase::IS_ERASED;
 use super::request::check_name;
-use crate::erase::IS_ERASED;
+use crate::connect::pool::Db;
 use crate::error::{corrupt, other};
-use crate::pool::Db;
-use crate::provisional::Provisional;
-use crate::routes::Routes;
-use crate::row::get;
-use crate::runs::{self, IN_ORDER, SEQ};
+use crate::schema::routes::Routes;
+use crate::schema::runs::{self, IN_ORDER, SEQ};
+use crate::sequencer::provisional::Provisional;
+use crate::sql::row::get;
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 
@@ -169,7 +169,7 @@ async fn retained_since(
     Ok((db.one::<Seq>(before).await? < seq).then_some(since))
 }
 
-pub(super) async fn note_reconciled(
+pub(crate) async fn note_reconciled(
     store: &MySqlStore,
     name: &str,
     found: &(impl serde::Serialize + Sync),

@@ -6,12 +6,12 @@ use uuid::Uuid;
 
 use super::audit::Deciding;
 use super::request::check_name;
-use crate::opening::config;
-use crate::report::relays;
+use crate::read::opening::config;
+use crate::read::report::relays;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 
-pub(super) async fn note_log(store: &MySqlStore, name: &str, log: Uuid) -> Result<(), StoreError> {
+pub(crate) async fn note_log(store: &MySqlStore, name: &str, log: Uuid) -> Result<(), StoreError> {
     let mut tx = Deciding::begin(store, "record the broker log's identity").await?;
     check_name(&mut tx, name).await?;
     let query = sql!(

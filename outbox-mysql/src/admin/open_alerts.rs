@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use outbox_core::{OpenAlert, OpenAlerts, StoreError};
 
-use crate::row::get;
+use crate::sql::row::get;
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 

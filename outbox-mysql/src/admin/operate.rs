@@ -6,13 +6,13 @@ use outbox_core::{Operate, Removal, RequestAction, Selection, Seq, Served, Store
 
 use super::audit::Deciding;
 use super::{declare, request, selection};
+use crate::connect::pool::Db;
 use crate::limits::RELAY_SILENCE_SECONDS;
-use crate::opening::config;
-use crate::pool::Db;
-use crate::provisional::Provisional;
-use crate::routes::{self, Routes};
-use crate::row::get;
-use crate::runs::{self, SEQ};
+use crate::read::opening::config;
+use crate::schema::routes::{self, Routes};
+use crate::schema::runs::{self, SEQ};
+use crate::sequencer::provisional::Provisional;
+use crate::sql::row::get;
 use crate::sql::sql;
 use crate::store::MySqlStore;
 

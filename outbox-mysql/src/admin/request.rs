@@ -7,12 +7,12 @@ use outbox_core::{RequestAction, Selection, Seq, StoreError};
 
 use super::audit::Deciding;
 use super::selection;
-use crate::pool::Db;
+use crate::connect::pool::Db;
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 
 /// Queues a request for the selected messages, and returns how many they are.
-pub(super) async fn leave(
+pub(crate) async fn leave(
     store: &MySqlStore,
     name: &str,
     action: RequestAction,

@@ -4,13 +4,13 @@ use chrono::{DateTime, Utc};
 use outbox_core::store_rules::selected;
 use outbox_core::{Selection, Seq, StoreError, TopicPattern};
 
+use super::erase::erased_among;
 use super::request::check_name;
-use crate::erase::erased_among;
+use crate::connect::pool::Db;
 use crate::limits::LIST_MAX;
-use crate::pool::Db;
-use crate::provisional::Provisional;
-use crate::routes::Routes;
-use crate::runs::{self, SEQ};
+use crate::schema::routes::Routes;
+use crate::schema::runs::{self, SEQ};
+use crate::sequencer::provisional::Provisional;
 use crate::sql::{Sql, sql};
 use crate::store::MySqlStore;
 

@@ -5,11 +5,11 @@ use outbox_core::{
     Counting, DestinationStatus, Reading, Status, StoreError, UnroutedStatus, consumers_of, lead_of,
 };
 
-use crate::backlog::measure;
-use crate::opening::config;
-use crate::pool::Db;
-use crate::report::relays;
-use crate::row::get;
+use super::census::measure;
+use crate::connect::pool::Db;
+use crate::read::opening::config;
+use crate::read::report::relays;
+use crate::sql::row::get;
 use crate::sql::sql;
 
 /// Returns a bounded reading. `db` must be in a snapshot.

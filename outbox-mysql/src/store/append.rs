@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::MySqlStore;
 use crate::error::{DEADLOCK, LOCK_WAIT_TIMEOUT, failed, is_denied, number, other};
-use crate::row::Columns;
+use crate::sql::row::Columns;
 use crate::sql::sql;
 
 const DOING: &str = "call outbox_inbox_append";

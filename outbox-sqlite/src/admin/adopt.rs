@@ -5,13 +5,12 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 use uuid::Uuid;
 
-use super::audit;
-use super::{migrate, repair};
+use super::{audit, repair};
 use crate::error::failed;
-use crate::fitness;
-use crate::opening::set_sequence;
-use crate::row::get;
-use crate::store::{Home, SqliteStore, commit, last_seq};
+use crate::read::opening::set_sequence;
+use crate::schema::preconditions;
+use crate::schema::row::get;
+use crate::store::{Home, SqliteStore, commit, last_seq, migrate};
 
 const CONTEXT: &str = "adopt the store";
 
@@ -37,9 +36,9 @@ pub(crate) async fn adoption(store: &SqliteStore) -> Result<Adoption, StoreError
     let set_back = (last < handed_out).then(|| {
         format!("the sequence is at {last}, but messages up to seq {handed_out} were already read")
     });
-    let damage = match fitness::is_intact(&mut tx).await? {
-        true => fitness::deleted_row(&mut tx, None).await?,
-        false => Some(fitness::REBUILT.to_owned()),
+    let damage = match preconditions::is_intact(&mut tx).await? {
+        true => preconditions::deleted_row(&mut tx, None).await?,
+        false => Some(preconditions::REBUILT.to_owned()),
     };
     Ok(Adoption {
         was: Some(format!("store {}, file {}", home.store_id, home.stored)),

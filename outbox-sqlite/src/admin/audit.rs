@@ -8,7 +8,7 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{Sqlite, SqliteConnection, Transaction};
 
 use crate::error::failed;
-use crate::row::{from_micros, get, now, to_micros};
+use crate::schema::row::{from_micros, get, now, to_micros};
 use crate::store::{SqliteStore, commit};
 
 /// A write transaction whose audit records get the store's user and detail when it commits.

@@ -6,8 +6,8 @@ use sqlx::SqliteConnection;
 
 use super::audit;
 use crate::error::{failed, other};
-use crate::opening::config;
-use crate::row::{get, now, to_micros};
+use crate::read::opening::config;
+use crate::schema::row::{get, now, to_micros};
 use crate::store::{SqliteStore, commit, last_seq};
 
 const CONTEXT: &str = "declare the destinations";

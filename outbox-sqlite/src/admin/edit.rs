@@ -6,9 +6,9 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
 use super::{audit, request};
+use crate::enqueue::payload_limit::payload_max;
 use crate::error::{corrupt, failed, other};
-use crate::payload_limit::payload_max;
-use crate::row::{from_micros, get, now};
+use crate::schema::row::{from_micros, get, now};
 use crate::store::SqliteStore;
 
 const CONTEXT: &str = "edit messages";

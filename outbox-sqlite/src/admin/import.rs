@@ -4,13 +4,13 @@ use outbox_core::{Message, StoreError, store_rules};
 use sqlx::SqliteConnection;
 
 use crate::enqueue;
+use crate::enqueue::payload_limit::payload_max;
 use crate::error::failed;
-use crate::payload_limit::payload_max;
-use crate::row::get;
+use crate::schema::row::get;
 use crate::store::{SqliteStore, commit};
 
 /// Enqueues `messages` and moves the position of `source`, in one transaction.
-pub(super) async fn import(
+pub(crate) async fn import(
     store: &SqliteStore,
     source: &str,
     from: u64,
@@ -30,7 +30,7 @@ pub(super) async fn import(
     commit(tx).await
 }
 
-pub(super) async fn import_position(
+pub(crate) async fn import_position(
     tx: &mut SqliteConnection,
     source: &str,
 ) -> Result<u64, StoreError> {

@@ -13,10 +13,10 @@ use outbox_core::{
 use serde_json::Value;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
-use super::{audit, look};
+use super::{audit, messages};
 use crate::error::failed;
-use crate::routes::Routes;
-use crate::row::{from_micros, get, message_columns, now, pending, to_micros};
+use crate::schema::routes::Routes;
+use crate::schema::row::{from_micros, get, message_columns, now, pending, to_micros};
 use crate::store::{SqliteStore, commit, last_seq};
 
 const SEARCH: &str = "search the message table";
@@ -135,7 +135,7 @@ impl Inspect for SqliteStore {
         for row in rows.map_err(|e| failed("read messages", e))? {
             let found = pending(&row, &mut strings)?;
             let times = (found.deliver_after, found.expires_at);
-            let mut detail = look::detail(&mut tx, &routes, found).await?;
+            let mut detail = messages::detail(&mut tx, &routes, found).await?;
             for edit in &mut detail.edits {
                 edit.payload.truncate(payload_max as usize);
             }

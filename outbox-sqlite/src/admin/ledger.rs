@@ -7,11 +7,11 @@ use outbox_core::{CommitLedger, Committed, Extent, Fate, Inspect, ReconciledRun,
 use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
+use super::erase::IS_ERASED;
 use super::request::check_name;
-use crate::erase::IS_ERASED;
 use crate::error::{corrupt, failed, other};
-use crate::routes::Routes;
-use crate::row::{from_micros, get, shown, to_micros, uuid};
+use crate::schema::routes::Routes;
+use crate::schema::row::{from_micros, get, shown, to_micros, uuid};
 use crate::store::{SqliteStore, commit, last_seq};
 
 const CONTEXT: &str = "read committed messages";
@@ -119,7 +119,7 @@ impl CommitLedger for SqliteStore {
     }
 }
 
-pub(super) async fn note_run(
+pub(crate) async fn note_run(
     store: &SqliteStore,
     destination: &str,
     run: &(impl serde::Serialize + Sync),

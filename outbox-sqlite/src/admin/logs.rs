@@ -6,8 +6,8 @@ use uuid::Uuid;
 
 use super::request::check_name;
 use crate::error::failed;
-use crate::report::relays;
-use crate::row::get;
+use crate::read::report::relays;
+use crate::schema::row::get;
 use crate::store::{SqliteStore, commit};
 
 /// Compares `log` with the broker log that `destination` was delivered to. Records it if none is

@@ -6,14 +6,13 @@ use outbox_core::{Operate, Removal, RequestAction, Selection, Seq, Served, Store
 use sqlx::sqlite::{SqliteArguments, SqliteRow};
 use sqlx::{AssertSqlSafe, Sqlite, SqliteConnection};
 
-use super::audit;
 use super::declare::renamed_to;
-use super::request;
+use super::{audit, request};
 use crate::error::failed;
 use crate::limits::RELAY_SILENCE_MAX;
-use crate::opening::config;
-use crate::routes::Routes;
-use crate::row::{get, now};
+use crate::read::opening::config;
+use crate::schema::routes::Routes;
+use crate::schema::row::{get, now};
 use crate::store::{SqliteStore, last_seq};
 
 const CONTEXT: &str = "update a destination";

@@ -5,10 +5,10 @@ use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 
 use super::audit;
 use crate::error::failed;
-use crate::fitness::is_intact;
-use crate::opening::set_sequence;
-use crate::recovery::{self, Survey};
-use crate::row::now;
+use crate::read::opening::set_sequence;
+use crate::read::recovery::{self, Survey};
+use crate::schema::preconditions::is_intact;
+use crate::schema::row::now;
 use crate::store::SqliteStore;
 
 const CONTEXT: &str = "repair the store";

@@ -7,10 +7,10 @@ use outbox_core::{RequestAction, Selection, Seq, StoreError};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::audit;
-use crate::erase::erased_among;
+use super::erase::erased_among;
 use crate::error::{failed, other};
-use crate::routes::Routes;
-use crate::row::{get, now, to_micros};
+use crate::schema::routes::Routes;
+use crate::schema::row::{get, now, to_micros};
 use crate::store::SqliteStore;
 
 const CONTEXT: &str = "queue an operator request";

@@ -8,11 +8,11 @@ use outbox_core::{
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
-use crate::backlog::tallies;
+use super::census::tallies;
 use crate::error::failed;
-use crate::opening::config;
-use crate::report::relays;
-use crate::row::get;
+use crate::read::opening::config;
+use crate::read::report::relays;
+use crate::schema::row::get;
 use crate::store::last_seq;
 
 const CONTEXT: &str = "read the status";

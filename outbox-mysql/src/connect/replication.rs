@@ -1,0 +1,111 @@
+//! Whether the server is a replica, and what a failover to one of its replicas can lose.
+
+use outbox_core::store_rules::finding;
+use outbox_core::{Finding, Severity, StoreError};
+use sqlx::{Executor, MySqlConnection};
+
+use super::pool::Db;
+use super::server::Variables;
+use crate::error::{failed, is_outage};
+use crate::schema::identity::Home;
+use crate::sql::row::Columns;
+use crate::sql::{Sql, sql};
+
+/// Returns the threads that replicate to the server and from it, as the procedures' definer sees them.
+pub(crate) const THREADS: Sql = Sql::fixed("call outbox_replication()");
+
+/// Returns whether `server` replicates a store that was not opened on it.
+///
+/// The store's own primary may replicate too: from its peer in a ring, or for other databases.
+pub(crate) async fn is_replica(
+    connection: &mut MySqlConnection,
+    server: &str,
+    variables: &Variables,
+) -> Result<bool, StoreError> {
+    // In a group, the primary has such threads too, and the others are read-only.
+    if variables.is_on("group_replication_group_name") || variables.is_on("wsrep_on") {
+        return Ok(false);
+    }
+    let home = sql!("select coalesce(home, '') from outbox_store");
+    let home = optional::<String>(connection, home).await?;
+    if home.is_some_and(|json| Home::is_on(&json, server)) {
+        return Ok(false);
+    }
+    // MariaDB shows the first to every login. MySQL shows threads only to one that has PROCESS.
+    let counter = sql!("show global status like 'Slaves_running'");
+    if let Some((_, running)) = optional::<(String, bool)>(connection, counter).await? {
+        return Ok(running);
+    }
+    let own_view = sql!(
+        "select count(*) from information_schema.processlist \
+          where user = 'system user' and command <> 'Daemon'"
+    );
+    Ok(optional(connection, own_view).await? == Some(true)
+        || optional(connection, THREADS).await? == Some(true))
+}
+
+/// Returns `None` also if the schema or a privilege is missing.
+async fn optional<T: Columns>(
+    connection: &mut MySqlConnection,
+    query: Sql,
+) -> Result<Option<T>, StoreError> {
+    match connection.fetch_all(query.into_query()).await {
+        Ok(rows) => rows.first().map(T::read).transpose(),
+        Err(error) if is_outage(&error) => Err(failed("set up the connection", error)),
+        Err(_) => Ok(None),
+    }
+}
+
+/// Reports whether a failover can lose transactions whose messages were delivered. `replicas` is
+/// what [`THREADS`] returned.
+pub(crate) async fn failover_risk(
+    db: &mut Db,
+    variables: &Variables,
+    replicas: u64,
+) -> Result<Finding, StoreError> {
+    let status = sql!(
+        "show global status where variable_name in ('Slaves_connected', \
+         'Rpl_semi_sync_master_status', 'Rpl_semi_sync_source_status')"
+    );
+    let status = Variables::of(db.all(status).await?);
+    let replicas = replicas.max(status.get("slaves_connected").parse().unwrap_or(0));
+    Ok(judge(variables, &status, replicas))
+}
+
+fn judge(variables: &Variables, status: &Variables, replicas: u64) -> Finding {
+    const CHECK: &str = "standbys";
+    const RISK: &str = "a failover can lose transactions whose messages were delivered";
+    let warning = |cause: &str, hint: String| {
+        let text = format!("{cause}: {RISK}");
+        finding(CHECK, &text, Some((Severity::Warning, hint)))
+    };
+    if variables.is_on("group_replication_group_name") {
+        return finding(CHECK, "a majority of the group holds each commit", None);
+    }
+    let mut prefixes = ["rpl_semi_sync_source", "rpl_semi_sync_master"].into_iter();
+    let Some(prefix) = prefixes.find(|prefix| variables.is_on(&format!("{prefix}_enabled"))) else {
+        if replicas == 0 {
+            return finding(CHECK, "no replica is known to follow this server", None);
+        }
+        return warning(
+            &format!("{replicas} client(s) read the binary log asynchronously"),
+            "if one of them can be promoted, enable semisynchronous replication with the wait \
+             point AFTER_SYNC"
+                .to_owned(),
+        );
+    };
+    if !status.is_on(&format!("{prefix}_status")) {
+        let hint = format!("restore replication, and raise {prefix}_timeout");
+        warning("semisynchronous replication has timed out", hint)
+    } else if variables.get(&format!("{prefix}_wait_point")) != "AFTER_SYNC" {
+        let hint = format!("set {prefix}_wait_point = AFTER_SYNC");
+        warning("a commit is visible before a replica has it", hint)
+    } else {
+        let timeout = variables.get(&format!("{prefix}_timeout"));
+        let text = format!(
+            "replication is semisynchronous. It turns asynchronous if no replica responds within \
+             {timeout} ms"
+        );
+        finding(CHECK, &text, None)
+    }
+}

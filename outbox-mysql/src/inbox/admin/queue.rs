@@ -1,0 +1,124 @@
+//! What operators read from the consumers' queues, and move into them.
+
+use chrono::{DateTime, Utc};
+use outbox_core::{ConsumerFailures, ConsumerQueue, InboxAdminError, LetterEdit, QueuedLetter};
+use uuid::Uuid;
+
+use super::Connections;
+use crate::inbox::MySqlInbox;
+use crate::sql::row::get;
+use crate::sql::sql;
+
+/// A row of `outbox_inbox_queues`.
+pub(super) struct Figures {
+    pub queue: ConsumerQueue,
+    /// The messages whose keys have no failure.
+    runnable: u64,
+}
+
+/// Returns `None` if an inbox of an older version lacks the routine, or the login may not use it.
+pub(super) fn if_usable<T>(
+    result: Result<T, InboxAdminError>,
+) -> Result<Option<T>, InboxAdminError> {
+    match result {
+        Err(InboxAdminError::Missing(_) | InboxAdminError::Denied(_)) => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Adds the messages that wait because of a failure. The others in a queue are only on their way.
+pub(super) fn with_failures(
+    mut all: Vec<ConsumerFailures>,
+    queues: Vec<Figures>,
+) -> Vec<ConsumerFailures> {
+    for Figures { queue, runnable } in queues {
+        if queue.waiting <= runnable {
+            continue;
+        }
+        let at = all.binary_search_by(|one| one.consumer.cmp(&queue.consumer));
+        let at = at.unwrap_or_else(|at| {
+            all.insert(at, ConsumerFailures::new(queue.consumer));
+            at
+        });
+        all[at].deferred = queue.waiting - runnable;
+        all[at].deferred_seconds = queue.oldest_seconds;
+    }
+    all
+}
+
+impl<P: Connections> MySqlInbox<P> {
+    pub(super) async fn read_queues(&self) -> Result<Vec<Figures>, InboxAdminError> {
+        let rows = self
+            .pool
+            .rows(sql!("call outbox_inbox_queues(); select utc_timestamp(6)"));
+        let rows = if_usable(rows.await)?.unwrap_or_default();
+        let Some((clock, rows)) = rows.split_last() else {
+            return Ok(Vec::new());
+        };
+        let read = |row| {
+            let now: DateTime<Utc> = get(clock, 0)?;
+            let age = |column| {
+                let time = get::<Option<DateTime<Utc>>>(row, column);
+                time.map(|time| time.map(|time| outbox_core::age(time, now).as_secs()))
+            };
+            let mut queue = ConsumerQueue::new(get(row, 0)?);
+            (queue.waiting, queue.oldest_seconds) = (get(row, 1)?, age(3)?);
+            (queue.near_exhaustion, queue.failing_seconds) = (get(row, 6)?, age(15)?);
+            (queue.unavailable, queue.unavailable_seconds) = (get(row, 8)?, age(9)?);
+            queue.unavailable_reason = get(row, 10)?;
+            (queue.has_destination, queue.has_reported) = (get(row, 12)?, age(14)?.is_some());
+            let runnable = get(row, 2)?;
+            Ok(Figures { queue, runnable })
+        };
+        let all: Result<_, outbox_core::StoreError> = rows.iter().map(read).collect();
+        all.map_err(|error| InboxAdminError::Other(error.into()))
+    }
+
+    pub(super) async fn queue_letter(
+        &self,
+        id: i64,
+        edit: Option<LetterEdit<'_>>,
+    ) -> Result<QueuedLetter, InboxAdminError> {
+        let call = sql!(
+            "call outbox_inbox_redrive({id}, {payload}, {headers})",
+            id,
+            payload = edit.map(|edit| edit.payload),
+            headers = edit.map(|edit| edit.headers)
+        );
+        let outcome: Option<(i64, String)> = self.optional(call).await?;
+        Ok(outcome.map_or(QueuedLetter::Gone, |(_, word)| {
+            QueuedLetter::of_outcome(&word)
+        }))
+    }
+
+    /// The procedure commits by itself, so a dry run cannot call it.
+    pub(super) async fn would_queue_letter(
+        &self,
+        id: i64,
+    ) -> Result<QueuedLetter, InboxAdminError> {
+        let query = sql!(
+            "select (select count(*) from outbox_inbox_queue q where q.consumer = d.consumer) \
+               from outbox_inbox_dead d where d.id = {id}",
+            id
+        );
+        Ok(match self.optional(query).await? {
+            Some(true) => QueuedLetter::Queued,
+            Some(false) => QueuedLetter::NeedsBroker,
+            None => QueuedLetter::Gone,
+        })
+    }
+
+    /// Lets the key of a deleted letter continue now. Otherwise the consumer finds that out later.
+    pub(super) async fn release_key(
+        &self,
+        consumer: &str,
+        id: Uuid,
+    ) -> Result<(), InboxAdminError> {
+        let call = sql!(
+            "call outbox_inbox_release({consumer}, {id}, null)",
+            consumer,
+            id = id.simple().to_string()
+        );
+        if_usable(self.pool.rows(call).await).map(drop)
+    }
+}

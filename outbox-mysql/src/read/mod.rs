@@ -1,0 +1,12 @@
+//! The relay's side: leases, sessions, settlements and visits.
+
+pub(crate) mod lease;
+mod listing;
+pub(crate) mod opening;
+pub(crate) mod report;
+mod requested;
+pub(crate) mod session;
+mod settle;
+mod unrouted;
+pub(crate) mod visit;
+mod waiting;

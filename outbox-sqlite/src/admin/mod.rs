@@ -1,0 +1,26 @@
+//! The operator's side: listings, status, repairs, checks, erasure and maintenance.
+//!
+//! Each change is one short transaction.
+
+pub(crate) mod adopt;
+pub(crate) mod audit;
+pub(crate) mod census;
+pub(crate) mod declare;
+pub(crate) mod disk;
+pub(crate) mod doctor;
+pub(crate) mod edit;
+pub(crate) mod erase;
+pub(crate) mod import;
+mod inspect;
+pub(crate) mod ledger;
+pub(crate) mod logs;
+pub(crate) mod maintain;
+pub(crate) mod messages;
+mod open_alerts;
+mod operate;
+pub(crate) mod protect;
+mod repair;
+pub(crate) mod request;
+mod retention;
+pub(crate) mod status;
+mod timers;

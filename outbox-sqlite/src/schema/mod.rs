@@ -1,0 +1,7 @@
+//! Facts about the stored tables that writers, relays and operators all use.
+
+pub(crate) mod identity;
+pub(crate) mod preconditions;
+pub(crate) mod routes;
+pub(crate) mod row;
+pub(crate) mod witness;
