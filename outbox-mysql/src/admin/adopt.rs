@@ -5,19 +5,20 @@ use outbox_core::{Adoption, Seq, Standing, StoreError};
 use super::audit::Deciding;
 use super::declare;
 use crate::connect::pool::Db;
+use crate::handle::MySqlStore;
 use crate::schema::identity::{Identity, new_history};
 use crate::schema::routes;
+use crate::schema::version::{check_version, has_initial_rows};
 use crate::sequencer::{integrity, recovery};
 use crate::sql::sql;
-use crate::store::{MySqlStore, migrate};
 
 const CONTEXT: &str = "adopt the store";
 
 pub(crate) async fn adoption(store: &MySqlStore) -> Result<Adoption, StoreError> {
     let mut db = store.read(CONTEXT).await?;
-    migrate::check_version(&mut db).await?;
+    check_version(&mut db).await?;
     let destinations = destinations(&mut db).await?;
-    if !migrate::has_initial_rows(&mut db).await? {
+    if !has_initial_rows(&mut db).await? {
         return Ok(Adoption {
             was: None,
             is: format!("database {:?}", store.database()),
@@ -45,7 +46,7 @@ pub(crate) async fn adoption(store: &MySqlStore) -> Result<Adoption, StoreError>
 /// Starts a new history here. Running leaders lose their leases, and open the store again.
 pub(crate) async fn adopt(store: &MySqlStore) -> Result<Vec<String>, StoreError> {
     let mut db = store.db(CONTEXT).await?;
-    migrate::check_version(&mut db).await?;
+    check_version(&mut db).await?;
     db.run(sql!("call outbox_restore_rows()")).await?;
     recovery::rebuild(&mut db).await?;
     drop(db);

@@ -8,9 +8,9 @@ use outbox_core::{AuditFilter, Decision, StoreError};
 
 use crate::connect::pool::Db;
 use crate::error::{failed, is_denied, missing_row};
+use crate::handle::MySqlStore;
 use crate::sql::row::get;
 use crate::sql::sql;
-use crate::store::MySqlStore;
 
 /// A transaction that holds the operators' lock. The lock serializes such transactions and
 /// retention, so the destinations and the requests do not change under it. Settles do not wait for

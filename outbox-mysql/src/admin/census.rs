@@ -8,9 +8,8 @@ use sqlx::mysql::MySqlRow;
 
 use crate::connect::pool::Db;
 use crate::schema::routes::Routes;
-use crate::schema::runs::{self, IN_ORDER, SEQ};
+use crate::schema::runs::{self, BLOCK, IN_ORDER, SEQ};
 use crate::sequencer::OpenGaps;
-use crate::sequencer::gaps::BLOCK;
 use crate::sequencer::head::{Head, waiting};
 use crate::sql::row::get;
 use crate::sql::{Sql, sql};

@@ -7,11 +7,11 @@ use uuid::Uuid;
 use super::audit::Deciding;
 use crate::connect::pool::Db;
 use crate::error::other;
-use crate::read::opening::config;
+use crate::handle::MySqlStore;
+use crate::schema::destination::config;
 use crate::schema::{routes, runs};
 use crate::sql::row::get;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 const CONTEXT: &str = "declare the destinations";
 

@@ -7,10 +7,10 @@ use outbox_core::store_rules::{RetentionHold, disk_use, sampled_slice, slice_sta
 use outbox_core::{DiskUse, Seq, StoreError};
 
 use crate::connect::pool::Db;
+use crate::handle::MySqlStore;
 use crate::schema::runs;
 use crate::sequencer::head::Head;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 /// Rows that are read of each slice. InnoDB reads a whole payload to return its length.
 const SAMPLE_ROWS: u64 = 16;

@@ -12,15 +12,16 @@ use crate::connect::pool::Db;
 use crate::connect::replication;
 use crate::enqueue::capture;
 use crate::error::{MIGRATE, failed, is_denied, missing_row};
+use crate::handle::MySqlStore;
 use crate::schema::identity::Identity;
 use crate::schema::role::Role;
 use crate::schema::runs;
+use crate::schema::version::{check_version, has_initial_rows, missing_procedure, outdated};
 use crate::sequencer::head::Head;
 use crate::sequencer::integrity::{self, ADOPT, Survey};
 use crate::sequencer::sweep::Window;
 use crate::sql::row::get;
 use crate::sql::sql;
-use crate::store::{MySqlStore, migrate};
 
 const CONTEXT: &str = "examine the store";
 
@@ -37,9 +38,9 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
     let variables = db.read_variables().await?;
     let mut findings = variables.findings(allowed);
     let schema = async {
-        migrate::check_version(&mut db).await?;
+        check_version(&mut db).await?;
         Head::read(&mut db).await?;
-        let has_rows = migrate::has_initial_rows(&mut db).await?;
+        let has_rows = has_initial_rows(&mut db).await?;
         has_rows
             .then_some(())
             .ok_or_else(|| missing_row("outbox_lock"))
@@ -113,9 +114,9 @@ async fn procedures(mut db: Db) -> Result<Finding, StoreError> {
         Err(error) => return as_finding(CHECK, failed(CONTEXT, error)),
     };
     let names: Result<Vec<String>, _> = rows.iter().map(|row| get(row, 0)).collect();
-    Ok(match migrate::missing_procedure(&names?) {
+    Ok(match missing_procedure(&names?) {
         Some(name) => error(CHECK, &format!("procedure {name} is missing"), MIGRATE),
-        None if !migrate::outdated(&mut db).await?.is_empty() => {
+        None if !outdated(&mut db).await?.is_empty() => {
             let text = "the procedures run, but a script has kept older ones for running \
                  consumers. Run `outbox migrate`, which replaces them without failing a call";
             finding(CHECK, text, None)

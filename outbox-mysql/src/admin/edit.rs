@@ -7,9 +7,9 @@ use super::{request, selection};
 use crate::connect::pool::Db;
 use crate::enqueue::payload_limit::stored_max;
 use crate::error::corrupt;
+use crate::handle::MySqlStore;
 use crate::sql::row::get;
 use crate::sql::sql;
-use crate::store::MySqlStore;
 
 /// Stores the edits of messages that are dead or retrying, and requests those. Returns how many.
 pub(crate) async fn edit(

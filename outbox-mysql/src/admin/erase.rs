@@ -1,27 +1,18 @@
 //! Erasure. The procedure `outbox_erase` does the work (`migrations/mysql/0005_erase.sql`).
 
-use std::collections::HashSet;
-
 use async_trait::async_trait;
-use outbox_core::{Erase, Erased, Erasure, Seq, StoreError, Subjects};
+use outbox_core::{Erase, Erased, Erasure, StoreError, Subjects};
 use sqlx::mysql::MySqlRow;
 use sqlx::{Executor, MySqlConnection};
 use uuid::Uuid;
 
-use crate::connect::pool::Db;
 use crate::enqueue::Outbox;
 use crate::error::{DEADLOCK, failed, number, other};
-use crate::limits::LIST_MAX;
-use crate::schema::runs;
+use crate::handle::MySqlStore;
 use crate::sql::row::{bytes, get};
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 const CONTEXT: &str = "erase";
-
-/// The condition that the message `m` is erased.
-pub(crate) const IS_ERASED: Sql =
-    Sql::fixed("(m.content_type = 'application/x-outbox-erased' and m.expires_at = '1970-01-01')");
 
 impl Outbox {
     /// Erases the data of `subjects` in the caller's transaction. The login needs the operator
@@ -152,18 +143,4 @@ fn details(rows: &[MySqlRow], subjects: &Subjects) -> Result<Erasure, StoreError
         }
     }
     Ok(found)
-}
-
-/// Returns those of `seqs` whose messages are erased.
-pub(crate) async fn erased_among(db: &mut Db, seqs: &[Seq]) -> Result<HashSet<Seq>, StoreError> {
-    let mut erased = HashSet::new();
-    for part in seqs.chunks(LIST_MAX) {
-        let query = sql!(
-            "select j.seq from {messages} where {IS_ERASED}",
-            messages = runs::among(part),
-            IS_ERASED
-        );
-        erased.extend(db.all::<Seq>(query).await?);
-    }
-    Ok(erased)
 }

@@ -5,8 +5,8 @@ use outbox_core::{Message, StoreError, store_rules};
 use crate::connect::pool::Db;
 use crate::enqueue::batches;
 use crate::enqueue::payload_limit::stored_max;
+use crate::handle::MySqlStore;
 use crate::sql::sql;
-use crate::store::MySqlStore;
 
 /// Enqueues `messages` and moves the position of `source`, in one transaction.
 pub(crate) async fn import(

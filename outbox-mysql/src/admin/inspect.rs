@@ -13,13 +13,12 @@ use serde_json::Value;
 use super::audit::{self, Deciding};
 use super::messages;
 use crate::connect::pool::Db;
+use crate::handle::MySqlStore;
 use crate::schema::routes::Routes;
-use crate::schema::runs::{self, SEQ};
-use crate::sequencer::gaps::BLOCK;
+use crate::schema::runs::{self, BLOCK, SEQ};
 use crate::sequencer::provisional::Provisional;
 use crate::sql::row::{MESSAGE, PAYLOAD, get, pending};
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 const SEARCH: &str = "search the message table";
 

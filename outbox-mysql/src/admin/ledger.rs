@@ -6,16 +6,16 @@ use outbox_core::{CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, Sto
 use sqlx::mysql::MySqlRow;
 
 use super::audit::Deciding;
-use super::erase::IS_ERASED;
 use super::request::check_name;
 use crate::connect::pool::Db;
 use crate::error::{corrupt, other};
+use crate::handle::MySqlStore;
+use crate::schema::erased::IS_ERASED;
 use crate::schema::routes::Routes;
 use crate::schema::runs::{self, IN_ORDER, SEQ};
 use crate::sequencer::provisional::Provisional;
 use crate::sql::row::get;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 const CONTEXT: &str = "read committed messages";
 

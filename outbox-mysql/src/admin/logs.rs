@@ -6,10 +6,10 @@ use uuid::Uuid;
 
 use super::audit::Deciding;
 use super::request::check_name;
-use crate::read::opening::config;
+use crate::handle::MySqlStore;
 use crate::read::report::relays;
+use crate::schema::destination::config;
 use crate::sql::sql;
-use crate::store::MySqlStore;
 
 pub(crate) async fn note_log(store: &MySqlStore, name: &str, log: Uuid) -> Result<(), StoreError> {
     let mut tx = Deciding::begin(store, "record the broker log's identity").await?;

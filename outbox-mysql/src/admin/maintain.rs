@@ -6,15 +6,15 @@ use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::store_rules::RetentionWalk;
 use outbox_core::{Maintained, Maintenance, Seq, StoreError};
 
+use super::dedup::prune;
 use crate::connect::pool::Db;
-use crate::enqueue::dedup;
+use crate::handle::MySqlStore;
 use crate::limits::{RETENTION_CHUNK, RETENTION_ROUND, STATEMENT_ROWS};
 use crate::read::visit;
 use crate::schema::runs::{self, IN_ORDER, SEQ};
 use crate::sequencer::recovery::{self, Caller};
 use crate::sequencer::sweep;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 const CONTEXT: &str = "run maintenance";
 
@@ -42,7 +42,7 @@ pub(crate) async fn round(
     sweep::sweep(&mut db, &head).await?;
     prune_strict_keys(&mut db, Instant::now() + RETENTION_ROUND / 4).await?;
     let mut done = Maintained {
-        more: dedup::prune(&mut db, Instant::now() + RETENTION_ROUND / 4).await?,
+        more: prune(&mut db, Instant::now() + RETENTION_ROUND / 4).await?,
         ..Maintained::default()
     };
     let gone = sql!(

@@ -3,9 +3,9 @@
 use async_trait::async_trait;
 use outbox_core::{OpenAlert, OpenAlerts, StoreError};
 
+use crate::handle::MySqlStore;
 use crate::sql::row::get;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 const READ: &str = "read the open alerts";
 const SAVE: &str = "save the open alerts";

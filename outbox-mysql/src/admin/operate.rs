@@ -7,14 +7,14 @@ use outbox_core::{Operate, Removal, RequestAction, Selection, Seq, Served, Store
 use super::audit::Deciding;
 use super::{declare, request, selection};
 use crate::connect::pool::Db;
+use crate::handle::MySqlStore;
 use crate::limits::RELAY_SILENCE_SECONDS;
-use crate::read::opening::config;
+use crate::schema::destination::config;
 use crate::schema::routes::{self, Routes};
 use crate::schema::runs::{self, SEQ};
 use crate::sequencer::provisional::Provisional;
 use crate::sql::row::get;
 use crate::sql::sql;
-use crate::store::MySqlStore;
 
 const CONTEXT: &str = "update a destination";
 

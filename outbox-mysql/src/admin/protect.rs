@@ -8,9 +8,10 @@ use outbox_core::{Finding, Severity, StoreError};
 
 use crate::connect::pool::Db;
 use crate::error::{failed, is_denied, is_missing, number, refused};
+use crate::handle::MySqlStore;
+use crate::schema::version::check_version;
 use crate::sql::row::get;
 use crate::sql::{Sql, sql};
-use crate::store::{MySqlStore, migrate};
 
 const CONTEXT: &str = "change the protection of unsent messages";
 
@@ -36,7 +37,7 @@ pub(crate) async fn set(store: &MySqlStore, wanted: bool) -> Result<bool, StoreE
 }
 
 async fn change(store: &MySqlStore, db: &mut Db, wanted: bool) -> Result<bool, StoreError> {
-    migrate::check_version(db).await?;
+    check_version(db).await?;
     if db.one::<bool>(sql!("call outbox_protected()")).await? == wanted {
         return Ok(false);
     }

@@ -8,8 +8,8 @@ use outbox_core::{RequestAction, Selection, Seq, StoreError};
 use super::audit::Deciding;
 use super::selection;
 use crate::connect::pool::Db;
+use crate::handle::MySqlStore;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 /// Queues a request for the selected messages, and returns how many they are.
 pub(crate) async fn leave(

@@ -4,15 +4,15 @@ use chrono::{DateTime, Utc};
 use outbox_core::store_rules::selected;
 use outbox_core::{Selection, Seq, StoreError, TopicPattern};
 
-use super::erase::erased_among;
 use super::request::check_name;
 use crate::connect::pool::Db;
+use crate::handle::MySqlStore;
 use crate::limits::LIST_MAX;
+use crate::schema::erased::erased_among;
 use crate::schema::routes::Routes;
 use crate::schema::runs::{self, SEQ};
 use crate::sequencer::provisional::Provisional;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 const CONTEXT: &str = "select messages";
 

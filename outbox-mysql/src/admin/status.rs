@@ -7,8 +7,8 @@ use outbox_core::{
 
 use super::census::measure;
 use crate::connect::pool::Db;
-use crate::read::opening::config;
 use crate::read::report::relays;
+use crate::schema::destination::config;
 use crate::sql::row::get;
 use crate::sql::sql;
 

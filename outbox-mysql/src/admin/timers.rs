@@ -12,9 +12,9 @@ use crate::connect::pool::Db;
 use crate::enqueue::timers::fire::earliest;
 use crate::enqueue::timers::{AFTER_COLUMNS, COLUMNS, SET, stored, upsert, validate};
 use crate::error::failed;
+use crate::handle::MySqlStore;
 use crate::sql::row::bytes;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 const CONTEXT: &str = "read the timers";
 

@@ -1,6 +1,7 @@
 //! Opens connections: the URL, rotated passwords, and the session's settings.
 
 mod dialect;
+pub(crate) mod location;
 pub(crate) mod pool;
 pub(crate) mod replication;
 pub(crate) mod server;

@@ -4,10 +4,10 @@ use outbox_core::store_rules::finding;
 use outbox_core::{Finding, Severity, StoreError};
 use sqlx::{Executor, MySqlConnection};
 
+use super::location::Home;
 use super::pool::Db;
 use super::server::Variables;
 use crate::error::{failed, is_outage};
-use crate::schema::identity::Home;
 use crate::sql::row::Columns;
 use crate::sql::{Sql, sql};
 

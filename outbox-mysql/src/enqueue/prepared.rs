@@ -14,9 +14,9 @@ use uuid::Uuid;
 use super::headers;
 use crate::connect::pool::Db;
 use crate::error::{LOCK_WAIT_TIMEOUT, corrupt, failed, number, other, refused};
+use crate::handle::MySqlStore;
 use crate::sql::row::get;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 /// Seconds that a decision waits for a lock. A writer may hold a strict topic's key for hours.
 const LOCK_WAIT_SECONDS: u32 = 3;

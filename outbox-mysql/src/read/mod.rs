@@ -2,7 +2,7 @@
 
 pub(crate) mod lease;
 mod listing;
-pub(crate) mod opening;
+mod opening;
 pub(crate) mod report;
 mod requested;
 pub(crate) mod session;

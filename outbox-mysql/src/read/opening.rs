@@ -1,14 +1,14 @@
 //! What a session starts from.
 
 use outbox_core::store_rules::{HeldKeys, blocked_keys};
-use outbox_core::{Destination, KeyRef, Lease, Opened, StoreError};
+use outbox_core::{KeyRef, Lease, Opened, StoreError};
 use sqlx::mysql::MySqlRow;
 
 use super::lease;
 use crate::connect::pool::Db;
-use crate::error::corrupt;
+use crate::schema::destination::config;
+use crate::schema::identity::Origin;
 use crate::schema::runs;
-use crate::sequencer::head::Origin;
 use crate::sequencer::integrity;
 use crate::sql::row::get;
 use crate::sql::{Sql, sql};
@@ -80,11 +80,6 @@ pub(crate) fn blockers(destination: &str) -> Sql {
         message = runs::at("d.seq"),
         destination
     )
-}
-
-/// Parses a destination as it was declared.
-pub(crate) fn config(json: &str) -> Result<Destination, StoreError> {
-    serde_json::from_str(json).map_err(|_| corrupt("destination"))
 }
 
 fn key(row: &MySqlRow) -> Result<KeyRef, StoreError> {

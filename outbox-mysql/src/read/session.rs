@@ -17,21 +17,21 @@ use super::listing::{Listing, RowsHint};
 use super::unrouted::Uncovered;
 use super::waiting::Parking;
 use super::{lease, opening, requested, settle};
-use crate::admin::erase::erased_among;
 use crate::connect::pool::{Db, Lane};
 use crate::connect::server::SERVER;
 use crate::error::{LEASE_LOST, failed, has_state, other, outage, refused, went_back};
+use crate::handle::MySqlStore;
 use crate::limits::GAP_CHECK_INTERVAL;
-use crate::schema::identity;
+use crate::schema::erased::erased_among;
+use crate::schema::identity::{self, Origin};
 use crate::schema::routes::Routes;
 use crate::schema::runs::{self, IN_ORDER, SEQ};
-use crate::sequencer::head::Origin;
+use crate::schema::version::check_version;
 use crate::sequencer::integrity::{self, ADOPT};
 use crate::sequencer::recovery::{self, Caller};
 use crate::sequencer::{Progress, Purpose};
 use crate::sql::row::{MESSAGE, PAYLOAD, bytes, get, pending};
 use crate::sql::{Sql, sql};
-use crate::store::{MySqlStore, migrate};
 
 pub(crate) struct MySqlSession {
     store: MySqlStore,
@@ -60,7 +60,7 @@ impl MySqlSession {
         let name = &lease.destination;
         let mut db = store.db("open the session").await?;
         db.check_writable()?;
-        migrate::check_version(&mut db).await?;
+        check_version(&mut db).await?;
         lease::check(&mut db, lease).await?;
         let origin = identity::enter(&mut db, &store.pool().place(), name).await?;
         let opening = Some(name.as_str());

@@ -8,17 +8,17 @@ use async_trait::async_trait;
 use chrono::{DateTime, Utc};
 use outbox_core::{Seq, StoreError, Visit, Visitable, Visited, Visitor, age};
 
-use super::opening::config;
 use crate::connect::pool::{Db, Lane, Pool};
 use crate::connect::{ConnectionSettings, Connector};
 use crate::enqueue::timers;
 use crate::error::{LOCK_WAIT_TIMEOUT, number, other};
 use crate::limits::{VISIT_DEAD_MAX, VISIT_LOCK_SECONDS};
+use crate::schema::destination::config;
 use crate::schema::runs;
+use crate::schema::version::check_version;
 use crate::sequencer::head::{Head, waiting};
 use crate::sequencer::integrity;
 use crate::sql::{Sql, sql};
-use crate::store::migrate;
 
 const CONTEXT: &str = "visit the store";
 
@@ -76,7 +76,7 @@ async fn visit(db: &mut Db, instance: &str, valid_for: Duration) -> Result<Visit
     .await?;
     let mut visit = Visit::default();
     db.begin_snapshot().await?;
-    migrate::check_version(db).await?;
+    check_version(db).await?;
     visit.destinations = destinations(db).await?;
     visit.visitors = visitors(db).await?;
     visit.timer_in = timers::next_in(db).await?;

@@ -16,13 +16,12 @@
 //! history.
 
 use outbox_core::StoreError;
-use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use crate::connect::location::Home;
 use crate::connect::pool::Db;
 use crate::connect::server::SERVER;
 use crate::error::{corrupt, missing_row, other};
-use crate::sequencer::head::Origin;
 use crate::sql::{Sql, sql};
 
 /// Addresses that are remembered. A relay behind a local proxy has a new one on each machine.
@@ -38,42 +37,11 @@ const PROCESS: Sql = Sql::fixed(
     "left(sha2(concat_ws(' ', @@hostname, @@port, @@datadir, right(uuid(), 12)), 256), 16)",
 );
 
-/// Where a store runs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Home {
-    database: String,
-    server: String,
-    /// The server's start time, which is a part of `UUID_SHORT()`.
-    started: u64,
-    /// See [`PROCESS`]. Releases up to 1.0.0 record none.
-    #[serde(default)]
-    process: Option<String>,
-    /// The addresses by which relays reached it, the latest last.
-    places: Vec<String>,
-}
-
-impl Home {
-    /// Returns whether the stored home `json` is on `server`.
-    pub(crate) fn is_on(json: &str, server: &str) -> bool {
-        serde_json::from_str::<Self>(json).is_ok_and(|home| home.server == server)
-    }
-
-    /// Returns whether `now` is the running server that this home was recorded on.
-    fn is_same_run(&self, now: &Self) -> bool {
-        (&self.server, self.started) == (&now.server, now.started)
-            && (self.process.is_none() || self.process == now.process)
-    }
-}
-
-impl std::fmt::Display for Home {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let places = self.places.join(", ");
-        write!(
-            f,
-            "database {:?} of server {}, at {places}",
-            self.database, self.server
-        )
-    }
+/// The server that responded, and the store's history there. A seq is valid only within one origin.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Origin {
+    pub server: String,
+    pub history: Option<String>,
 }
 
 /// What the store has recorded, and what is found now.

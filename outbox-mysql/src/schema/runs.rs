@@ -8,8 +8,10 @@ use outbox_core::{Seq, StoreError};
 
 use crate::connect::pool::Db;
 use crate::error::other;
-use crate::sequencer::gaps::BLOCK;
 use crate::sql::{Sql, sql};
+
+/// A run stays within one block of this many seqs. The schema has the same number.
+pub(crate) const BLOCK: i64 = 64;
 
 /// The seq of `m`.
 pub(crate) const SEQ: Sql = Sql::fixed("(m.n - r.first_n + r.first_seq)");

@@ -3,8 +3,7 @@
 use outbox_core::Seq;
 use serde::{Deserialize, Serialize};
 
-/// A run stays within one block of this many seqs. The schema has the same number.
-pub(crate) const BLOCK: i64 = 64;
+use crate::schema::runs::BLOCK;
 
 /// The first and last number of a range that had no committed row when a higher number did, and
 /// that higher row's creation time in microseconds since 1970.

@@ -13,15 +13,9 @@ use crate::connect::server::{SERVER, SETTINGS};
 use crate::error::{corrupt, missing_row};
 use crate::heartbeat;
 use crate::limits::{HEAD_GAPS_MAX, RANGES_MAX};
+use crate::schema::identity::Origin;
 use crate::sql::row::{bytes, get};
 use crate::sql::{Sql, sql};
-
-/// The server that responded, and the store's history there. A seq is valid only within one origin.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Origin {
-    pub server: String,
-    pub history: Option<String>,
-}
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Head {

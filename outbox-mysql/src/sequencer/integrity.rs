@@ -12,11 +12,11 @@ use std::collections::HashSet;
 use chrono::{DateTime, Utc};
 use outbox_core::{Seq, StoreError, TopicPattern};
 
-use super::gaps::BLOCK;
 use super::head::Head;
 use crate::connect::pool::Db;
 use crate::error::refused;
-use crate::read::opening::config;
+use crate::schema::destination::config;
+use crate::schema::runs::BLOCK;
 use crate::sql::row::{get, time_or_epoch};
 use crate::sql::sql;
 

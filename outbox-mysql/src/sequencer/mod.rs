@@ -3,7 +3,7 @@
 //! All of its state is in `outbox_head`, and each write compares the head's version. So any number
 //! of processes can run it, and one that dies or freezes leaves nothing behind.
 
-pub(crate) mod gaps;
+mod gaps;
 pub(crate) mod head;
 pub(crate) mod integrity;
 pub(crate) mod provisional;
@@ -21,10 +21,11 @@ use uuid::Uuid;
 
 use crate::connect::pool::{Db, Lane, Pool};
 use crate::limits::{GAP_CHECK_INTERVAL, GAP_GRACE, SEQUENCE_ROWS};
+use crate::schema::identity::Origin;
 use crate::sql::row::{get, time_or_epoch};
 use crate::sql::{Sql, sql};
 use gaps::{Gap, Unsequenced, runs};
-use head::{Change, Head, Origin, gap, occupied, waiting};
+use head::{Change, Head, gap, occupied, waiting};
 use recovery::Caller;
 
 const CONTEXT: &str = "give seqs to new messages";

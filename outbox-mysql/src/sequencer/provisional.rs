@@ -5,11 +5,11 @@
 
 use outbox_core::{Seq, StoreError};
 
-use super::gaps::{self, BLOCK, Run};
+use super::gaps::{self, Run};
 use super::head::{Head, waiting};
 use crate::connect::pool::Db;
 use crate::limits::PROVISIONAL_ROWS;
-use crate::schema::runs::{self, SEQ};
+use crate::schema::runs::{self, BLOCK, SEQ};
 use crate::sql::{Sql, sql};
 
 pub(crate) struct Provisional {

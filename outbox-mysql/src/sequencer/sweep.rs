@@ -5,10 +5,11 @@
 
 use outbox_core::StoreError;
 
-use super::gaps::{BLOCK, Gap, subtract};
+use super::gaps::{Gap, subtract};
 use super::head::{Change, Head, gap, occupied};
 use crate::connect::pool::Db;
 use crate::limits::{SWEEP_NEWEST_NUMBERS, SWEEP_RUNS};
+use crate::schema::runs::BLOCK;
 use crate::sql::sql;
 
 /// How often a result is stored again because a sequencer was faster.

@@ -9,12 +9,12 @@ use outbox_core::{
 };
 use uuid::Uuid;
 
-use super::{MySqlStore, migrate};
+use super::migrate;
 use crate::admin::{
-    adopt, audit, declare, disk, doctor, edit, import, ledger, logs, messages, protect, request,
-    status,
+    adopt, audit, declare, disk, doctor, edit, import, ledger, logs, messages, payload_limit,
+    protect, request, status,
 };
-use crate::enqueue::payload_limit;
+use crate::handle::MySqlStore;
 use crate::read::{report, visit};
 
 #[async_trait]

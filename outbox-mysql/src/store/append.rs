@@ -4,8 +4,8 @@ use async_trait::async_trait;
 use outbox_core::{AppendError, AppendRecord, Appended, Fence, InboxAppender};
 use serde_json::{Value, json};
 
-use super::MySqlStore;
 use crate::error::{DEADLOCK, LOCK_WAIT_TIMEOUT, failed, is_denied, number, other};
+use crate::handle::MySqlStore;
 use crate::sql::row::Columns;
 use crate::sql::sql;
 

@@ -5,12 +5,15 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 use uuid::Uuid;
 
-use super::{audit, repair};
+use super::repair;
 use crate::error::failed;
-use crate::read::opening::set_sequence;
+use crate::handle::{SqliteStore, commit};
+use crate::schema::audit::note;
+use crate::schema::identity::Home;
 use crate::schema::preconditions;
 use crate::schema::row::get;
-use crate::store::{Home, SqliteStore, commit, last_seq, migrate};
+use crate::schema::sequence::{last_seq, set_sequence};
+use crate::schema::version::check_version;
 
 const CONTEXT: &str = "adopt the store";
 
@@ -30,8 +33,8 @@ pub(crate) async fn adoption(store: &SqliteStore) -> Result<Adoption, StoreError
     // Read before `tx` takes its snapshot, because a running relay keeps advancing the witness.
     let handed_out = store.witness().highest()?;
     let mut tx = store.read().await?;
-    migrate::check_version(&mut tx).await?;
-    let home = Home::read(store, &mut tx).await?;
+    check_version(&mut tx).await?;
+    let home = Home::read(store.path(), &mut tx).await?;
     let last = last_seq(&mut tx).await?;
     let set_back = (last < handed_out).then(|| {
         format!("the sequence is at {last}, but messages up to seq {handed_out} were already read")
@@ -55,8 +58,8 @@ pub(crate) async fn adoption(store: &SqliteStore) -> Result<Adoption, StoreError
 /// Running leaders open the store again, under the new id.
 pub(crate) async fn adopt(store: &SqliteStore) -> Result<Vec<String>, StoreError> {
     let mut tx = store.write().await?;
-    migrate::check_version(&mut tx).await?;
-    let home = Home::read(store, &mut tx).await?;
+    check_version(&mut tx).await?;
+    let home = Home::read(store.path(), &mut tx).await?;
     repair::repair(store, &mut tx).await?;
     let handed_out = store.witness().highest()?;
     if last_seq(&mut tx).await? < handed_out {
@@ -66,10 +69,10 @@ pub(crate) async fn adopt(store: &SqliteStore) -> Result<Vec<String>, StoreError
         set.map_err(|e| failed(CONTEXT, e))?;
     }
     rename(&mut tx, home.found).await?;
-    audit::note(&mut tx, "adopt", "the store", 0).await?;
+    note(&mut tx, "adopt", "the store", 0).await?;
     let destinations = destinations(&mut tx).await?;
     for destination in &destinations {
-        audit::note(&mut tx, "adopt", &destination.name, 0).await?;
+        note(&mut tx, "adopt", &destination.name, 0).await?;
     }
     commit(tx).await?;
     Ok(destinations.into_iter().map(|d| d.name).collect())

@@ -8,8 +8,9 @@ use sqlx::sqlite::SqliteRow;
 use sqlx::{Sqlite, SqliteConnection, Transaction};
 
 use crate::error::failed;
-use crate::schema::row::{from_micros, get, now, to_micros};
-use crate::store::{SqliteStore, commit};
+use crate::handle::{SqliteStore, commit};
+use crate::schema::audit::note;
+use crate::schema::row::{from_micros, get, to_micros};
 
 /// A write transaction whose audit records get the store's user and detail when it commits.
 pub(crate) struct Deciding {
@@ -62,23 +63,6 @@ impl DerefMut for Deciding {
     fn deref_mut(&mut self) -> &mut SqliteConnection {
         &mut self.tx
     }
-}
-
-/// Writes an audit record, in the transaction of the change that it describes.
-pub(crate) async fn note(
-    tx: &mut SqliteConnection,
-    action: &'static str,
-    subject: &str,
-    messages: u64,
-) -> Result<(), StoreError> {
-    const NOTE: &str =
-        "INSERT INTO outbox_audit (at, action, subject, messages) VALUES (?, ?, ?, ?)";
-    let note = sqlx::query(NOTE).bind(now()).bind(action);
-    let note = note.bind(subject.to_owned()).bind(messages.cast_signed());
-    let noted = note.execute(tx).await;
-    noted
-        .map(drop)
-        .map_err(|e| failed("write an audit record", e))
 }
 
 /// Records that a destination was paused or resumed.

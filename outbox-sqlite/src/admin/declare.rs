@@ -6,9 +6,11 @@ use sqlx::SqliteConnection;
 
 use super::audit;
 use crate::error::{failed, other};
-use crate::read::opening::config;
+use crate::handle::{SqliteStore, commit};
+use crate::schema::audit::note;
+use crate::schema::destination::config;
 use crate::schema::row::{get, now, to_micros};
-use crate::store::{SqliteStore, commit, last_seq};
+use crate::schema::sequence::last_seq;
 
 const CONTEXT: &str = "declare the destinations";
 
@@ -146,7 +148,7 @@ async fn create(
 ) -> Result<(), StoreError> {
     let renamed_to = renamed_to(tx, &destination.name).await?;
     let plan = Declaration::create(destination, renamed_to.as_deref())?;
-    audit::note(tx, "declare", &destination.name, 0).await?;
+    note(tx, "declare", &destination.name, 0).await?;
     // `End` means the last seq now, under the lock.
     let cursor = match destination.start {
         Start::End => last_seq(tx).await?,
@@ -191,7 +193,7 @@ async fn change(
     let Some(plan) = Declaration::update(declared, known, paused, &routed) else {
         return Ok(());
     };
-    audit::note(tx, "declare", &declared.name, 0).await?;
+    note(tx, "declare", &declared.name, 0).await?;
     if plan.paused != paused {
         audit::note_pause(tx, &declared.name, plan.paused).await?;
     }

@@ -5,8 +5,8 @@ use outbox_core::{DiskUse, StoreError};
 use sqlx::SqliteConnection;
 
 use crate::error::failed;
+use crate::handle::SqliteStore;
 use crate::schema::row::now;
-use crate::store::SqliteStore;
 
 /// Rows that are read of each slice. SQLite returns a payload's length without reading it.
 const SAMPLE_ROWS: u32 = 256;

@@ -12,12 +12,14 @@ use super::operate::served;
 use super::{protect, status, timers};
 use crate::connect::library;
 use crate::error::failed;
+use crate::handle::SqliteStore;
 use crate::limits::WAL_BYTES_ALARM;
 use crate::read::opening::RESTORED;
 use crate::read::recovery::Survey;
+use crate::schema::identity::Home;
 use crate::schema::preconditions;
 use crate::schema::row::get;
-use crate::store::{Home, SqliteStore, migrate};
+use crate::schema::version::check_version;
 
 const CONTEXT: &str = "examine the store";
 
@@ -46,7 +48,7 @@ pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreEr
     // Read before `tx` takes its snapshot, because running relays keep advancing the witness.
     let handed_out = store.witness().highest()?;
     let mut tx = store.read().await?;
-    let schema = match migrate::check_version(&mut tx).await {
+    let schema = match check_version(&mut tx).await {
         Ok(()) => finding("schema", "the schema is at this binary's version", None),
         Err(StoreError::Schema { problem, cure }) => {
             // The other checks need the current schema.
@@ -62,7 +64,7 @@ pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreEr
     let mut findings = vec![
         schema,
         sqlite(&library::version(&mut tx).await?),
-        file(&Home::read(store, &mut tx).await?),
+        file(&Home::read(store.path(), &mut tx).await?),
         structure(&mut tx).await?,
         records(&mut tx).await?,
         sequence(&mut tx, handed_out).await?,

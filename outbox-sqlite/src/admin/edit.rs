@@ -1,15 +1,16 @@
 //! Messages that an operator has edited.
 
 use bytes::Bytes;
-use outbox_core::{Edit, Edited, Headers, Seq, StoreError, Waiting};
+use outbox_core::{Edit, Edited, Seq, StoreError};
 use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
 use super::{audit, request};
 use crate::enqueue::payload_limit::payload_max;
-use crate::error::{corrupt, failed, other};
-use crate::schema::row::{from_micros, get, now};
-use crate::store::SqliteStore;
+use crate::error::{failed, other};
+use crate::handle::SqliteStore;
+use crate::schema::audit::note;
+use crate::schema::row::{from_micros, get, headers, now};
 
 const CONTEXT: &str = "edit messages";
 
@@ -46,7 +47,7 @@ pub(crate) async fn edit(
     }
     let count = edited.len() as u64;
     if count > 0 {
-        audit::note(&mut tx, "edit", destination, count).await?;
+        note(&mut tx, "edit", destination, count).await?;
         request::write_retry(&mut tx, destination, &edited, None).await?;
     }
     tx.commit().await?;
@@ -73,37 +74,4 @@ pub(crate) async fn edits(tx: &mut SqliteConnection, seq: Seq) -> Result<Vec<Edi
         })
     };
     rows.iter().map(edited).collect()
-}
-
-/// Replaces the payload and headers of each due message that an operator has edited.
-pub(crate) async fn apply(
-    connection: &mut SqliteConnection,
-    destination: &str,
-    due: &mut [Waiting],
-) -> Result<(), StoreError> {
-    const EDITED: &str = "SELECT e.payload, e.headers FROM outbox_edited e \
-         WHERE e.destination = ?1 AND e.seq = ?2";
-    const ANY: &str = "SELECT EXISTS (SELECT 1 FROM outbox_edited WHERE destination = ?)";
-    if due.is_empty() {
-        return Ok(());
-    }
-    let any = sqlx::query(ANY).bind(destination.to_owned());
-    let any = any.fetch_one(&mut *connection).await;
-    if !get::<bool>(&any.map_err(|e| failed(CONTEXT, e))?, 0)? {
-        return Ok(());
-    }
-    for waiting in due {
-        let message = &mut waiting.message;
-        let edited = sqlx::query(EDITED).bind(destination.to_owned());
-        let edited = edited.bind(message.seq).fetch_optional(&mut *connection);
-        if let Some(row) = edited.await.map_err(|e| failed(CONTEXT, e))? {
-            message.payload = Bytes::copy_from_slice(get(&row, 0)?);
-            message.headers = Some(headers(get(&row, 1)?)?.into());
-        }
-    }
-    Ok(())
-}
-
-fn headers(text: &str) -> Result<Headers, StoreError> {
-    serde_json::from_str(text).map_err(|_| corrupt("edited headers", text))
 }

@@ -6,8 +6,8 @@ use sqlx::SqliteConnection;
 use crate::enqueue;
 use crate::enqueue::payload_limit::payload_max;
 use crate::error::failed;
+use crate::handle::{SqliteStore, commit};
 use crate::schema::row::get;
-use crate::store::{SqliteStore, commit};
 
 /// Enqueues `messages` and moves the position of `source`, in one transaction.
 pub(crate) async fn import(

@@ -15,9 +15,11 @@ use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::{audit, messages};
 use crate::error::failed;
+use crate::handle::{SqliteStore, commit};
+use crate::schema::audit::note;
 use crate::schema::routes::Routes;
 use crate::schema::row::{from_micros, get, message_columns, now, pending, to_micros};
-use crate::store::{SqliteStore, commit, last_seq};
+use crate::schema::sequence::last_seq;
 
 const SEARCH: &str = "search the message table";
 
@@ -219,7 +221,7 @@ impl Inspect for SqliteStore {
         letters: u64,
     ) -> Result<(), StoreError> {
         let mut tx = audit::Deciding::begin(self).await?;
-        audit::note(&mut tx, action, consumer, letters).await?;
+        note(&mut tx, action, consumer, letters).await?;
         tx.commit().await
     }
 

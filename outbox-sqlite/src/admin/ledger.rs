@@ -7,12 +7,13 @@ use outbox_core::{CommitLedger, Committed, Extent, Fate, Inspect, ReconciledRun,
 use sqlx::sqlite::SqliteRow;
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
-use super::erase::IS_ERASED;
 use super::request::check_name;
 use crate::error::{corrupt, failed, other};
+use crate::handle::{SqliteStore, commit};
+use crate::schema::erased::IS_ERASED;
 use crate::schema::routes::Routes;
 use crate::schema::row::{from_micros, get, shown, to_micros, uuid};
-use crate::store::{SqliteStore, commit, last_seq};
+use crate::schema::sequence::last_seq;
 
 const CONTEXT: &str = "read committed messages";
 

@@ -6,9 +6,9 @@ use uuid::Uuid;
 
 use super::request::check_name;
 use crate::error::failed;
+use crate::handle::{SqliteStore, commit};
 use crate::read::report::relays;
 use crate::schema::row::get;
-use crate::store::{SqliteStore, commit};
 
 /// Compares `log` with the broker log that `destination` was delivered to. Records it if none is
 /// recorded, or the broker's address has changed.

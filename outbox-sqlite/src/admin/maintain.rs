@@ -6,15 +6,15 @@
 use outbox_core::{Maintained, Maintenance, StoreError};
 use sqlx::{ConnectOptions, Connection, SqliteConnection};
 
+use super::dedup::prune;
 use super::retention::retain;
 use crate::connect::{options, wal_path};
-use crate::enqueue::dedup;
 use crate::error::{failed, is_busy};
+use crate::handle::SqliteStore;
 use crate::limits::{HOUSEKEEPING_TIMEOUT, RELAY_ROW_AGE, WAL_BYTES_MAX};
 use crate::read::recovery::recover;
 use crate::read::visit;
 use crate::schema::row::{get, now};
-use crate::store::SqliteStore;
 
 const GONE_RELAYS: &str = "DELETE FROM outbox_relay WHERE beat_at < ? \
      AND instance NOT IN (SELECT owner FROM outbox_lease WHERE owner IS NOT NULL)";
@@ -62,7 +62,7 @@ pub(crate) async fn round(
     ] {
         forget(&mut connection, sql, before, &mut done).await?;
     }
-    dedup::prune(&mut connection, &mut done).await?;
+    prune(&mut connection, &mut done).await?;
     shorten_wal(store, &mut connection, &mut done).await?;
     connection
         .close()

@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use outbox_core::{OpenAlert, OpenAlerts, StoreError};
 
 use crate::error::failed;
-use crate::store::{SqliteStore, commit};
+use crate::handle::{SqliteStore, commit};
 
 const READ: &str = "read the open alerts";
 const SAVE: &str = "save the open alerts";

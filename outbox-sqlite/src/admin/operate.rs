@@ -9,11 +9,13 @@ use sqlx::{AssertSqlSafe, Sqlite, SqliteConnection};
 use super::declare::renamed_to;
 use super::{audit, request};
 use crate::error::failed;
+use crate::handle::SqliteStore;
 use crate::limits::RELAY_SILENCE_MAX;
-use crate::read::opening::config;
+use crate::schema::audit::note;
+use crate::schema::destination::config;
 use crate::schema::routes::Routes;
 use crate::schema::row::{get, now};
-use crate::store::{SqliteStore, last_seq};
+use crate::schema::sequence::last_seq;
 
 const CONTEXT: &str = "update a destination";
 
@@ -99,7 +101,7 @@ impl Operate for SqliteStore {
         )
         .await?;
         run(&mut tx, sqlx::query(REMOVE).bind(destination.to_owned())).await?;
-        audit::note(&mut tx, "remove", destination, 0).await?;
+        note(&mut tx, "remove", destination, 0).await?;
         tx.commit().await
     }
 
@@ -120,7 +122,7 @@ impl Operate for SqliteStore {
             let rename = sqlx::query(sql).bind(old.to_owned()).bind(new.to_owned());
             run(&mut tx, rename).await?;
         }
-        audit::note(&mut tx, "rename", &format!("{old} to {new}"), 0).await?;
+        note(&mut tx, "rename", &format!("{old} to {new}"), 0).await?;
         tx.commit().await
     }
 
@@ -166,7 +168,7 @@ impl Operate for SqliteStore {
         let gone = gone.iter().map(|row| get::<u64>(row, 0));
         let gone = gone.sum::<Result<u64, _>>()?;
         if gone > 0 {
-            audit::note(&mut tx, "cancel", destination, gone).await?;
+            note(&mut tx, "cancel", destination, gone).await?;
         }
         tx.commit().await?;
         Ok(gone)
@@ -177,7 +179,7 @@ impl Operate for SqliteStore {
         request::check_name(&mut tx, destination).await?;
         let taken = request::take_back(&mut tx, destination, seqs).await?;
         if taken > 0 {
-            audit::note(&mut tx, "cancel", destination, taken).await?;
+            note(&mut tx, "cancel", destination, taken).await?;
         }
         tx.commit().await?;
         Ok(taken)
@@ -218,7 +220,7 @@ impl Operate for SqliteStore {
             request::write(&mut tx, destination, RequestAction::Resend, &missed, None).await?;
         }
         if destinations.is_empty() {
-            audit::note(&mut tx, "forget_unrouted", topic, missed.len() as u64).await?;
+            note(&mut tx, "forget_unrouted", topic, missed.len() as u64).await?;
         }
         forget(&mut tx, topic).await?;
         tx.commit().await?;
@@ -229,7 +231,7 @@ impl Operate for SqliteStore {
         let mut tx = audit::Deciding::begin(self).await?;
         let count = forget(&mut tx, topic).await?;
         if count > 0 {
-            audit::note(&mut tx, "forget_unrouted", topic, count).await?;
+            note(&mut tx, "forget_unrouted", topic, count).await?;
         }
         tx.commit().await?;
         Ok(count)

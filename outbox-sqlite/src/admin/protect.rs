@@ -6,9 +6,11 @@
 use outbox_core::StoreError;
 use sqlx::SqliteConnection;
 
-use super::audit::{self, Deciding};
+use super::audit::Deciding;
 use crate::error::failed;
-use crate::store::{SqliteStore, migrate};
+use crate::handle::SqliteStore;
+use crate::schema::audit::note;
+use crate::schema::version::check_version;
 
 const CONTEXT: &str = "change the protection of unsent messages";
 
@@ -27,7 +29,7 @@ pub(crate) async fn is_protected(tx: &mut SqliteConnection) -> Result<bool, Stor
 /// Returns whether it changed anything.
 pub(crate) async fn set(store: &SqliteStore, wanted: bool) -> Result<bool, StoreError> {
     let mut tx = Deciding::begin(store).await?;
-    migrate::check_version(&mut tx).await?;
+    check_version(&mut tx).await?;
     if is_protected(&mut tx).await? == wanted {
         return Ok(false);
     }
@@ -37,6 +39,6 @@ pub(crate) async fn set(store: &SqliteStore, wanted: bool) -> Result<bool, Store
         done.map_err(|e| failed(CONTEXT, e))?;
     }
     let action = if wanted { "protect" } else { "unprotect" };
-    audit::note(&mut tx, action, "the store", 0).await?;
+    note(&mut tx, action, "the store", 0).await?;
     tx.commit().await.map(|()| true)
 }

@@ -3,13 +3,13 @@
 use outbox_core::StoreError;
 use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 
-use super::audit;
 use crate::error::failed;
-use crate::read::opening::set_sequence;
+use crate::handle::SqliteStore;
 use crate::read::recovery::{self, Survey};
+use crate::schema::audit::note;
 use crate::schema::preconditions::is_intact;
 use crate::schema::row::now;
-use crate::store::SqliteStore;
+use crate::schema::sequence::set_sequence;
 
 const CONTEXT: &str = "repair the store";
 
@@ -62,7 +62,7 @@ pub(super) async fn repair(
     let orphans = sqlx::query_as(ORPHANS).fetch_all(&mut *tx).await;
     let orphans: Vec<(String, u64)> = orphans.map_err(|e| failed(CONTEXT, e))?;
     for (destination, records) in orphans {
-        audit::note(tx, "discard", &destination, records).await?;
+        note(tx, "discard", &destination, records).await?;
     }
     run(tx, format!("{LEASES}; {ROUTES}; {DELETE_ORPHANS}")).await
 }

@@ -7,11 +7,12 @@ use outbox_core::{RequestAction, Selection, Seq, StoreError};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use super::audit;
-use super::erase::erased_among;
 use crate::error::{failed, other};
+use crate::handle::SqliteStore;
+use crate::schema::audit::note;
+use crate::schema::erased::erased_among;
 use crate::schema::routes::Routes;
 use crate::schema::row::{get, now, to_micros};
-use crate::store::SqliteStore;
 
 const CONTEXT: &str = "queue an operator request";
 
@@ -83,7 +84,7 @@ pub(crate) async fn write(
     }
     let written: usize = plan.parts.iter().map(Vec::len).sum();
     if written > 0 {
-        audit::note(tx, action.as_str(), destination, written as u64).await?;
+        note(tx, action.as_str(), destination, written as u64).await?;
     }
     Ok(())
 }
@@ -117,7 +118,7 @@ pub(crate) async fn write_retry(
     }
     insert(tx, destination, action, &plan, true).await?;
     let written: usize = plan.parts.iter().map(Vec::len).sum();
-    audit::note(tx, action.as_str(), destination, written as u64).await
+    note(tx, action.as_str(), destination, written as u64).await
 }
 
 /// Writes the rows of `plan`, and notifies the leader.

@@ -10,10 +10,10 @@ use sqlx::sqlite::SqliteRow;
 
 use super::census::tallies;
 use crate::error::failed;
-use crate::read::opening::config;
 use crate::read::report::relays;
+use crate::schema::destination::config;
 use crate::schema::row::get;
-use crate::store::last_seq;
+use crate::schema::sequence::last_seq;
 
 const CONTEXT: &str = "read the status";
 

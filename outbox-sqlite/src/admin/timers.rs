@@ -8,12 +8,13 @@ use outbox_core::{
 };
 use sqlx::SqliteConnection;
 
-use super::audit::{Deciding, note};
+use super::audit::Deciding;
 use crate::enqueue::timers::fire::earliest;
 use crate::enqueue::timers::{AFTER_COLUMNS, columns, delete, stored, upsert, validate};
 use crate::error::failed;
+use crate::handle::SqliteStore;
+use crate::schema::audit::note;
 use crate::schema::row::get;
-use crate::store::SqliteStore;
 
 const CONTEXT: &str = "read the timers";
 

@@ -1,6 +1,8 @@
 //! Opens connections with the pragmas that the guarantees depend on.
 
+pub(crate) mod file_id;
 pub(crate) mod library;
+pub(crate) mod secure_delete;
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +16,6 @@ use sqlx::{ConnectOptions, Connection, SqliteConnection};
 
 use crate::error::{MIGRATE, failed, is_busy};
 use crate::limits;
-use crate::schema::identity;
 
 /// A pool on the file at `path`, created if missing, for a service's own transactions.
 ///
@@ -183,20 +184,20 @@ impl OpenFile {
         Self {
             path: path.to_owned(),
             is_read_only: is_read_only(path),
-            seen: Mutex::new((identity::of_file(path).ok(), Instant::now())),
+            seen: Mutex::new((file_id::of_file(path).ok(), Instant::now())),
         }
     }
 
     fn note_creation(&self) {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
-        seen.0 = seen.0.take().or_else(|| identity::of_file(&self.path).ok());
+        seen.0 = seen.0.take().or_else(|| file_id::of_file(&self.path).ok());
     }
 
     /// Returns whether a connection of this `age` may be used again.
     fn is_current(&self, age: Duration) -> bool {
         let mut seen = self.seen.lock().unwrap_or_else(PoisonError::into_inner);
         let opened = seen.0.as_deref();
-        if let Some(found) = opened.and_then(|opened| identity::replaced(&self.path, opened)) {
+        if let Some(found) = opened.and_then(|opened| file_id::replaced(&self.path, opened)) {
             *seen = (Some(found), Instant::now());
         }
         !self.is_read_only && age <= seen.1.elapsed()

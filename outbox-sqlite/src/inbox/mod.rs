@@ -4,7 +4,7 @@
 //! one. More than one worker therefore gains nothing, and a pool of a single connection makes
 //! waiting writers queue up fairly.
 
-mod admin;
+pub(crate) mod admin;
 mod consumers;
 
 use std::collections::HashSet;

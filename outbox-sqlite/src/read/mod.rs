@@ -1,6 +1,7 @@
 //! The relay's side: leases, sessions, settlements and visits.
 
 mod held;
+pub(crate) mod lease;
 pub(crate) mod opening;
 pub(crate) mod recovery;
 pub(crate) mod report;

@@ -1,14 +1,18 @@
 //! What a session starts from.
 
 use outbox_core::store_rules::blocked_keys;
-use outbox_core::{BlockedKey, Destination, KeyRef, Lease, Opened, Seq, StoreError};
+use outbox_core::{BlockedKey, KeyRef, Lease, Opened, Seq, StoreError};
 use sqlx::SqliteConnection;
 
+use super::lease::{holds, lost};
 use super::recovery::{Survey, went_back};
-use crate::error::{corrupt, failed};
+use crate::error::failed;
+use crate::handle::SqliteStore;
+use crate::schema::destination::config;
+use crate::schema::identity::Home;
 use crate::schema::preconditions;
 use crate::schema::row::get;
-use crate::store::{Home, SqliteStore, holds, lost, migrate};
+use crate::schema::version::check_version;
 
 const CONTEXT: &str = "open the session";
 
@@ -36,11 +40,11 @@ pub(crate) async fn load(
 ) -> Result<Opened, StoreError> {
     // Read before `tx` takes its snapshot, because other sessions keep advancing the witness.
     let handed_out = store.witness().highest()?;
-    migrate::check_version(tx).await?;
+    check_version(tx).await?;
     if !holds(tx, lease).await? {
         return Err(lost(lease));
     }
-    let home = Home::read(store, tx).await?;
+    let home = Home::read(store.path(), tx).await?;
     if !home.is_home() {
         return Err(home.foreign(&lease.destination));
     }
@@ -62,11 +66,6 @@ pub(crate) async fn load(
         keys: keys(tx, &lease.destination).await?,
         control_version: get(&row, 1)?,
     })
-}
-
-/// Parses a destination as it was declared.
-pub(crate) fn config(json: &str) -> Result<Destination, StoreError> {
-    serde_json::from_str(json).map_err(|e| corrupt("destination", e))
 }
 
 /// Returns the last seq that was taken. Rejects a file that a backup was written over: its new
@@ -96,14 +95,6 @@ async fn check_sequence(
 /// it publish under a store id that brokers know for other messages.
 pub(crate) const RESTORED: &str =
     "the store was overwritten with a backup. To make it the authoritative one, run `outbox adopt`";
-
-/// The statements that set the sequence to `seq`, whether its row is there or not.
-pub(crate) fn set_sequence(seq: Seq) -> String {
-    format!(
-        "DELETE FROM sqlite_sequence WHERE name = 'outbox_message'; \
-         INSERT INTO sqlite_sequence (name, seq) VALUES ('outbox_message', {seq})"
-    )
-}
 
 async fn waiting(tx: &mut SqliteConnection, destination: &str) -> Result<u64, StoreError> {
     let row = sqlx::query(WAITING)

@@ -9,12 +9,12 @@
 use outbox_core::{Seq, StoreError};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
-use super::opening::set_sequence;
-use crate::admin::audit;
 use crate::error::failed;
+use crate::handle::{SqliteStore, commit};
+use crate::schema::audit::note;
 use crate::schema::preconditions::{REBUILT, is_intact, needs_adopt};
 use crate::schema::row::{get, now};
-use crate::store::{SqliteStore, commit};
+use crate::schema::sequence::set_sequence;
 
 const CONTEXT: &str = "check the message sequence";
 
@@ -114,7 +114,7 @@ pub(crate) async fn repair(
     let set = sqlx::raw_sql(AssertSqlSafe(set_sequence(last)));
     let set = set.execute(&mut *tx).await;
     set.map_err(|e| failed(CONTEXT, e))?;
-    audit::note(tx, "recover", "the store", messages).await?;
+    note(tx, "recover", "the store", messages).await?;
     tracing::warn!(
         messages,
         "the message sequence moved backwards. It was advanced, and the messages committed in \

@@ -6,8 +6,8 @@ use sqlx::SqliteConnection;
 use sqlx::sqlite::SqliteRow;
 
 use crate::error::{failed, other};
+use crate::handle::{SqliteStore, commit};
 use crate::schema::row::{get, now};
-use crate::store::{SqliteStore, commit};
 
 /// Stores the report of `instance`.
 pub(crate) async fn leave(

@@ -14,18 +14,18 @@ use super::opening::load;
 use super::recovery::{Anchor, recover};
 use super::requested::requests;
 use super::unrouted::Uncovered;
-use super::waiting::{Behind, followers, marker, parked_rows};
+use super::waiting::{Behind, apply_edits, followers, marker, parked_rows};
 use super::{held, settle};
-use crate::admin::edit;
-use crate::connect::options;
+use crate::connect::{file_id, options};
 use crate::error::failed;
+use crate::handle::{self, SqliteStore};
+use crate::schema::preconditions;
 use crate::schema::routes::Routes;
 use crate::schema::row::{
     DELIVERY, Listing, delivery_columns, from_micros, get, message_columns, pending, small_payload,
     to_micros, with_row,
 };
-use crate::schema::{identity, preconditions};
-use crate::store::{self, SqliteStore, migrate};
+use crate::schema::version::check_version;
 
 /// A session on a connection of its own.
 pub(crate) struct SqliteSession {
@@ -49,10 +49,10 @@ pub(crate) struct SqliteSession {
 impl SqliteSession {
     /// Verifies the lease and the file, and loads the destination's state.
     pub(crate) async fn open(store: SqliteStore, lease: &Lease) -> Result<Self, StoreError> {
-        let file = identity::of_file(store.path())?;
+        let file = file_id::of_file(store.path())?;
         let connected = options(store.path()).connect().await;
         let mut connection = connected.map_err(|e| failed("open the file", e))?;
-        migrate::check_version(&mut connection).await?;
+        check_version(&mut connection).await?;
         recover(&store, &mut connection, Some(&lease.destination)).await?;
         let mut tx = connection
             .begin()
@@ -83,7 +83,7 @@ impl SqliteSession {
 
     fn check_file(&self) -> Result<(), StoreError> {
         let text = "the store's file was replaced; the relay opens the new one";
-        let replaced = identity::replaced(self.store.path(), &self.file);
+        let replaced = file_id::replaced(self.store.path(), &self.file);
         replaced.map_or(Ok(()), |_| Err(StoreError::Outage(text.into())))
     }
 
@@ -223,7 +223,7 @@ impl Session for SqliteSession {
             .complete(&mut self.connection, messages.into_iter())
             .await?;
         let destination = &self.lease.destination;
-        edit::apply(&mut self.connection, destination, &mut due.messages).await?;
+        apply_edits(&mut self.connection, destination, &mut due.messages).await?;
         Ok(due)
     }
 
@@ -277,7 +277,7 @@ impl Session for SqliteSession {
         settle::write(&mut tx, &self.lease, settlement, self.read_to).await?;
         self.anchor.check(&mut tx).await?;
         self.uncovered.settle(&mut tx, through).await?;
-        store::commit(tx).await?;
+        handle::commit(tx).await?;
         self.settled = through;
         self.held.settled(settlement);
         self.uncovered.settled(through);

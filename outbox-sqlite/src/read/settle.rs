@@ -5,10 +5,10 @@ use outbox_core::{Exception, KeyRef, Lease, Seq, Settlement, StoreError};
 use serde_json::{Value, json};
 use sqlx::SqliteConnection;
 
-use crate::admin::erase::erased_among;
+use super::lease::{holds, lost};
 use crate::error::{failed, other};
+use crate::schema::erased::erased_among;
 use crate::schema::row::{get, now, to_micros};
-use crate::store::{holds, lost};
 
 /// Moves the cursor, never back.
 const CURSOR: &str = "UPDATE outbox_progress SET cursor = ?2, settled_at = ?3 \

@@ -8,13 +8,13 @@ use outbox_core::{Seq, StoreError, Visit, Visitable, Visited, Visitor};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Connection, SqliteConnection};
 
-use super::opening::config;
 use super::recovery::Survey;
 use crate::connect::visiting;
 use crate::enqueue::timers;
 use crate::error::{failed, is_busy};
+use crate::schema::destination::config;
 use crate::schema::row::{get, now};
-use crate::store::migrate;
+use crate::schema::version::check_version;
 
 const CONTEXT: &str = "visit the store";
 
@@ -85,7 +85,7 @@ async fn visit(
 ) -> Result<Visit, StoreError> {
     let mut visit = Visit::default();
     let mut tx = connection.begin().await.map_err(|e| failed(CONTEXT, e))?;
-    migrate::check_version(&mut tx).await?;
+    check_version(&mut tx).await?;
     visit.destinations = destinations(&mut tx).await?;
     visit.visitors = visitors(&mut tx).await?;
     visit.timer_in = timers::next_in(&mut tx).await?;

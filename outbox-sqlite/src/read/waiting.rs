@@ -1,14 +1,15 @@
 //! Messages that wait: parked ones with a delivery record, the followers of a marker, and edits.
 
+use bytes::Bytes;
 use futures_util::TryStreamExt;
 use outbox_core::store_rules::Interner;
-use outbox_core::{KeyRef, PageLimit, Parked, Seq, StoreError};
+use outbox_core::{KeyRef, PageLimit, Parked, Seq, StoreError, Waiting};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 
 use crate::error::failed;
 use crate::limits::MARKER_SCAN_SEQS;
 use crate::schema::row::{
-    Listing, delivery_columns, get, message_columns, pending, small_payload, with_row,
+    Listing, delivery_columns, get, headers, message_columns, pending, small_payload, with_row,
 };
 
 /// The followers of a key from a seq on that have no row of their own.
@@ -138,4 +139,34 @@ pub(crate) async fn followers(
     drop(rows);
     filling.complete(tx, parked.messages.iter_mut()).await?;
     Ok(parked)
+}
+
+/// Replaces the payload and headers of each due message that an operator has edited.
+pub(crate) async fn apply_edits(
+    connection: &mut SqliteConnection,
+    destination: &str,
+    due: &mut [Waiting],
+) -> Result<(), StoreError> {
+    const CONTEXT: &str = "edit messages";
+    const EDITED: &str = "SELECT e.payload, e.headers FROM outbox_edited e \
+         WHERE e.destination = ?1 AND e.seq = ?2";
+    const ANY: &str = "SELECT EXISTS (SELECT 1 FROM outbox_edited WHERE destination = ?)";
+    if due.is_empty() {
+        return Ok(());
+    }
+    let any = sqlx::query(ANY).bind(destination.to_owned());
+    let any = any.fetch_one(&mut *connection).await;
+    if !get::<bool>(&any.map_err(|e| failed(CONTEXT, e))?, 0)? {
+        return Ok(());
+    }
+    for waiting in due {
+        let message = &mut waiting.message;
+        let edited = sqlx::query(EDITED).bind(destination.to_owned());
+        let edited = edited.bind(message.seq).fetch_optional(&mut *connection);
+        if let Some(row) = edited.await.map_err(|e| failed(CONTEXT, e))? {
+            message.payload = Bytes::copy_from_slice(get(&row, 0)?);
+            message.headers = Some(headers(get(&row, 1)?)?.into());
+        }
+    }
+    Ok(())
 }

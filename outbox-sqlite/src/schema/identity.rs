@@ -18,54 +18,60 @@
 //! On a file system without creation times, only the inode is compared.
 
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 use outbox_core::StoreError;
+use sqlx::SqliteConnection;
 
-/// The identity of the file at `path`, as one printable word.
-pub(crate) fn of_file(path: &Path) -> Result<String, StoreError> {
-    let metadata = std::fs::metadata(path).map_err(|e| StoreError::Outage(Box::new(e)))?;
-    let born = metadata
-        .created()
-        .ok()
-        .and_then(|t| t.duration_since(UNIX_EPOCH).ok())
-        .map_or_else(|| "unknown".to_owned(), |d| d.as_nanos().to_string());
-    Ok(format!("inode-{}-born-{born}", inode(&metadata)))
+use super::row::get;
+use crate::connect::file_id;
+use crate::error::failed;
+
+/// The store's id, with the recorded and the actual identity of its file.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Home {
+    pub(crate) store_id: String,
+    /// Identity of the file as stored.
+    pub(crate) stored: String,
+    /// Identity of the file as found.
+    pub(crate) found: String,
 }
 
-/// Returns the identity of the file at `path` if it is no longer `opened`. A path without a file
-/// has no other identity.
-pub(crate) fn replaced(path: &Path, opened: &str) -> Option<String> {
-    of_file(path).ok().filter(|found| found != opened)
-}
+impl Home {
+    /// Reads the store's record, and examines the file.
+    pub(crate) async fn read(path: &Path, tx: &mut SqliteConnection) -> Result<Self, StoreError> {
+        let row = sqlx::query("SELECT store_id, file FROM outbox_store")
+            .fetch_optional(tx)
+            .await;
+        let row = row.map_err(|e| failed("read the store's identity", e))?;
+        let text = |at| row.as_ref().map_or(Ok(String::new()), |row| get(row, at));
+        Ok(Self {
+            store_id: text(0)?,
+            stored: text(1)?,
+            found: file_id::of_file(path)?,
+        })
+    }
 
-#[cfg(unix)]
-fn inode(metadata: &std::fs::Metadata) -> u64 {
-    std::os::unix::fs::MetadataExt::ino(metadata)
-}
+    /// Returns whether this is the file that the store has recorded.
+    pub(crate) fn is_home(&self) -> bool {
+        self.stored == self.found
+    }
 
-/// Other systems compare only the creation time.
-#[cfg(not(unix))]
-fn inode(_: &std::fs::Metadata) -> u64 {
-    0
-}
+    /// Describes how the file differs from the recorded one.
+    pub(crate) fn problem(&self) -> String {
+        if self.stored.is_empty() {
+            return "the row of table outbox_store was deleted, so this may be a copy".to_owned();
+        }
+        format!(
+            "store {} was created in file {}, but this is a different file, {}",
+            self.store_id, self.stored, self.found
+        )
+    }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_copy_is_another_file_and_a_moved_file_is_the_same() {
-        let folder = tempfile::tempdir().expect("folder");
-        let [a, b, c] = ["a", "b", "c"].map(|name| folder.path().join(name));
-        std::fs::write(&a, "x").expect("write");
-        let home = of_file(&a).expect("identity");
-        std::fs::copy(&a, &b).expect("copy");
-        assert_ne!(of_file(&b).expect("identity"), home);
-        std::fs::rename(&a, &c).expect("move");
-        assert_eq!(of_file(&c).expect("identity"), home);
-        std::fs::write(&c, "longer than before").expect("write");
-        assert_eq!(of_file(&c).expect("identity"), home);
-        assert!(matches!(of_file(&a), Err(StoreError::Outage(_))));
+    /// The error of a copy that would publish.
+    pub(crate) fn foreign(&self, destination: &str) -> StoreError {
+        StoreError::Foreign {
+            destination: destination.to_owned(),
+            problem: self.problem(),
+        }
     }
 }

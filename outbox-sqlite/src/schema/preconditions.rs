@@ -1,9 +1,10 @@
-//! Finds what a DBA's changes have broken: a rebuilt message table, and deleted rows.
-//! `outbox adopt` repairs both.
+//! What delivery needs: a safe SQLite, an intact message table, and each destination's rows.
+//! `outbox adopt` repairs a rebuilt table and deleted rows.
 
 use outbox_core::StoreError;
-use sqlx::SqliteConnection;
+use sqlx::{Row, SqliteConnection};
 
+use crate::connect::library;
 use crate::error::failed;
 
 const CONTEXT: &str = "check the store";
@@ -57,4 +58,26 @@ pub(crate) fn needs_adopt(problem: String) -> StoreError {
         problem,
         cure: ADOPT.to_owned(),
     }
+}
+
+/// Rejects a journal mode or an SQLite version that cannot keep the guarantees.
+pub(crate) async fn check_engine(tx: &mut SqliteConnection) -> Result<(), StoreError> {
+    let row = sqlx::query("PRAGMA journal_mode").fetch_one(&mut *tx).await;
+    let mode: String = row
+        .and_then(|r| r.try_get(0))
+        .map_err(|e| failed("read the journal mode", e))?;
+    if mode != "wal" {
+        return Err(StoreError::Refused {
+            problem: format!("journal_mode is {mode}: readers and writers would block each other"),
+            cure: "PRAGMA journal_mode = WAL, on a local file system".to_owned(),
+        });
+    }
+    let version = library::version(tx).await?;
+    if !library::is_sound(&version) {
+        return Err(StoreError::Refused {
+            problem: format!("SQLite {version} can lose committed transactions at a checkpoint"),
+            cure: library::CURE.to_owned(),
+        });
+    }
+    Ok(())
 }

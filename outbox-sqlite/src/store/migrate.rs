@@ -1,29 +1,22 @@
 //! Creates or upgrades the schema, in one transaction.
 
 use outbox_core::StoreError;
-use outbox_migrations::{Compatibility, History, SQLITE_VERSION, Script, sqlite};
+use outbox_migrations::{SQLITE_VERSION, Script, sqlite};
 use sqlx::{AssertSqlSafe, SqliteConnection};
 use uuid::Uuid;
 
-use super::{SqliteStore, commit};
-use crate::error::{MIGRATE, RESTORE, failed, is_corrupt};
-use crate::schema::identity;
+use crate::connect::file_id;
+use crate::error::{RESTORE, failed, is_corrupt};
+use crate::handle::{SqliteStore, commit};
 use crate::schema::row::now;
-
-/// Records the migrations that a binary must contain to use the store.
-const BREAKING: &str = "outbox_migrations";
-
-/// Records the migrations that older binaries can ignore. The first such migration creates it.
-const ADDITIVE: &str = "outbox_additive_migrations";
-
-const READ_VERSION: &str = "read the schema's version";
+use crate::schema::version::{ADDITIVE, BREAKING, exists, usable_version};
 
 /// Runs the missing migrations. The write lock serializes concurrent calls.
 pub(crate) async fn run(store: &SqliteStore) -> Result<u32, StoreError> {
     check_integrity(store).await?;
     let mut tx = store.write().await?;
     create_list(&mut tx, BREAKING).await?;
-    let found = version(&mut tx).await?;
+    let found = usable_version(&mut tx).await?;
     if found == 0 {
         // A test suite that drops every table leaves the view, and no table can be renamed then.
         let dropped = sqlx::raw_sql("DROP VIEW IF EXISTS outbox_message_status");
@@ -48,7 +41,7 @@ async fn check_integrity(store: &SqliteStore) -> Result<(), StoreError> {
     if !exists(&mut tx, BREAKING).await? {
         return Ok(());
     }
-    let found = version(&mut tx).await?;
+    let found = usable_version(&mut tx).await?;
     if found >= SQLITE_VERSION {
         return Ok(());
     }
@@ -102,67 +95,10 @@ async fn apply(tx: &mut SqliteConnection, script: &Script) -> Result<(), StoreEr
 async fn settle_in(store: &SqliteStore, tx: &mut SqliteConnection) -> Result<(), StoreError> {
     const HOME: &str = "INSERT INTO outbox_store (one, store_id, file) VALUES (1, ?, ?) \
          ON CONFLICT (one) DO NOTHING";
-    let file = identity::of_file(store.path())?;
+    let file = file_id::of_file(store.path())?;
     let home = sqlx::query(HOME)
         .bind(Uuid::now_v7().simple().to_string())
         .bind(file);
     home.execute(tx).await.map_err(|e| failed("migrate", e))?;
     Ok(())
-}
-
-async fn exists(tx: &mut SqliteConnection, table: &str) -> Result<bool, StoreError> {
-    let query = sqlx::query("SELECT 1 FROM sqlite_schema WHERE name = ?").bind(table);
-    let row = query.fetch_optional(tx).await;
-    Ok(row.map_err(|e| failed(READ_VERSION, e))?.is_some())
-}
-
-async fn versions(tx: &mut SqliteConnection, table: &str) -> Result<Vec<i64>, StoreError> {
-    let query = sqlx::query_scalar(AssertSqlSafe(format!("SELECT version FROM {table}")));
-    let versions = query.fetch_all(tx).await;
-    versions.map_err(|e| failed(READ_VERSION, e))
-}
-
-/// Returns the schema's version, or 0, if this binary can use the schema or upgrade it.
-async fn version(tx: &mut SqliteConnection) -> Result<i64, StoreError> {
-    let mut history = History::default();
-    history.breaking = versions(tx, BREAKING).await?;
-    if exists(tx, ADDITIVE).await? {
-        history.additive = versions(tx, ADDITIVE).await?;
-    }
-    let found = history.version();
-    match history.compatibility(SQLITE_VERSION) {
-        Compatibility::Newer => Err(newer(found)),
-        Compatibility::Missing(version) => Err(StoreError::Schema {
-            problem: format!(
-                "migration {version} is missing from the migration history (the file is at version \
-                 {found}, this binary at {SQLITE_VERSION})"
-            ),
-            cure: "restore the file from a backup".to_owned(),
-        }),
-        _ => Ok(found),
-    }
-}
-
-/// Rejects a schema that is missing, older, corrupt, or newer by a breaking migration.
-pub(crate) async fn check_version(tx: &mut SqliteConnection) -> Result<(), StoreError> {
-    let found = version(tx).await?;
-    if found < SQLITE_VERSION {
-        return Err(StoreError::Schema {
-            problem: format!(
-                "the schema is at version {found}, but this binary needs version {SQLITE_VERSION}"
-            ),
-            cure: MIGRATE.to_owned(),
-        });
-    }
-    Ok(())
-}
-
-fn newer(found: i64) -> StoreError {
-    StoreError::Schema {
-        problem: format!(
-            "the schema is at version {found}, but this binary supports only up to version \
-             {SQLITE_VERSION}"
-        ),
-        cure: "upgrade to a newer outbox release".to_owned(),
-    }
 }

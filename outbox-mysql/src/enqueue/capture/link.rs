@@ -9,9 +9,9 @@ use sqlx::{AssertSqlSafe, Executor, MySqlConnection};
 use tokio::time::{Instant, sleep};
 
 use crate::error::{self, LOCK_WAIT_TIMEOUT, is_denied, number};
+use crate::handle::MySqlStore;
 use crate::sql::Sql;
 use crate::sql::row::Columns;
-use crate::store::MySqlStore;
 
 pub(super) const CAPTURING: &str = "capture the table";
 

@@ -15,9 +15,9 @@ use super::table::{Name, Table};
 use super::trigger::{Body, arguments, condition, filter_columns};
 use super::watch::{CAPTURES, observe};
 use crate::error::number;
+use crate::handle::MySqlStore;
+use crate::schema::version::check_version;
 use crate::sql::Shown;
-use crate::store::MySqlStore;
-use crate::store::migrate::check_version;
 
 const NO_SUCH_TABLE: u16 = 1146;
 

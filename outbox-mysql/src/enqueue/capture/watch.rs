@@ -9,10 +9,10 @@ use super::dialect::{derives_ids, of_row};
 use super::table::Name;
 use super::trigger::{call, format_of};
 use crate::error::{corrupt, failed};
+use crate::handle::MySqlStore;
+use crate::schema::version::check_version;
 use crate::sql::Sql;
 use crate::sql::row::get;
-use crate::store::MySqlStore;
-use crate::store::migrate::check_version;
 
 const CONTEXT: &str = "list the captured tables";
 

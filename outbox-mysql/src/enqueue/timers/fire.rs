@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use super::{COLUMNS, stored};
 use crate::connect::pool::Db;
 use crate::error::refused;
+use crate::handle::MySqlStore;
 use crate::schema::identity::Identity;
 use crate::sql::{Sql, sql};
-use crate::store::MySqlStore;
 
 /// Timers in one transaction.
 const BATCH: u64 = 250;

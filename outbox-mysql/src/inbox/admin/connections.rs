@@ -6,8 +6,8 @@ use sqlx::Executor;
 use sqlx::mysql::{MySqlPool, MySqlRow};
 
 use crate::error::{DEADLOCK, is_denied, is_missing, is_outage, number};
+use crate::handle::MySqlStore;
 use crate::sql::Sql;
-use crate::store::MySqlStore;
 
 /// Attempts at a statement that deadlocks. They need no pause: each waits for the winner's locks.
 const ATTEMPTS: u32 = 5;

@@ -1,12 +1,11 @@
 //! Finds the rows that belong to the subjects. Their JSON is `?1`.
 
-use futures_util::TryStreamExt;
-use outbox_core::{Erasure, InboxSelection, Seq, StoreError, Subjects};
-use sqlx::{AssertSqlSafe, Row, SqliteConnection};
-use uuid::Uuid;
+use outbox_core::{Seq, StoreError, Subjects};
+use sqlx::{AssertSqlSafe, SqliteConnection};
 
-use super::{CONTEXT, IS_ERASED};
+use super::CONTEXT;
 use crate::error::failed;
+use crate::schema::erased::IS_ERASED;
 
 /// Validates the subjects, and returns their JSON.
 pub(super) fn json(subjects: &Subjects) -> Result<String, StoreError> {
@@ -63,29 +62,6 @@ pub(super) fn tombstone(row: &str) -> String {
         "((length({row}.payload) = 0 AND {row}.key IS NOT NULL AND CASE WHEN json_valid({row}.headers) \
            THEN {row}.headers ->> '$.\"outbox-tombstone\"' END = 'true') IS TRUE)"
     )
-}
-
-/// Returns the ids of the dead letters that `selection` takes, and counts them in `found`.
-pub(super) async fn letters(
-    tx: &mut SqliteConnection,
-    selection: &InboxSelection<'_>,
-    found: &mut Erasure,
-) -> sqlx::Result<Vec<i64>> {
-    const LETTERS: &str = "SELECT id, message_id, topic, key, headers, length(payload) = 0 \
-         FROM outbox_inbox_dead";
-    let (mut rows, mut letters) = (sqlx::query(LETTERS).fetch(tx), Vec::new());
-    while let Some(row) = rows.try_next().await? {
-        let (id, topic, key) = (id(row.try_get(1)?), row.try_get(2)?, row.try_get(3)?);
-        let headers = row.try_get::<&str, _>(4)?.as_bytes();
-        if selection.takes_letter(found, id, topic, key, headers, row.try_get(5)?) {
-            letters.push(row.try_get(0)?);
-        }
-    }
-    Ok(letters)
-}
-
-pub(super) fn id(bytes: Option<&[u8]>) -> Option<Uuid> {
-    Uuid::from_slice(bytes?).ok()
 }
 
 /// Returns the name under which a relay last served the store. An older schema has none.

@@ -10,9 +10,10 @@ use sqlx::sqlite::SqliteArguments;
 use sqlx::{AssertSqlSafe, Row, Sqlite, SqliteConnection};
 
 use super::{CONTEXT, find};
-use crate::admin::audit;
 use crate::error::failed;
-use crate::schema::row::now;
+use crate::inbox::admin::erase;
+use crate::schema::audit::note;
+use crate::schema::row::{self, now};
 
 const SEQS: &str = "(SELECT value FROM json_each(?2))";
 
@@ -58,7 +59,7 @@ impl Rows {
             rows.count(tx).await?;
             let store = subjects.store.clone().or(find::store_name(tx).await?);
             let selection = selection.with_store(store.as_deref(), &rows.found.message_ids);
-            rows.letters = find::letters(tx, &selection, &mut rows.found).await?;
+            rows.letters = erase::letters(tx, &selection, &mut rows.found).await?;
             rows.found.store.clone_from(&store);
             Ok(())
         };
@@ -85,7 +86,7 @@ impl Rows {
         while let Some(row) = rows.try_next().await? {
             let text = |at: usize| row.try_get::<Option<&str>, _>(at);
             let (key, headers) = (text(1)?.map(str::as_bytes), text(2)?.map(str::as_bytes));
-            let subjects = matcher.subjects_of(find::id(row.try_get(0)?), key, headers);
+            let subjects = matcher.subjects_of(row::id(row.try_get(0)?), key, headers);
             self.found.matched.extend(subjects);
         }
         Ok(())
@@ -124,7 +125,7 @@ impl Rows {
         let ids = format!("SELECT id FROM outbox_message WHERE seq IN {SEQS}");
         let mut rows = self.query(&ids).fetch(tx);
         while let Some(row) = rows.try_next().await? {
-            self.found.message_ids.extend(find::id(row.try_get(0)?));
+            self.found.message_ids.extend(row::id(row.try_get(0)?));
         }
         Ok(())
     }
@@ -140,7 +141,7 @@ impl Rows {
             "unsent {}, timers {}, prepared 0, edits {}, dead letters {}",
             erased.unsent, erased.timers, erased.edits, erased.dead_letters
         );
-        audit::note(tx, "erase", &counts, erased.messages).await?;
+        note(tx, "erase", &counts, erased.messages).await?;
         self.found.message_ids.clear();
         Ok(self.found)
     }

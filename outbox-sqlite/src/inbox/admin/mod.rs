@@ -2,6 +2,7 @@
 
 mod applied;
 mod dead_letters;
+pub(crate) mod erase;
 mod prune;
 
 use std::time::Duration;
@@ -15,8 +16,8 @@ use outbox_core::{
 use uuid::Uuid;
 
 use super::SqliteInbox;
-use crate::admin::erase;
 use crate::error::is_missing_table;
+use erase::in_inbox;
 
 #[async_trait]
 #[outbox_macros::outline]
@@ -111,9 +112,7 @@ impl InboxAdmin for SqliteInbox {
         selection: &InboxSelection<'_>,
         dry_run: bool,
     ) -> Result<Erasure, InboxAdminError> {
-        erase::in_inbox(self, selection, dry_run)
-            .await
-            .map_err(classify)
+        in_inbox(self, selection, dry_run).await.map_err(classify)
     }
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use chrono::{DateTime, Utc};
 use outbox_core::store_rules::{Interner, MessageRow};
-use outbox_core::{DeliveryState, Exception, Pending, StoreError};
+use outbox_core::{DeliveryState, Exception, Headers, Pending, StoreError};
 use sqlx::Row;
 use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
@@ -126,4 +126,12 @@ pub(crate) fn with_row(
     message.attempts = found.attempts;
     message.redelivery = found.redelivery;
     Ok((message, found))
+}
+
+pub(crate) fn headers(text: &str) -> Result<Headers, StoreError> {
+    serde_json::from_str(text).map_err(|_| corrupt("edited headers", text))
+}
+
+pub(crate) fn id(bytes: Option<&[u8]>) -> Option<Uuid> {
+    Uuid::from_slice(bytes?).ok()
 }

@@ -1,0 +1,41 @@
+//! The database and the server on which a store was last opened.
+
+use serde::{Deserialize, Serialize};
+
+/// Where a store runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Home {
+    pub database: String,
+    pub server: String,
+    /// The server's start time, which is a part of `UUID_SHORT()`.
+    pub started: u64,
+    /// A hash of the server's machine, port and data directory. Releases up to 1.0.0 record none.
+    #[serde(default)]
+    pub process: Option<String>,
+    /// The addresses by which relays reached it, the latest last.
+    pub places: Vec<String>,
+}
+
+impl Home {
+    /// Returns whether the stored home `json` is on `server`.
+    pub(crate) fn is_on(json: &str, server: &str) -> bool {
+        serde_json::from_str::<Self>(json).is_ok_and(|home| home.server == server)
+    }
+
+    /// Returns whether `now` is the running server that this home was recorded on.
+    pub(crate) fn is_same_run(&self, now: &Self) -> bool {
+        (&self.server, self.started) == (&now.server, now.started)
+            && (self.process.is_none() || self.process == now.process)
+    }
+}
+
+impl std::fmt::Display for Home {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let places = self.places.join(", ");
+        write!(
+            f,
+            "database {:?} of server {}, at {places}",
+            self.database, self.server
+        )
+    }
+}
