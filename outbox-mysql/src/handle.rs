@@ -8,7 +8,7 @@ use sqlx::MySqlConnection;
 use tokio::sync::Semaphore;
 
 use crate::connect::pool::{Db, Pool, setup};
-use crate::heartbeat::Heart;
+use crate::heartbeat::Heartbeats;
 use crate::schema::routes::Routes;
 use crate::sequencer::{Sequencer, integrity};
 
@@ -25,7 +25,7 @@ pub struct MySqlStore {
 struct Inner {
     pool: Arc<Pool>,
     sequencer: Sequencer,
-    heart: Heart,
+    heartbeats: Heartbeats,
     /// The routes that were read last. Sessions share them.
     routes: Mutex<Arc<Routes>>,
     /// See [`outbox_core::Store::set_name`].
@@ -47,7 +47,7 @@ impl MySqlStore {
     pub(crate) fn new(pool: Arc<Pool>, preparing: u32) -> Self {
         let inner = Inner {
             sequencer: Sequencer::new(pool.clone()),
-            heart: Heart::new(pool.clone()),
+            heartbeats: Heartbeats::new(pool.clone()),
             pool,
             name: std::sync::OnceLock::new(),
             routes: Mutex::default(),
@@ -88,7 +88,7 @@ impl MySqlStore {
     /// Closes the idle connections. Every later call fails.
     pub async fn close(&self) {
         self.pool().close().await;
-        self.inner.heart.close().await;
+        self.inner.heartbeats.close().await;
     }
 
     pub(crate) fn pool(&self) -> &Arc<Pool> {
@@ -99,8 +99,8 @@ impl MySqlStore {
         &self.inner.sequencer
     }
 
-    pub(crate) fn heart(&self) -> &Heart {
-        &self.inner.heart
+    pub(crate) fn heartbeats(&self) -> &Heartbeats {
+        &self.inner.heartbeats
     }
 
     pub(crate) fn preparing(&self) -> &Semaphore {

@@ -54,7 +54,7 @@ fn lock(instance: &Sql) -> Sql {
 }
 
 /// A relay's last heartbeat, as other processes see it.
-pub(crate) struct Pulse {
+pub(crate) struct LastHeartbeat {
     pub instance: String,
     /// The counter in its row.
     beats: i64,
@@ -64,7 +64,7 @@ pub(crate) struct Pulse {
     slot: Option<i64>,
 }
 
-impl Pulse {
+impl LastHeartbeat {
     /// Selects every relay by name, followed by the column `extra`.
     pub(crate) fn query(extra: &'static str) -> Sql {
         sql!(
@@ -114,12 +114,14 @@ impl Pulse {
 
 /// Returns whether a relay may be running that knows neither these locks nor `outbox_gap`.
 pub(crate) async fn has_older_relay(db: &mut Db) -> Result<bool, StoreError> {
-    let pulses = db.map(Pulse::query("null"), Pulse::from_row).await?;
-    Ok(pulses.iter().any(Pulse::is_older))
+    let relays = db
+        .map(LastHeartbeat::query("null"), LastHeartbeat::from_row)
+        .await?;
+    Ok(relays.iter().any(LastHeartbeat::is_older))
 }
 
 /// The heartbeats of this process. It owns the pool's connection for them.
-pub(crate) struct Heart {
+pub(crate) struct Heartbeats {
     pool: Arc<Pool>,
     state: Mutex<State>,
 }
@@ -137,7 +139,7 @@ struct State {
     renews: bool,
 }
 
-impl Heart {
+impl Heartbeats {
     pub(crate) fn new(pool: Arc<Pool>) -> Self {
         Self {
             pool,
@@ -180,11 +182,11 @@ impl Heart {
             db.one(locks).await?;
         db.check_settings(&settings)?;
         state.own.insert(instance.to_owned(), slot);
-        let (mut pulses, mut leases) = read(&mut db).await?;
-        let own = pulses.iter().find(|pulse| pulse.instance == instance);
+        let (mut relays, mut leases) = read(&mut db).await?;
+        let own = relays.iter().find(|relay| relay.instance == instance);
         let is_due = own.is_some_and(|own| own.row_age() >= HEARTBEAT_ROW_INTERVAL);
         let is_shown = own.is_some() && is_present && took && (had || renews);
-        if is_due || !is_shown || pulses.iter().any(Pulse::is_older) {
+        if is_due || !is_shown || relays.iter().any(LastHeartbeat::is_older) {
             let write = sql!(
                 "insert into outbox_relay (instance, beat, beat_at) \
                  values ({instance}, 1, utc_timestamp(6)) \
@@ -193,13 +195,13 @@ impl Heart {
             );
             db.run(write).await?;
             state.renews = db.age() >= CONNECTION_LIFETIME * 2;
-            (pulses, leases) = read(&mut db).await?;
+            (relays, leases) = read(&mut db).await?;
         }
-        identity::refresh(&mut db, self.pool.place()).await?;
+        identity::refresh(&mut db, self.pool.address_text()).await?;
         state.db = Some((db, Instant::now()));
         Ok(Board {
-            now: pulses.first().map(|pulse| pulse.now),
-            instances: beats(pulses, slot, &mut state.seen),
+            now: relays.first().map(|relay| relay.now),
+            instances: beats(relays, slot, &mut state.seen),
             leases,
         })
     }
@@ -233,17 +235,17 @@ impl Heart {
     }
 }
 
-async fn read(db: &mut Db) -> Result<(Vec<Pulse>, Vec<LeaseRow>), StoreError> {
+async fn read(db: &mut Db) -> Result<(Vec<LastHeartbeat>, Vec<LeaseRow>), StoreError> {
     let queries = sql!(
-        "{pulses}; select l.destination, l.owner, l.epoch, d.paused, d.control_version \
+        "{relays}; select l.destination, l.owner, l.epoch, d.paused, d.control_version \
            from outbox_lease l join outbox_destination d on d.name = l.destination \
           order by l.destination",
-        pulses = Pulse::query("null")
+        relays = LastHeartbeat::query("null")
     );
-    let (mut pulses, mut leases) = (Vec::new(), Vec::new());
+    let (mut relays, mut leases) = (Vec::new(), Vec::new());
     db.each(queries, |result, row| {
         if result == 0 {
-            pulses.push(Pulse::from_row(row)?);
+            relays.push(LastHeartbeat::from_row(row)?);
         } else {
             leases.push(LeaseRow {
                 destination: get(row, 0)?,
@@ -256,22 +258,22 @@ async fn read(db: &mut Db) -> Result<(Vec<Pulse>, Vec<LeaseRow>), StoreError> {
         Ok(ControlFlow::Continue(()))
     })
     .await?;
-    Ok((pulses, leases))
+    Ok((relays, leases))
 }
 
 /// Returns a number for each relay that changes with each of its heartbeats. A lost lock changes it
 /// too, because a heartbeat may have come between the last probe and the loss.
-fn beats(pulses: Vec<Pulse>, now: i64, seen: &mut HashMap<String, i64>) -> Vec<Beat> {
+fn beats(relays: Vec<LastHeartbeat>, now: i64, seen: &mut HashMap<String, i64>) -> Vec<Beat> {
     let before = std::mem::take(seen);
-    let beats = pulses.into_iter().map(|pulse| {
-        let frozen = before.get(&pulse.instance).copied();
-        let slot = pulse
+    let beats = relays.into_iter().map(|relay| {
+        let frozen = before.get(&relay.instance).copied();
+        let slot = relay
             .slot
             .or(frozen.filter(|slot| now - slot > FROZEN_SLOTS));
-        seen.extend(slot.map(|slot| (pulse.instance.clone(), slot)));
+        seen.extend(slot.map(|slot| (relay.instance.clone(), slot)));
         Beat {
-            instance: pulse.instance,
-            beat: pulse.beats + slot.unwrap_or(0),
+            instance: relay.instance,
+            beat: relay.beats + slot.unwrap_or(0),
         }
     });
     beats.collect()

@@ -48,21 +48,25 @@ pub const WAL_BYTES_ALARM: u64 = 8 * WAL_BYTES_MAX;
 /// lease TTL, so it does not affect leadership.
 pub const RELAY_ROW_AGE: Duration = Duration::from_secs(7 * 24 * 3600);
 
-/// Rows of the message table that are counted for each destination. More are estimated.
+/// Unused: `outbox_core::census` bounds the rows that are counted.
+#[doc(hidden)]
 pub const BACKLOG_ROWS_ASKED: u32 = 10_000;
 
 /// Operators see a relay as gone after this long without a heartbeat. Relays decide leadership by
 /// their own clocks.
 pub const RELAY_SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Unused: a relay's gauges read [`BACKLOG_ROWS_ASKED`] rows too.
+/// Unused, like [`BACKLOG_ROWS_ASKED`].
+#[doc(hidden)]
 pub const BACKLOG_ROWS_MEASURED: u32 = 1_000;
 
 /// The window over which release 3d6b46d measured `seqs_per_second`.
+#[doc(hidden)]
 #[deprecated(note = "relays measure the rate; see `LeadReport::sent_per_second`")]
 pub const RATE_WINDOW: Duration = Duration::from_secs(2);
 
 /// The idle time after which release 3d6b46d reported a `seqs_per_second` of 0.
+#[doc(hidden)]
 #[deprecated(note = "relays measure the rate; see `LeadReport::sent_per_second`")]
 pub const RATE_IDLE: Duration = Duration::from_secs(10);
 

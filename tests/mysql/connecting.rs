@@ -67,7 +67,8 @@ async fn urls_of_other_frameworks_log_in(flavor: Flavor) {
     assert!(error.to_string().contains("denied"), "{error}");
 }
 
-/// Writes an authority as `<name>.pem`, and what it signs as `<name>-cert.pem` and `<name>-key.pem`.
+/// Writes an authority as `<name>.pem`, and what it signs as `<name>-cert.pem` and
+/// `<name>-key.pem`.
 fn certificates(directory: &Path, name: &str) {
     let mut authority = CertificateParams::default();
     authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

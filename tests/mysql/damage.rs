@@ -1,4 +1,5 @@
-//! Tables are rebuilt, emptied or restored by hand. No later message is lost, and no record deleted.
+//! Tables are rebuilt, emptied or restored by hand. No later message is lost, and no record
+//! deleted.
 
 use outbox_core::{Admin, DeliveryState, PageLimit, Session, Severity, Store, StoreError};
 use outbox_tests::conformance::Fixture;

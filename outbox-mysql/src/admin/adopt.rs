@@ -2,7 +2,7 @@
 
 use outbox_core::{Adoption, Seq, Standing, StoreError};
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use super::declare;
 use crate::connect::pool::Db;
 use crate::handle::MySqlStore;
@@ -26,7 +26,7 @@ pub(crate) async fn adoption(store: &MySqlStore) -> Result<Adoption, StoreError>
             destinations,
         });
     }
-    let found = Identity::read(&mut db, store.pool().place()).await?;
+    let found = Identity::read(&mut db, store.pool().address_text()).await?;
     let survey = integrity::survey(&mut db).await?;
     let damage = survey.damage.filter(|damage| damage.needs_adoption());
     let damage = damage.map(|damage| {
@@ -50,13 +50,13 @@ pub(crate) async fn adopt(store: &MySqlStore) -> Result<Vec<String>, StoreError>
     db.run(sql!("call outbox_restore_rows()")).await?;
     recovery::rebuild(&mut db).await?;
     drop(db);
-    let mut tx = Deciding::begin(store, CONTEXT).await?;
+    let mut tx = AuditedTransaction::begin(store, CONTEXT).await?;
     tx.run(sql!(
         "update outbox_destination set log_id = null; update outbox_lease set owner = null; \
          select one from outbox_store for update"
     ))
     .await?;
-    let found = Identity::read(&mut tx, store.pool().place()).await?;
+    let found = Identity::read(&mut tx, store.pool().address_text()).await?;
     found.record(&mut tx, &new_history(), &found.here).await?;
     restore_routes(&mut tx).await?;
     let orphans = tx.one(sql!("call outbox_delete_orphans()")).await?;

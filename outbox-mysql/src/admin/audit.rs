@@ -15,13 +15,13 @@ use crate::sql::sql;
 /// A transaction that holds the operators' lock. The lock serializes such transactions and
 /// retention, so the destinations and the requests do not change under it. Settles do not wait for
 /// it.
-pub(super) struct Deciding {
+pub(super) struct AuditedTransaction {
     db: Db,
     actor: Option<Arc<str>>,
     detail: Option<Arc<str>>,
 }
 
-impl Deciding {
+impl AuditedTransaction {
     pub(super) async fn begin(
         store: &MySqlStore,
         context: &'static str,
@@ -95,7 +95,7 @@ impl Deciding {
     }
 }
 
-impl Deref for Deciding {
+impl Deref for AuditedTransaction {
     type Target = Db;
 
     fn deref(&self) -> &Db {
@@ -103,7 +103,7 @@ impl Deref for Deciding {
     }
 }
 
-impl DerefMut for Deciding {
+impl DerefMut for AuditedTransaction {
     fn deref_mut(&mut self) -> &mut Db {
         &mut self.db
     }

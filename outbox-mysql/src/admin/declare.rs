@@ -4,7 +4,7 @@ use outbox_core::store_rules::{Declaration, check_destination};
 use outbox_core::{Destination, Seq, Start, StoreError, TopicPattern};
 use uuid::Uuid;
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use crate::connect::pool::Db;
 use crate::error::other;
 use crate::handle::MySqlStore;
@@ -32,7 +32,7 @@ pub(crate) async fn declare(
     if destinations.iter().any(depends_on_last_seq) {
         store.sequencer().catch_up().await?;
     }
-    let mut tx = Deciding::begin(store, CONTEXT).await?;
+    let mut tx = AuditedTransaction::begin(store, CONTEXT).await?;
     let mut known = declared(&mut tx).await?;
     // Searching for a start takes time, so it comes before the sequencer is locked out.
     let mut starts = Vec::new();
@@ -95,7 +95,7 @@ async fn start(db: &mut Db, start: Start) -> Result<Seq, StoreError> {
 }
 
 async fn create(
-    tx: &mut Deciding,
+    tx: &mut AuditedTransaction,
     destination: &Destination,
     cursor: Seq,
 ) -> Result<(), StoreError> {
@@ -147,7 +147,7 @@ async fn create(
 }
 
 async fn change(
-    tx: &mut Deciding,
+    tx: &mut AuditedTransaction,
     old: &Destination,
     paused: bool,
     new: &Destination,

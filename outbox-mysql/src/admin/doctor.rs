@@ -77,7 +77,7 @@ pub(crate) async fn examine(store: &MySqlStore) -> Result<Vec<Finding>, StoreErr
     let unrouted = sql!("select coalesce(sum(messages), 0) from outbox_unrouted");
     let unrouted = db.one(unrouted).await?;
     findings.push(identity(
-        &Identity::read(&mut db, store.pool().place()).await?,
+        &Identity::read(&mut db, store.pool().address_text()).await?,
     ));
     findings.push(sequence(&mut db, &survey).await?);
     findings.push(progress(&mut db).await?);

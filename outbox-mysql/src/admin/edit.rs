@@ -2,7 +2,7 @@
 
 use outbox_core::{Edit, Edited, Seq, StoreError};
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use super::{request, selection};
 use crate::connect::pool::Db;
 use crate::enqueue::payload_limit::stored_max;
@@ -17,7 +17,7 @@ pub(crate) async fn edit(
     name: &str,
     edits: &[Edit],
 ) -> Result<u64, StoreError> {
-    let mut tx = Deciding::begin(store, "edit messages").await?;
+    let mut tx = AuditedTransaction::begin(store, "edit messages").await?;
     request::check_name(&mut tx, name).await?;
     let seqs: Vec<Seq> = edits.iter().map(|edit| edit.seq).collect();
     let editable = selection::editable(&mut tx, name, &seqs).await?;

@@ -10,7 +10,7 @@ use outbox_core::store_rules::Interner;
 use outbox_core::{Admin, DeliveryEvent, Inspect, Scan, Scanned, Seq, StoreError, StoredMessage};
 use serde_json::Value;
 
-use super::audit::{self, Deciding};
+use super::audit::{self, AuditedTransaction};
 use super::messages;
 use crate::connect::pool::Db;
 use crate::handle::MySqlStore;
@@ -186,7 +186,7 @@ impl Inspect for MySqlStore {
         consumer: &str,
         letters: u64,
     ) -> Result<(), StoreError> {
-        let mut tx = Deciding::begin(self, "write an audit record").await?;
+        let mut tx = AuditedTransaction::begin(self, "write an audit record").await?;
         tx.note(action, consumer, letters).await?;
         tx.commit().await
     }

@@ -5,7 +5,7 @@ use chrono::{DateTime, Utc};
 use outbox_core::{CommitLedger, Committed, Extent, Fate, ReconciledRun, Seq, StoreError};
 use sqlx::mysql::MySqlRow;
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use super::request::check_name;
 use crate::connect::pool::Db;
 use crate::error::{corrupt, other};
@@ -176,7 +176,7 @@ pub(crate) async fn note_reconciled(
 ) -> Result<(), StoreError> {
     const CONTEXT: &str = "record the reconciliation result";
     let found = serde_json::to_string(found).map_err(|e| other(CONTEXT, e))?;
-    let mut tx = Deciding::begin(store, CONTEXT).await?;
+    let mut tx = AuditedTransaction::begin(store, CONTEXT).await?;
     check_name(&mut tx, name).await?;
     tx.run(sql!(
         "update outbox_destination set reconciled = {found} where name = {name}",

@@ -4,7 +4,7 @@ use outbox_core::StoreError;
 use outbox_core::store_rules::check_log;
 use uuid::Uuid;
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use super::request::check_name;
 use crate::handle::MySqlStore;
 use crate::read::report::relays;
@@ -12,7 +12,7 @@ use crate::schema::destination::config;
 use crate::sql::sql;
 
 pub(crate) async fn note_log(store: &MySqlStore, name: &str, log: Uuid) -> Result<(), StoreError> {
-    let mut tx = Deciding::begin(store, "record the broker log's identity").await?;
+    let mut tx = AuditedTransaction::begin(store, "record the broker log's identity").await?;
     check_name(&mut tx, name).await?;
     let query = sql!(
         "select d.log_id, d.log_address, d.config, l.owner \

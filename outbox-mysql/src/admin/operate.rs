@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use outbox_core::store_rules::{check_not_led, check_rename};
 use outbox_core::{Operate, Removal, RequestAction, Selection, Seq, Served, StoreError};
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use super::{declare, request, selection};
 use crate::connect::pool::Db;
 use crate::handle::MySqlStore;
@@ -26,7 +26,7 @@ impl Operate for MySqlStore {
     }
 
     async fn pause(&self, name: &str, paused: bool) -> Result<(), StoreError> {
-        let mut tx = deciding_about(self, name).await?;
+        let mut tx = begin_for(self, name).await?;
         let update = sql!(
             "update outbox_destination set paused = {paused}, control_version = control_version + 1 \
               where name = {name} and paused <> {paused}",
@@ -70,7 +70,7 @@ impl Operate for MySqlStore {
     }
 
     async fn remove(&self, name: &str) -> Result<(), StoreError> {
-        let mut tx = deciding_about(self, name).await?;
+        let mut tx = begin_for(self, name).await?;
         retire_name(&mut tx, name).await?;
         tx.run(sql!(
             "delete from outbox_destination where name = {name}",
@@ -83,7 +83,7 @@ impl Operate for MySqlStore {
     }
 
     async fn rename(&self, old: &str, new: &str) -> Result<(), StoreError> {
-        let mut tx = Deciding::begin(self, CONTEXT).await?;
+        let mut tx = AuditedTransaction::begin(self, CONTEXT).await?;
         let (epoch, renamed_to) = declare::former(&mut tx, new).await?.unwrap_or_default();
         check_rename(
             old,
@@ -129,7 +129,7 @@ impl Operate for MySqlStore {
         selection: &Selection,
         rate: Option<u32>,
     ) -> Result<u64, StoreError> {
-        request::leave(self, name, RequestAction::Resend, selection, rate).await
+        request::submit(self, name, RequestAction::Resend, selection, rate).await
     }
 
     async fn retry(&self, name: &str, seqs: &[Seq], rate: Option<u32>) -> Result<(), StoreError> {
@@ -143,7 +143,7 @@ impl Operate for MySqlStore {
     }
 
     async fn cancel_resends(&self, name: &str) -> Result<u64, StoreError> {
-        let mut tx = deciding_about(self, name).await?;
+        let mut tx = begin_for(self, name).await?;
         request::notify(&mut tx, name).await?;
         let cancelled = request::resends(&mut tx, name).await?;
         tx.run(sql!(
@@ -157,9 +157,9 @@ impl Operate for MySqlStore {
     }
 
     async fn take_back(&self, name: &str, seqs: &[Seq]) -> Result<u64, StoreError> {
-        let mut tx = deciding_about(self, name).await?;
+        let mut tx = begin_for(self, name).await?;
         request::notify(&mut tx, name).await?;
-        let cancelled = request::take_back(&mut tx, name, seqs).await?;
+        let cancelled = request::cancel_resends(&mut tx, name, seqs).await?;
         tx.note_any("cancel", name, cancelled).await?;
         tx.commit().await?;
         Ok(cancelled)
@@ -171,7 +171,7 @@ impl Operate for MySqlStore {
         destinations: &[String],
     ) -> Result<u64, StoreError> {
         self.sequencer().catch_up().await?;
-        let mut tx = Deciding::begin(self, CONTEXT).await?;
+        let mut tx = AuditedTransaction::begin(self, CONTEXT).await?;
         for name in destinations {
             request::check_name(&mut tx, name).await?;
         }
@@ -207,28 +207,29 @@ impl Operate for MySqlStore {
             tx.note("forget_unrouted", topic, missed.len() as u64)
                 .await?;
         }
-        forget(&mut tx, topic).await?;
+        delete_unrouted(&mut tx, topic).await?;
         routes::begin_change(&mut tx).await?;
         tx.commit().await?;
         Ok(missed.len() as u64)
     }
 
     async fn forget_unrouted(&self, topic: &str) -> Result<u64, StoreError> {
-        let mut tx = Deciding::begin(self, CONTEXT).await?;
-        let count = forget(&mut tx, topic).await?;
+        let mut tx = AuditedTransaction::begin(self, CONTEXT).await?;
+        let count = delete_unrouted(&mut tx, topic).await?;
         tx.note_any("forget_unrouted", topic, count).await?;
         tx.commit().await?;
         Ok(count)
     }
 }
 
-async fn deciding_about(store: &MySqlStore, name: &str) -> Result<Deciding, StoreError> {
-    let mut tx = Deciding::begin(store, CONTEXT).await?;
+async fn begin_for(store: &MySqlStore, name: &str) -> Result<AuditedTransaction, StoreError> {
+    let mut tx = AuditedTransaction::begin(store, CONTEXT).await?;
     request::check_name(&mut tx, name).await?;
     Ok(tx)
 }
 
-/// Checks that no live relay leads the destination, and keeps the epoch that brokers know for its name.
+/// Checks that no live relay leads the destination, and keeps the epoch that brokers know for its
+/// name.
 async fn retire_name(db: &mut Db, name: &str) -> Result<(), StoreError> {
     let lock = sql!(
         "select 0 from outbox_destination where name = {name} for update; \
@@ -279,7 +280,7 @@ pub(crate) async fn served(db: &mut Db) -> Result<Vec<Served>, StoreError> {
     .await
 }
 
-async fn forget(db: &mut Db, topic: &str) -> Result<u64, StoreError> {
+async fn delete_unrouted(db: &mut Db, topic: &str) -> Result<u64, StoreError> {
     let statements = sql!(
         "select messages from outbox_unrouted where topic = {topic} for update; \
          delete from outbox_unrouted where topic = {topic}",

@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, HashSet};
 use outbox_core::store_rules::{RequestPlan, check_exists};
 use outbox_core::{RequestAction, Selection, Seq, StoreError};
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use super::selection;
 use crate::connect::pool::Db;
 use crate::handle::MySqlStore;
 use crate::sql::{Sql, sql};
 
 /// Queues a request for the selected messages, and returns how many they are.
-pub(crate) async fn leave(
+pub(crate) async fn submit(
     store: &MySqlStore,
     name: &str,
     action: RequestAction,
@@ -23,7 +23,7 @@ pub(crate) async fn leave(
     store.sequencer().catch_up().await?;
     let seqs = selection::find_stored(store, name, selection).await?;
     if !seqs.is_empty() {
-        let mut tx = Deciding::begin(store, "queue an operator request").await?;
+        let mut tx = AuditedTransaction::begin(store, "queue an operator request").await?;
         check_name(&mut tx, name).await?;
         write(&mut tx, name, action, &seqs, rate).await?;
         tx.commit().await?;
@@ -33,7 +33,7 @@ pub(crate) async fn leave(
 
 /// Writes the request's rows, and notifies the leader.
 pub(super) async fn write(
-    tx: &mut Deciding,
+    tx: &mut AuditedTransaction,
     name: &str,
     action: RequestAction,
     seqs: &[Seq],
@@ -50,7 +50,7 @@ pub(super) async fn write(
     notify(tx, name).await?;
     if action == RequestAction::Discard {
         // An earlier resend may have a low rate, and would send them after all.
-        take_back(tx, name, seqs).await?;
+        cancel_resends(tx, name, seqs).await?;
     }
     let written: usize = plan.parts.iter().map(Vec::len).sum();
     tx.note_any(action.as_str(), name, written as u64).await
@@ -63,14 +63,14 @@ pub(super) async fn retry(
     seqs: &[Seq],
     rate: Option<u32>,
 ) -> Result<(), StoreError> {
-    let mut tx = Deciding::begin(store, "queue an operator request").await?;
+    let mut tx = AuditedTransaction::begin(store, "queue an operator request").await?;
     check_name(&mut tx, name).await?;
     write_retry(&mut tx, name, seqs, rate).await?;
     tx.commit().await
 }
 
 pub(super) async fn write_retry(
-    tx: &mut Deciding,
+    tx: &mut AuditedTransaction,
     name: &str,
     seqs: &[Seq],
     rate: Option<u32>,
@@ -133,7 +133,8 @@ pub(super) async fn notify(db: &mut Db, name: &str) -> Result<(), StoreError> {
     db.run(bump).await.map(drop)
 }
 
-/// Returns the request id, the seq, the rate and `unsent_only` of each message that is to be sent again.
+/// Returns the request id, the seq, the rate and `unsent_only` of each message that is to be sent
+/// again.
 async fn queued_resends(
     db: &mut Db,
     name: &str,
@@ -158,7 +159,11 @@ pub(super) async fn resends(db: &mut Db, name: &str) -> Result<u64, StoreError> 
 
 /// Removes messages from the queued resends, and returns how many. The rest of a request gets a new
 /// id, so that the leader cannot settle the request as it was. Call [`notify`] first.
-pub(super) async fn take_back(db: &mut Db, name: &str, seqs: &[Seq]) -> Result<u64, StoreError> {
+pub(super) async fn cancel_resends(
+    db: &mut Db,
+    name: &str,
+    seqs: &[Seq],
+) -> Result<u64, StoreError> {
     let named: HashSet<Seq> = seqs.iter().copied().collect();
     let mut requests: BTreeMap<(i64, Option<i32>, bool), Vec<Seq>> = BTreeMap::new();
     for (id, seq, rate, unsent_only) in queued_resends(db, name).await? {

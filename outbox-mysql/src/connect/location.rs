@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// Where a store runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Home {
+pub(crate) struct Location {
     pub database: String,
     pub server: String,
     /// The server's start time, which is a part of `UUID_SHORT()`.
@@ -16,20 +16,20 @@ pub(crate) struct Home {
     pub places: Vec<String>,
 }
 
-impl Home {
-    /// Returns whether the stored home `json` is on `server`.
+impl Location {
+    /// Returns whether the stored location `json` is on `server`.
     pub(crate) fn is_on(json: &str, server: &str) -> bool {
         serde_json::from_str::<Self>(json).is_ok_and(|home| home.server == server)
     }
 
-    /// Returns whether `now` is the running server that this home was recorded on.
+    /// Returns whether `now` is the running server that this location was recorded on.
     pub(crate) fn is_same_run(&self, now: &Self) -> bool {
         (&self.server, self.started) == (&now.server, now.started)
             && (self.process.is_none() || self.process == now.process)
     }
 }
 
-impl std::fmt::Display for Home {
+impl std::fmt::Display for Location {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let places = self.places.join(", ");
         write!(

@@ -125,7 +125,7 @@ impl Connector {
             connected = attempt(&address).await;
         }
         match connected {
-            Ok(connection) => Ok((connection, address.place())),
+            Ok(connection) => Ok((connection, address.address_text())),
             Err(error) => Err(connect_failed(error)),
         }
     }

@@ -4,14 +4,15 @@ use outbox_core::store_rules::finding;
 use outbox_core::{Finding, Severity, StoreError};
 use sqlx::{Executor, MySqlConnection};
 
-use super::location::Home;
+use super::location::Location;
 use super::pool::Db;
 use super::server::Variables;
 use crate::error::{failed, is_outage};
 use crate::sql::row::Columns;
 use crate::sql::{Sql, sql};
 
-/// Returns the threads that replicate to the server and from it, as the procedures' definer sees them.
+/// Returns the threads that replicate to the server and from it, as the procedures' definer sees
+/// them.
 pub(crate) const THREADS: Sql = Sql::fixed("call outbox_replication()");
 
 /// Returns whether `server` replicates a store that was not opened on it.
@@ -28,7 +29,7 @@ pub(crate) async fn is_replica(
     }
     let home = sql!("select coalesce(home, '') from outbox_store");
     let home = optional::<String>(connection, home).await?;
-    if home.is_some_and(|json| Home::is_on(&json, server)) {
+    if home.is_some_and(|json| Location::is_on(&json, server)) {
         return Ok(false);
     }
     // MariaDB shows the first to every login. MySQL shows threads only to one that has PROCESS.

@@ -78,8 +78,8 @@ impl Variables {
         !["", "0", "OFF"].contains(&self.get(name))
     }
 
-    /// Returns why nothing may be written here. `super_read_only` implies `read_only`, and an Aurora
-    /// reader sets only `innodb_read_only`.
+    /// Returns why nothing may be written here. `super_read_only` implies `read_only`, and an
+    /// Aurora reader sets only `innodb_read_only`.
     pub(crate) fn unwritable(&self) -> Option<&'static str> {
         if self.is_on("read_only") || self.is_on("innodb_read_only") {
             Some("the server is read-only")

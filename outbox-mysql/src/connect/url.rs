@@ -146,7 +146,7 @@ impl Address {
     }
 
     /// Returns the server's address as text. A local address means another server on each machine.
-    pub fn place(&self) -> String {
+    pub fn address_text(&self) -> String {
         let host = self.host().to_ascii_lowercase();
         let is_loopback = host
             .parse()

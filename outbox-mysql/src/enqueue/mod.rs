@@ -138,8 +138,8 @@ pub(crate) fn batches(messages: &[Message]) -> Vec<String> {
     batches
 }
 
-/// The server decides, because sqlx's flag outlasts a deadlock, DDL and a `COMMIT` statement. Outside
-/// a transaction, a savepoint ends with its statement.
+/// The server decides, because sqlx's flag outlasts a deadlock, DDL and a `COMMIT` statement.
+/// Outside a transaction, a savepoint ends with its statement.
 pub(crate) async fn check_transaction(tx: &mut MySqlConnection) -> Result<(), StoreError> {
     let probe = sql!("savepoint outbox_enqueue; release savepoint outbox_enqueue");
     match tx.execute(probe.into_query()).await {

@@ -25,7 +25,8 @@ const CHECK_TRANSACTION: Sql = Sql::fixed("release savepoint outbox_inbox");
 pub(crate) const HAS_OUTBOX: &str = "select 1 from information_schema.tables
      where table_schema = database() and table_name = 'outbox_migrations'";
 
-/// An inbox in MySQL or MariaDB: tables and procedures in the pool's database. Clones share the pool.
+/// An inbox in MySQL or MariaDB: tables and procedures in the pool's database. Clones share the
+/// pool.
 ///
 /// The outbox's migrations create them. Without an outbox, [`MySqlInbox::migrate`] does. A consumer
 /// needs only [`Role::Writer`](crate::Role::Writer).

@@ -5,12 +5,12 @@ use outbox_core::{FiringAlert, RelayReport, RelayStatus, StoreError};
 
 use crate::connect::pool::Db;
 use crate::error::other;
-use crate::heartbeat::{Heart, Pulse};
+use crate::heartbeat::{Heartbeats, LastHeartbeat};
 use crate::sql::row::get;
 use crate::sql::sql;
 
-pub(crate) async fn leave(
-    heart: &Heart,
+pub(crate) async fn save(
+    heartbeats: &Heartbeats,
     instance: &str,
     report: &StoredReport,
 ) -> Result<(), StoreError> {
@@ -20,7 +20,7 @@ pub(crate) async fn leave(
         report,
         instance
     );
-    heart.run(update).await
+    heartbeats.run(update).await
 }
 
 /// Returns every relay with its report.
@@ -38,11 +38,14 @@ pub(crate) async fn alerts(db: &mut Db) -> Result<Vec<FiringAlert>, StoreError> 
 
 /// An unreadable report counts as empty.
 async fn stored(db: &mut Db) -> Result<Vec<(RelayStatus, StoredReport)>, StoreError> {
-    db.map(Pulse::query("coalesce(y.report, '')"), |row| {
-        let (pulse, json) = (Pulse::from_row(row)?, get::<String>(row, Pulse::EXTRA)?);
+    db.map(LastHeartbeat::query("coalesce(y.report, '')"), |row| {
+        let (relay, json) = (
+            LastHeartbeat::from_row(row)?,
+            get::<String>(row, LastHeartbeat::EXTRA)?,
+        );
         let one: StoredReport = serde_json::from_str(&json).unwrap_or_default();
-        let silent = pulse.silence().as_secs_f64();
-        Ok((RelayStatus::new(pulse.instance, silent, &one.report), one))
+        let silent = relay.silence().as_secs_f64();
+        Ok((RelayStatus::new(relay.instance, silent, &one.report), one))
     })
     .await
 }

@@ -14,7 +14,7 @@ use sqlx::mysql::MySqlRow;
 use uuid::Uuid;
 
 use super::listing::{Listing, RowsHint};
-use super::unrouted::Uncovered;
+use super::unrouted::UnroutedMessages;
 use super::waiting::Parking;
 use super::{lease, opening, requested, settle};
 use crate::connect::pool::{Db, Lane};
@@ -46,7 +46,7 @@ pub(crate) struct MySqlSession {
     /// The routes of all destinations, and of this one.
     routes: Arc<Routes>,
     own_routes: Routes,
-    uncovered: Uncovered,
+    unrouted: UnroutedMessages,
     parking: Parking,
     held: HeldKeys,
     /// When a page last reported the gaps.
@@ -62,7 +62,7 @@ impl MySqlSession {
         db.check_writable()?;
         check_version(&mut db).await?;
         lease::check(&mut db, lease).await?;
-        let origin = identity::enter(&mut db, &store.pool().place(), name).await?;
+        let origin = identity::enter(&mut db, &store.pool().address_text(), name).await?;
         let opening = Some(name.as_str());
         recovery::ensure(&mut db, Caller::Other { opening }).await?;
         // A round from before now could name routes that lack this destination.
@@ -83,7 +83,7 @@ impl MySqlSession {
             opened,
             own_routes: routes.of(name),
             routes,
-            uncovered: Uncovered::default(),
+            unrouted: UnroutedMessages::default(),
             parking: Parking::new(name),
             strings: Interner::default(),
             hint: RowsHint::default(),
@@ -110,8 +110,8 @@ impl MySqlSession {
         Ok(progress)
     }
 
-    /// Checks a page that had only `rows` rows. Retention leaves such holes, but so does a table that
-    /// is being restored.
+    /// Checks a page that had only `rows` rows. Retention leaves such holes, but so does a table
+    /// that is being restored.
     async fn check_holes(&self, page: &Page, rows: Seq) -> Result<(), StoreError> {
         let mut db = self.db("read a page of messages").await?;
         db.begin_snapshot().await?;
@@ -182,7 +182,7 @@ impl MySqlSession {
                 if covered {
                     page.messages.push(message);
                 } else if !self.routes.cover(&message.topic, message.seq) {
-                    self.uncovered.0.push_back((message.seq, message.topic));
+                    self.unrouted.0.push_back((message.seq, message.topic));
                 }
             }
             Ok(listing.flow())
@@ -263,9 +263,9 @@ impl Session for MySqlSession {
             self.check_holes(&page, rows).await?;
         }
         self.read_to = page.through;
-        if self.uncovered.any_from(page.from) {
+        if self.unrouted.any_from(page.from) {
             let (mut db, name) = (self.db(CONTEXT).await?, &self.lease.destination);
-            page.unrouted = self.uncovered.report(&mut db, name, page.from).await?;
+            page.unrouted = self.unrouted.report(&mut db, name, page.from).await?;
         }
         Ok(page)
     }
@@ -346,7 +346,7 @@ impl Session for MySqlSession {
             }
         }
         statements.extend(records);
-        statements.extend(self.uncovered.count(name, through));
+        statements.extend(self.unrouted.count(name, through));
         statements.push(sql!("commit"));
         match db.try_run_all(statements).await {
             Err(error) if has_state(&error, LEASE_LOST) => return Err(lease::lost(&self.lease)),
@@ -354,7 +354,7 @@ impl Session for MySqlSession {
         }
         self.settled = through;
         self.held.settled(settlement);
-        self.uncovered.settled(through);
+        self.unrouted.settled(through);
         Ok(())
     }
 }

@@ -14,9 +14,9 @@ use crate::sql::{Sql, sql};
 
 /// The unrouted messages that a session has read and not settled, by seq.
 #[derive(Debug, Default)]
-pub(crate) struct Uncovered(pub VecDeque<(Seq, Arc<str>)>);
+pub(crate) struct UnroutedMessages(pub VecDeque<(Seq, Arc<str>)>);
 
-impl Uncovered {
+impl UnroutedMessages {
     fn by_topic(&self, from: Seq, through: Seq) -> BTreeMap<&str, Vec<Seq>> {
         let mut topics: BTreeMap<&str, Vec<Seq>> = BTreeMap::new();
         for (seq, topic) in self

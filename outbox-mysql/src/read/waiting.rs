@@ -118,7 +118,8 @@ impl Parking {
         Ok((parked, marker))
     }
 
-    /// Returns the first messages of `key` among `seqs` that `routes` cover and that have no record.
+    /// Returns the first messages of `key` among `seqs` that `routes` cover and that have no
+    /// record.
     pub(crate) async fn followers(
         &mut self,
         db: &mut Db,

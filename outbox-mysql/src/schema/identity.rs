@@ -18,14 +18,14 @@
 use outbox_core::StoreError;
 use uuid::Uuid;
 
-use crate::connect::location::Home;
+use crate::connect::location::Location;
 use crate::connect::pool::Db;
 use crate::connect::server::SERVER;
 use crate::error::{corrupt, missing_row, other};
 use crate::sql::{Sql, sql};
 
 /// Addresses that are remembered. A relay behind a local proxy has a new one on each machine.
-const PLACES_MAX: usize = 32;
+const ADDRESSES_MAX: usize = 32;
 
 /// Relays that find a restarted store at the same time write one after the other.
 const ATTEMPTS_MAX: usize = 100;
@@ -46,13 +46,13 @@ pub(crate) struct Origin {
 
 /// What the store has recorded, and what is found now.
 pub(crate) struct Identity {
-    /// The history, the home, and the home's JSON as it is stored.
-    known: Option<(String, Home, String)>,
-    pub here: Home,
+    /// The history, the location, and the location's JSON as it is stored.
+    known: Option<(String, Location, String)>,
+    pub here: Location,
 }
 
 impl Identity {
-    pub(crate) async fn read(db: &mut Db, place: String) -> Result<Self, StoreError> {
+    pub(crate) async fn read(db: &mut Db, address: String) -> Result<Self, StoreError> {
         let query = sql!(
             "select history, home, database(), {SERVER}, uuid_short() >> 24, {PROCESS} \
                from outbox_store",
@@ -66,12 +66,12 @@ impl Identity {
             let home = serde_json::from_str(&json).map_err(|_| corrupt("store identity"))?;
             Ok::<_, StoreError>((history, home, json))
         });
-        let here = Home {
+        let here = Location {
             database,
             server,
             started,
             process,
-            places: vec![place],
+            places: vec![address],
         };
         Ok(Self {
             known: known.transpose()?,
@@ -80,19 +80,20 @@ impl Identity {
     }
 
     /// Returns where the store was last opened.
-    pub(crate) fn was(&self) -> Option<&Home> {
+    pub(crate) fn was(&self) -> Option<&Location> {
         self.known.as_ref().map(|(_, home, _)| home)
     }
 
-    /// Returns the history and the home from now on, or why a relay must not open the store here.
-    pub(crate) fn resolve(&self) -> Result<(String, Home), String> {
+    /// Returns the history and the location from now on, or why a relay must not open the store
+    /// here.
+    pub(crate) fn resolve(&self) -> Result<(String, Location), String> {
         let here = &self.here;
         let Some((history, was, _)) = &self.known else {
             return Ok((new_history(), here.clone()));
         };
-        let is_known_place = was.places.contains(&here.places[0]);
+        let is_known_address = was.places.contains(&here.places[0]);
         let is_same_run = was.is_same_run(here);
-        if was.database != here.database || !(is_known_place || is_same_run) {
+        if was.database != here.database || !(is_known_address || is_same_run) {
             return Err(format!(
                 "the store was last opened in {was}, but this is {here}. Either this is a copy, or \
                  the store has moved"
@@ -100,11 +101,11 @@ impl Identity {
         }
         let mut home = here.clone();
         home.places.clone_from(&was.places);
-        if !is_known_place || !is_same_run {
-            home.places.retain(|place| *place != here.places[0]);
+        if !is_known_address || !is_same_run {
+            home.places.retain(|address| *address != here.places[0]);
             home.places.push(here.places[0].clone());
             home.places
-                .drain(..home.places.len().saturating_sub(PLACES_MAX));
+                .drain(..home.places.len().saturating_sub(ADDRESSES_MAX));
         }
         match was.server == here.server {
             true => Ok((history.clone(), home)),
@@ -112,12 +113,12 @@ impl Identity {
         }
     }
 
-    /// Records a history and a home. Returns `false` if another process has written meanwhile.
+    /// Records a history and a location. Returns `false` if another process has written meanwhile.
     pub(crate) async fn record(
         &self,
         db: &mut Db,
         history: &str,
-        home: &Home,
+        home: &Location,
     ) -> Result<bool, StoreError> {
         if self
             .known
@@ -144,7 +145,7 @@ async fn follow(
     db: &mut Db,
     found: &Identity,
     history: &str,
-    home: &Home,
+    home: &Location,
 ) -> Result<bool, StoreError> {
     let Some(was) = found.was().filter(|was| was.server != home.server) else {
         return found.record(db, history, home).await;
@@ -176,11 +177,11 @@ pub(crate) fn new_history() -> String {
 /// [`StoreError::Foreign`] for a copy.
 pub(crate) async fn enter(
     db: &mut Db,
-    place: &str,
+    address: &str,
     destination: &str,
 ) -> Result<Origin, StoreError> {
     for _ in 0..ATTEMPTS_MAX {
-        let found = Identity::read(db, place.to_owned()).await?;
+        let found = Identity::read(db, address.to_owned()).await?;
         let (history, home) = found.resolve().map_err(|problem| StoreError::Foreign {
             destination: destination.to_owned(),
             problem,
@@ -199,8 +200,8 @@ pub(crate) async fn enter(
 }
 
 /// Records the address of a relay that leads nothing, so that it can take over after a failover.
-pub(crate) async fn refresh(db: &mut Db, place: String) -> Result<(), StoreError> {
-    let found = Identity::read(db, place).await?;
+pub(crate) async fn refresh(db: &mut Db, address: String) -> Result<(), StoreError> {
+    let found = Identity::read(db, address).await?;
     if let (Some(_), Ok((history, home))) = (found.was(), found.resolve()) {
         follow(db, &found, &history, &home).await?;
     }
@@ -211,18 +212,18 @@ pub(crate) async fn refresh(db: &mut Db, place: String) -> Result<(), StoreError
 mod tests {
     use super::*;
 
-    /// Returns the home from now on, of a store that was opened at `a` by the process `was`.
-    fn resolved(was: Option<&str>, process: &str, place: &str) -> Result<Home, String> {
+    /// Returns the location from now on, of a store that was opened at `a` by the process `was`.
+    fn resolved(was: Option<&str>, process: &str, address: &str) -> Result<Location, String> {
         let mut json = serde_json::json!({
             "database": "shop", "server": "1", "started": 7, "places": ["a"],
         });
         if let Some(was) = was {
             json["process"] = was.into();
         }
-        let home: Home = serde_json::from_value(json.clone()).expect("a home");
-        let here = Home {
+        let home: Location = serde_json::from_value(json.clone()).expect("a home");
+        let here = Location {
             process: Some(process.to_owned()),
-            places: vec![place.to_owned()],
+            places: vec![address.to_owned()],
             ..home.clone()
         };
         let known = Some(("history".to_owned(), home, json.to_string()));
@@ -242,8 +243,8 @@ mod tests {
 
     #[test]
     fn home_of_an_earlier_release_gets_the_process() {
-        for place in ["a", "b"] {
-            let home = resolved(None, "one", place).expect("the same server");
+        for address in ["a", "b"] {
+            let home = resolved(None, "one", address).expect("the same server");
             assert_eq!(home.process.as_deref(), Some("one"));
         }
     }

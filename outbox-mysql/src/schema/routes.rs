@@ -79,7 +79,8 @@ impl Routes {
     }
 }
 
-/// Locks the head until the transaction ends, and marks the routes as changed. Returns the last seq.
+/// Locks the head until the transaction ends, and marks the routes as changed. Returns the last
+/// seq.
 pub(crate) async fn begin_change(db: &mut Db) -> Result<Seq, StoreError> {
     db.one(sql!(
         "update outbox_head set routes_version = {version} where one = 1; \

@@ -22,7 +22,7 @@ static CHECKSUMS: LazyLock<HashMap<i64, String>> =
 pub(crate) async fn check_version(db: &mut Db) -> Result<(), StoreError> {
     match usable_version(db).await? {
         MYSQL_VERSION.. => Ok(()),
-        found => Err(schema(
+        found => Err(schema_error(
             format!(
                 "the schema is at version {found}, but this binary needs version {MYSQL_VERSION}"
             ),
@@ -37,7 +37,7 @@ pub(crate) async fn usable_version(db: &mut Db) -> Result<i64, StoreError> {
     let recorded = sql!("select version, additive, checksum from outbox_migrations");
     for (version, additive, checksum) in db.all::<(i64, bool, String)>(recorded).await? {
         if CHECKSUMS.get(&version).is_some_and(|own| *own != checksum) {
-            return Err(schema(
+            return Err(schema_error(
                 format!(
                     "checksum mismatch in migration {version}: it was applied from different SQL \
                      than this binary contains"
@@ -52,7 +52,7 @@ pub(crate) async fn usable_version(db: &mut Db) -> Result<i64, StoreError> {
     }
     let found = history.version();
     match history.compatibility(MYSQL_VERSION) {
-        Compatibility::Newer => Err(schema(
+        Compatibility::Newer => Err(schema_error(
             format!(
                 "the schema is at version {found}, but this binary supports only up to version \
                  {MYSQL_VERSION}"
@@ -105,7 +105,7 @@ pub(crate) async fn has_initial_rows(db: &mut Db) -> Result<bool, StoreError> {
     .await
 }
 
-fn schema(problem: String, cure: &str) -> StoreError {
+fn schema_error(problem: String, cure: &str) -> StoreError {
     let cure = cure.to_owned();
     StoreError::Schema { problem, cure }
 }

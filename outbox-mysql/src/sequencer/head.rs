@@ -120,8 +120,8 @@ impl Head {
         })
     }
 
-    /// Replaces the head's summary of `outbox_gap` with that table's rows. A sequencer that does not
-    /// know the table drops the summary.
+    /// Replaces the head's summary of `outbox_gap` with that table's rows. A sequencer that does
+    /// not know the table drops the summary.
     fn with(mut self, spilled: Vec<Gap>) -> Self {
         let gaps = &mut self.unsequenced.gaps;
         let stored = gaps.extract_if(.., |gap| gap.0 > gap.1).last();
@@ -207,8 +207,8 @@ fn summary(spilled: &[Gap]) -> Option<Gap> {
     spilled.first().map(|first| Gap(0, -count, first.0))
 }
 
-/// Selects `columns`, the first of which is `n`, of the lowest committed rows among `numbers`. It is
-/// one statement: a snapshot that shows a row also shows every earlier commit.
+/// Selects `columns`, the first of which is `n`, of the lowest committed rows among `numbers`. It
+/// is one statement: a snapshot that shows a row also shows every earlier commit.
 pub(crate) fn waiting(numbers: &Unsequenced, columns: &'static str, limit: usize) -> Sql {
     let ranges = numbers.gaps.iter();
     let ranges = ranges.map(|gap| sql!("n between {from} and {to}", from = gap.0, to = gap.1));

@@ -4,8 +4,9 @@
 //! created before that run. Every seq in use is at or below the head's. Every destination has a
 //! lease, a cursor and a route for each of its patterns.
 //!
-//! A new row is always above all others, so a counter that was set back shows at the highest row, and
-//! a table that was emptied and filled again at the lowest. The sweep and retention check the rest.
+//! A new row is always above all others, so a counter that was set back shows at the highest row,
+//! and a table that was emptied and filled again at the lowest. The sweep and retention check the
+//! rest.
 
 use std::collections::HashSet;
 
@@ -179,7 +180,8 @@ impl Incomplete {
     }
 }
 
-/// Checks every destination, or `only` one. `db` must be in a snapshot, or hold the operators' lock.
+/// Checks every destination, or `only` one. `db` must be in a snapshot, or hold the operators'
+/// lock.
 pub(crate) async fn incomplete(
     db: &mut Db,
     only: Option<&str>,

@@ -1,7 +1,7 @@
 //! Shows committed messages that have no seq yet, without writing.
 //!
-//! They get the seqs that a sequencer would give them now. A transaction that commits before a relay
-//! runs can still move them.
+//! They get the seqs that a sequencer would give them now. A transaction that commits before a
+//! relay runs can still move them.
 
 use outbox_core::{Seq, StoreError};
 

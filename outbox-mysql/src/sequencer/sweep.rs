@@ -1,7 +1,8 @@
 //! Finds rows that the sequencer passed, and reopens their gaps.
 //!
 //! That takes an insert with an explicit number, a clock that was set back during a stalled insert,
-//! or lost runs. Retention never deletes a row without a seq, so such a message is late but not lost.
+//! or lost runs. Retention never deletes a row without a seq, so such a message is late but not
+//! lost.
 
 use outbox_core::StoreError;
 
@@ -82,8 +83,8 @@ impl Window {
         Ok(ranges)
     }
 
-    /// Returns the gaps that the window should have, and whether the head lacks any of them. An open
-    /// transaction's rows count too.
+    /// Returns the gaps that the window should have, and whether the head lacks any of them. An
+    /// open transaction's rows count too.
     async fn gaps(&self, db: &mut Db, head: &Head) -> Result<(Vec<Gap>, bool), StoreError> {
         db.begin_dirty().await?;
         let missed = self.missed(db, head).await?;
@@ -150,8 +151,8 @@ pub(crate) async fn gaps_from(db: &mut Db, head: &Head, from: i64) -> Result<Vec
     Ok(gaps)
 }
 
-/// Replaces the gaps in `range` with `gaps`, which were found under the head `seen`. Returns `false`
-/// if the head has gone back since, or other sequencers were faster each time.
+/// Replaces the gaps in `range` with `gaps`, which were found under the head `seen`. Returns
+/// `false` if the head has gone back since, or other sequencers were faster each time.
 pub(crate) async fn store(
     db: &mut Db,
     seen: &Head,

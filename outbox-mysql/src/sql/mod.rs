@@ -21,7 +21,7 @@ pub struct Sql(Cow<'static, str>);
 macro_rules! sql {
     ($text:literal $(, $name:ident $(= $value:expr)?)* $(,)?) => {
         $crate::sql::Sql::trusted(format!(
-            concat!($text) $(, $name = $crate::sql::Shown(&sql!(@value $name $($value)?)))*
+            concat!($text) $(, $name = $crate::sql::AsLiteral(&sql!(@value $name $($value)?)))*
         ))
     };
     (@value $name:ident) => { $name };
@@ -48,7 +48,7 @@ impl Sql {
         let mut text = String::new();
         for item in items {
             let separator = if text.is_empty() { "" } else { separator };
-            let _ = write!(text, "{separator}{}", Shown(&item));
+            let _ = write!(text, "{separator}{}", AsLiteral(&item));
         }
         match text.is_empty() {
             true => Self::fixed(empty),
@@ -83,9 +83,9 @@ pub(crate) trait Literal {
 }
 
 /// Displays a value as its literal.
-pub(crate) struct Shown<'a, T: ?Sized>(pub(crate) &'a T);
+pub(crate) struct AsLiteral<'a, T: ?Sized>(pub(crate) &'a T);
 
-impl<T: Literal + ?Sized> Display for Shown<'_, T> {
+impl<T: Literal + ?Sized> Display for AsLiteral<'_, T> {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.0.write(out)
     }

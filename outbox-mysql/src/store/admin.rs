@@ -60,7 +60,7 @@ impl Admin for MySqlStore {
         action: RequestAction,
         selection: &Selection,
     ) -> Result<u64, StoreError> {
-        request::leave(self, destination, action, selection, None).await
+        request::submit(self, destination, action, selection, None).await
     }
 
     async fn edit(&self, destination: &str, edits: &[Edit]) -> Result<u64, StoreError> {

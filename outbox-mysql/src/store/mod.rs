@@ -31,8 +31,8 @@ impl MySqlStore {
     /// [`migrate`](outbox_core::Admin::migrate) creates it.
     ///
     /// # Errors
-    /// [`StoreError::Outage`] if the server does not respond. [`StoreError::Refused`] for an invalid
-    /// URL, a rejected login or an unsupported server.
+    /// [`StoreError::Outage`] if the server does not respond. [`StoreError::Refused`] for an
+    /// invalid URL, a rejected login or an unsupported server.
     pub async fn connect(url: &str) -> Result<Self, StoreError> {
         Self::connect_with(url, ConnectionSettings::default()).await
     }
@@ -76,7 +76,7 @@ impl Store for MySqlStore {
     }
 
     async fn beat(&self, instance: &str) -> Result<Board, StoreError> {
-        self.heart().beat(instance).await
+        self.heartbeats().beat(instance).await
     }
 
     async fn report(&self, instance: &str, report: &RelayReport) -> Result<(), StoreError> {
@@ -90,7 +90,7 @@ impl Store for MySqlStore {
         alerts: &[FiringAlert],
     ) -> Result<(), StoreError> {
         let report = &StoredReport::new(report, alerts);
-        report::leave(self.heart(), instance, report).await
+        report::save(self.heartbeats(), instance, report).await
     }
 
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
@@ -114,7 +114,7 @@ impl Store for MySqlStore {
     }
 
     async fn leave(&self, instance: &str) -> Result<(), StoreError> {
-        self.heart().leave(instance).await
+        self.heartbeats().leave(instance).await
     }
 
     async fn open(&self, lease: &Lease) -> Result<Box<dyn Session>, StoreError> {

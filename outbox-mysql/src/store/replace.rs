@@ -1,8 +1,8 @@
 //! Replaces a procedure while other sessions call it.
 //!
-//! MySQL has only `DROP` and `CREATE`. Callers queue behind the drop's metadata lock, and would then
-//! find no procedure. The server grants waiting exclusive locks first, in their order. So a third
-//! session holds the procedure until both statements wait.
+//! MySQL has only `DROP` and `CREATE`. Callers queue behind the drop's metadata lock, and would
+//! then find no procedure. The server grants waiting exclusive locks first, in their order. So a
+//! third session holds the procedure until both statements wait.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -9,7 +9,7 @@ use super::repair;
 use crate::error::failed;
 use crate::handle::{SqliteStore, commit};
 use crate::schema::audit::note;
-use crate::schema::identity::Home;
+use crate::schema::identity::Identity;
 use crate::schema::preconditions;
 use crate::schema::row::get;
 use crate::schema::sequence::{last_seq, set_sequence};
@@ -17,7 +17,7 @@ use crate::schema::version::check_version;
 
 const CONTEXT: &str = "adopt the store";
 
-const HOME: &str = "INSERT INTO outbox_store (one, store_id, file) VALUES (1, ?1, ?2) \
+const RECORD_IDENTITY: &str = "INSERT INTO outbox_store (one, store_id, file) VALUES (1, ?1, ?2) \
      ON CONFLICT (one) DO UPDATE SET store_id = ?1, file = ?2";
 
 /// Makes running leaders open the store again, under its new id.
@@ -31,25 +31,30 @@ const DESTINATIONS: &str = "SELECT destination, cursor FROM outbox_progress ORDE
 /// What [`adopt`] would do.
 pub(crate) async fn adoption(store: &SqliteStore) -> Result<Adoption, StoreError> {
     // Read before `tx` takes its snapshot, because a running relay keeps advancing the witness.
-    let handed_out = store.witness().highest()?;
+    let highest_read = store.witness().highest()?;
     let mut tx = store.read().await?;
     check_version(&mut tx).await?;
-    let home = Home::read(store.path(), &mut tx).await?;
+    let identity = Identity::read(store.path(), &mut tx).await?;
     let last = last_seq(&mut tx).await?;
-    let set_back = (last < handed_out).then(|| {
-        format!("the sequence is at {last}, but messages up to seq {handed_out} were already read")
+    let restored = (last < highest_read).then(|| {
+        format!(
+            "the sequence is at {last}, but messages up to seq {highest_read} were already read"
+        )
     });
     let damage = match preconditions::is_intact(&mut tx).await? {
         true => preconditions::deleted_row(&mut tx, None).await?,
         false => Some(preconditions::REBUILT.to_owned()),
     };
     Ok(Adoption {
-        was: Some(format!("store {}, file {}", home.store_id, home.stored)),
-        is: format!("file {} ({})", home.found, store.path().display()),
-        problem: (!home.is_home())
-            .then(|| home.problem())
+        was: Some(format!(
+            "store {}, file {}",
+            identity.store_id, identity.stored
+        )),
+        is: format!("file {} ({})", identity.found, store.path().display()),
+        problem: (!identity.is_same_file())
+            .then(|| identity.problem())
             .or(damage)
-            .or(set_back),
+            .or(restored),
         destinations: destinations(&mut tx).await?,
     })
 }
@@ -59,16 +64,16 @@ pub(crate) async fn adoption(store: &SqliteStore) -> Result<Adoption, StoreError
 pub(crate) async fn adopt(store: &SqliteStore) -> Result<Vec<String>, StoreError> {
     let mut tx = store.write().await?;
     check_version(&mut tx).await?;
-    let home = Home::read(store.path(), &mut tx).await?;
+    let identity = Identity::read(store.path(), &mut tx).await?;
     repair::repair(store, &mut tx).await?;
-    let handed_out = store.witness().highest()?;
-    if last_seq(&mut tx).await? < handed_out {
-        let set = sqlx::raw_sql(AssertSqlSafe(set_sequence(handed_out)))
+    let highest_read = store.witness().highest()?;
+    if last_seq(&mut tx).await? < highest_read {
+        let set = sqlx::raw_sql(AssertSqlSafe(set_sequence(highest_read)))
             .execute(&mut *tx)
             .await;
         set.map_err(|e| failed(CONTEXT, e))?;
     }
-    rename(&mut tx, home.found).await?;
+    assign_store_id(&mut tx, identity.found).await?;
     note(&mut tx, "adopt", "the store", 0).await?;
     let destinations = destinations(&mut tx).await?;
     for destination in &destinations {
@@ -90,10 +95,10 @@ async fn destinations(tx: &mut SqliteConnection) -> Result<Vec<Standing>, StoreE
     rows.iter().map(standing).collect()
 }
 
-async fn rename(tx: &mut SqliteConnection, file: String) -> Result<(), StoreError> {
+async fn assign_store_id(tx: &mut SqliteConnection, file: String) -> Result<(), StoreError> {
     let store_id = Uuid::now_v7().simple().to_string();
     for query in [
-        sqlx::query(HOME).bind(store_id).bind(file),
+        sqlx::query(RECORD_IDENTITY).bind(store_id).bind(file),
         sqlx::query(RELEASE),
         sqlx::query(ANY_LOG),
     ] {

@@ -13,7 +13,7 @@ use crate::schema::audit::note;
 use crate::schema::row::{from_micros, get, to_micros};
 
 /// A write transaction whose audit records get the store's user and detail when it commits.
-pub(crate) struct Deciding {
+pub(crate) struct AuditedTransaction {
     tx: Transaction<'static, Sqlite>,
     actor: Option<Arc<str>>,
     detail: Option<Arc<str>>,
@@ -21,7 +21,7 @@ pub(crate) struct Deciding {
     last: Option<i64>,
 }
 
-impl Deciding {
+impl AuditedTransaction {
     pub(crate) async fn begin(store: &SqliteStore) -> Result<Self, StoreError> {
         const LAST: &str = "SELECT coalesce(max(id), 0) FROM outbox_audit";
         let mut tx = store.write().await?;
@@ -51,7 +51,7 @@ impl Deciding {
     }
 }
 
-impl Deref for Deciding {
+impl Deref for AuditedTransaction {
     type Target = SqliteConnection;
 
     fn deref(&self) -> &SqliteConnection {
@@ -59,7 +59,7 @@ impl Deref for Deciding {
     }
 }
 
-impl DerefMut for Deciding {
+impl DerefMut for AuditedTransaction {
     fn deref_mut(&mut self) -> &mut SqliteConnection {
         &mut self.tx
     }

@@ -34,7 +34,7 @@ const CREATE_PROGRESS: &str = "INSERT OR IGNORE INTO outbox_progress \
      (destination, cursor, settled_at, window_cursor, window_at) VALUES (?1, ?2, ?3, ?2, ?3)";
 
 /// Without foreign keys, a destination that is deleted by hand leaves its cursor.
-const LEFT_CURSOR: &str = "SELECT cursor FROM outbox_progress WHERE destination = ?";
+const ORPHANED_CURSOR: &str = "SELECT cursor FROM outbox_progress WHERE destination = ?";
 
 /// Unrouted messages are counted from the first destination's start.
 const START_COUNTING: &str = "UPDATE outbox_store SET unrouted_through = max(unrouted_through, ?) \
@@ -155,7 +155,7 @@ async fn create(
         _ => start,
     };
     let name = destination.name.clone();
-    let left = sqlx::query_scalar(LEFT_CURSOR).bind(name.clone());
+    let left = sqlx::query_scalar(ORPHANED_CURSOR).bind(name.clone());
     let left = left.fetch_optional(&mut *tx).await;
     let cursor = left.map_err(|e| failed(CONTEXT, e))?.unwrap_or(cursor);
     let statements = [

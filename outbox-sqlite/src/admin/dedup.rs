@@ -4,7 +4,7 @@ use async_trait::async_trait;
 use outbox_core::{DedupAdmin, DedupHolder, Maintained, StoreError};
 use sqlx::SqliteConnection;
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use crate::enqueue::dedup::{hash, holder};
 use crate::error::{failed, is_busy};
 use crate::handle::SqliteStore;
@@ -21,7 +21,7 @@ impl DedupAdmin for SqliteStore {
 
     async fn release_key(&self, topic: &str, key: &str) -> Result<bool, StoreError> {
         const DELETE: &str = "DELETE FROM outbox_dedup WHERE hash = ? AND window_end > ?";
-        let mut tx = Deciding::begin(self).await?;
+        let mut tx = AuditedTransaction::begin(self).await?;
         let delete = sqlx::query(DELETE).bind(hash(topic, key).to_vec());
         let deleted = delete.bind(now()).execute(&mut *tx).await;
         let deleted = deleted.map_err(|e| failed("release the dedup key", e))?;

@@ -15,8 +15,8 @@ use crate::error::failed;
 use crate::handle::SqliteStore;
 use crate::limits::WAL_BYTES_ALARM;
 use crate::read::opening::RESTORED;
-use crate::read::recovery::Survey;
-use crate::schema::identity::Home;
+use crate::read::recovery::SequenceState;
+use crate::schema::identity::Identity;
 use crate::schema::preconditions;
 use crate::schema::row::get;
 use crate::schema::version::check_version;
@@ -38,7 +38,7 @@ const TRIGGER: &str = "SELECT name, tbl_name, sql LIKE '%raise%ignore%' \
        AND name <> 'outbox_keep_unsent' \
      ORDER BY 3 DESC, 1 LIMIT 1";
 
-const LEFT_CURSOR: &str = "SELECT destination FROM outbox_progress \
+const ORPHANED_CURSOR: &str = "SELECT destination FROM outbox_progress \
      WHERE destination NOT IN (SELECT name FROM outbox_destination)";
 
 const UNROUTED: &str = "SELECT coalesce(sum(count), 0) FROM outbox_unrouted";
@@ -46,7 +46,7 @@ const UNROUTED: &str = "SELECT coalesce(sum(count), 0) FROM outbox_unrouted";
 /// Every check, the good ones too.
 pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreError> {
     // Read before `tx` takes its snapshot, because running relays keep advancing the witness.
-    let handed_out = store.witness().highest()?;
+    let highest_read = store.witness().highest()?;
     let mut tx = store.read().await?;
     let schema = match check_version(&mut tx).await {
         Ok(()) => finding("schema", "the schema is at this binary's version", None),
@@ -64,10 +64,10 @@ pub(crate) async fn examine(store: &SqliteStore) -> Result<Vec<Finding>, StoreEr
     let mut findings = vec![
         schema,
         sqlite(&library::version(&mut tx).await?),
-        file(&Home::read(store.path(), &mut tx).await?),
+        file(&Identity::read(store.path(), &mut tx).await?),
         structure(&mut tx).await?,
         records(&mut tx).await?,
-        sequence(&mut tx, handed_out).await?,
+        sequence(&mut tx, highest_read).await?,
         wal(wal_bytes(store)),
         orphans(count(&mut tx, ORPHANS).await?),
         protection_finding(protect::is_protected(&mut tx).await?),
@@ -86,35 +86,35 @@ async fn count(tx: &mut SqliteConnection, sql: &'static str) -> Result<u64, Stor
 }
 
 fn sqlite(version: &str) -> Finding {
-    if library::is_sound(version) {
+    if library::has_wal_reset_fix(version) {
         let text = format!("SQLite {version} has no known bug that loses committed transactions");
         return finding("sqlite", &text, None);
     }
     let text = format!("SQLite {version} can lose committed transactions at a checkpoint");
-    let cure = library::CURE.to_owned();
+    let cure = library::UPGRADE_HINT.to_owned();
     finding("sqlite", &text, Some((Severity::Error, cure)))
 }
 
-fn file(home: &Home) -> Finding {
-    let bad = (!home.is_home()).then(|| {
+fn file(identity: &Identity) -> Finding {
+    let bad = (!identity.is_same_file()).then(|| {
         let cure = "to make this store the authoritative one, run `outbox adopt`".to_owned();
         (Severity::Error, cure)
     });
     let text = match bad {
-        None => format!("store {} has not been copied or moved", home.store_id),
-        Some(_) => format!("{}: a copy must not publish", home.problem()),
+        None => format!("store {} has not been copied or moved", identity.store_id),
+        Some(_) => format!("{}: a copy must not publish", identity.problem()),
     };
     finding("file", &text, bad)
 }
 
-async fn sequence(tx: &mut SqliteConnection, handed_out: Seq) -> Result<Finding, StoreError> {
-    let survey = Survey::read(tx).await?;
-    let (last, highest) = (survey.last, handed_out.max(survey.used));
+async fn sequence(tx: &mut SqliteConnection, highest_read: Seq) -> Result<Finding, StoreError> {
+    let sequence = SequenceState::read(tx).await?;
+    let (last, highest) = (sequence.last, highest_read.max(sequence.used));
     let mut text = format!("the sequence is at {last}, and the highest seq in use is {highest}");
-    if let Some(seq) = survey.skipped_after {
+    if let Some(seq) = sequence.skipped_after {
         text += &format!("; messages after seq {seq} were committed below a cursor");
     }
-    let cure = match survey.needs_repair() {
+    let cure = match sequence.needs_repair() {
         true => Some("run a relay: it advances the sequence and delivers the skipped messages"),
         false => (last < highest).then_some(RESTORED),
     };
@@ -171,7 +171,7 @@ async fn records(tx: &mut SqliteConnection) -> Result<Finding, StoreError> {
     if let Some(text) = preconditions::deleted_row(tx, None).await? {
         return error(&text, preconditions::ADOPT.to_owned());
     }
-    let left = sqlx::query_scalar(LEFT_CURSOR).fetch_optional(tx).await;
+    let left = sqlx::query_scalar(ORPHANED_CURSOR).fetch_optional(tx).await;
     let left: Option<String> = left.map_err(|e| failed(CONTEXT, e))?;
     let Some(name) = left else {
         return Ok(finding(

@@ -30,7 +30,7 @@ pub(crate) async fn edit(
     destination: &str,
     edits: &[Edit],
 ) -> Result<u64, StoreError> {
-    let mut tx = audit::Deciding::begin(store).await?;
+    let mut tx = audit::AuditedTransaction::begin(store).await?;
     request::check_name(&mut tx, destination).await?;
     let mut edited: Vec<Seq> = Vec::new();
     for edit in edits {

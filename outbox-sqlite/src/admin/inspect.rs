@@ -220,7 +220,7 @@ impl Inspect for SqliteStore {
         consumer: &str,
         letters: u64,
     ) -> Result<(), StoreError> {
-        let mut tx = audit::Deciding::begin(self).await?;
+        let mut tx = audit::AuditedTransaction::begin(self).await?;
         note(&mut tx, action, consumer, letters).await?;
         tx.commit().await
     }

@@ -12,7 +12,7 @@ use crate::error::{corrupt, failed, other};
 use crate::handle::{SqliteStore, commit};
 use crate::schema::erased::IS_ERASED;
 use crate::schema::routes::Routes;
-use crate::schema::row::{from_micros, get, shown, to_micros, uuid};
+use crate::schema::row::{from_micros, get, lossy_text, to_micros, uuid};
 use crate::schema::sequence::last_seq;
 
 const CONTEXT: &str = "read committed messages";
@@ -142,7 +142,7 @@ fn committed(row: &SqliteRow, topics: &mut Interner) -> Result<Committed, StoreE
         seq: get(row, 0)?,
         // A message with an invalid id was never sent: its delivery record is dead.
         id: uuid(row, 1).unwrap_or_default(),
-        topic: topics.shared(&shown(row, 2)?.unwrap_or_default()),
+        topic: topics.shared(&lossy_text(row, 2)?.unwrap_or_default()),
         created_at: from_micros(get(row, 3)?).unwrap_or_default(),
         fate: Fate::from_word(word).ok_or_else(|| corrupt("state", word))?,
     })
@@ -159,8 +159,8 @@ async fn retained_since(
         let count: Seq = get(&row.await.map_err(|e| failed(CONTEXT, e))?, 0)?;
         return Ok((count < last).then(Utc::now));
     };
-    let is_whole = get::<Seq>(&row, 0)? == get::<Seq>(&row, 2)?;
-    match is_whole {
+    let is_complete = get::<Seq>(&row, 0)? == get::<Seq>(&row, 2)?;
+    match is_complete {
         true => Ok(None),
         false => from_micros(get(&row, 1)?).map(Some),
     }

@@ -60,7 +60,7 @@ pub(crate) async fn round(
             now().saturating_sub(micros(policy).max(AUDIT_AGE_MIN)),
         ),
     ] {
-        forget(&mut connection, sql, before, &mut done).await?;
+        delete_before(&mut connection, sql, before, &mut done).await?;
     }
     prune(&mut connection, &mut done).await?;
     shorten_wal(store, &mut connection, &mut done).await?;
@@ -80,7 +80,7 @@ fn micros(policy: &Maintenance) -> i64 {
 }
 
 /// Runs one of the statements that delete records from before the time `before`.
-async fn forget(
+async fn delete_before(
     connection: &mut SqliteConnection,
     sql: &'static str,
     before: i64,

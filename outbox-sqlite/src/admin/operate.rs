@@ -32,7 +32,7 @@ const ROWS: &str = "SELECT coalesce(sum(state IN ('retrying', 'parked', 'schedul
      coalesce(sum(state = 'dead'), 0) FROM outbox_delivery WHERE destination = ?";
 
 /// Keeps the last epoch of a name, because brokers remember it after the destination is gone.
-const LEAVE_NAME: &str = "INSERT INTO outbox_removed (name, epoch) \
+const RETIRE_NAME: &str = "INSERT INTO outbox_removed (name, epoch) \
      SELECT destination, epoch FROM outbox_lease WHERE destination = ? \
      ON CONFLICT (name) DO UPDATE SET epoch = max(epoch, excluded.epoch)";
 
@@ -61,7 +61,7 @@ impl Operate for SqliteStore {
     }
 
     async fn pause(&self, destination: &str, paused: bool) -> Result<(), StoreError> {
-        let mut tx = audit::Deciding::begin(self).await?;
+        let mut tx = audit::AuditedTransaction::begin(self).await?;
         request::check_name(&mut tx, destination).await?;
         let pause = sqlx::query(PAUSE).bind(destination.to_owned()).bind(paused);
         let changed = pause.execute(&mut *tx).await;
@@ -92,12 +92,12 @@ impl Operate for SqliteStore {
 
     async fn remove(&self, destination: &str) -> Result<(), StoreError> {
         const REMOVE: &str = "DELETE FROM outbox_destination WHERE name = ?";
-        let mut tx = audit::Deciding::begin(self).await?;
+        let mut tx = audit::AuditedTransaction::begin(self).await?;
         request::check_name(&mut tx, destination).await?;
         check_idle(&mut tx, destination).await?;
         run(
             &mut tx,
-            sqlx::query(LEAVE_NAME).bind(destination.to_owned()),
+            sqlx::query(RETIRE_NAME).bind(destination.to_owned()),
         )
         .await?;
         run(&mut tx, sqlx::query(REMOVE).bind(destination.to_owned())).await?;
@@ -106,17 +106,17 @@ impl Operate for SqliteStore {
     }
 
     async fn rename(&self, old: &str, new: &str) -> Result<(), StoreError> {
-        let mut tx = audit::Deciding::begin(self).await?;
+        let mut tx = audit::AuditedTransaction::begin(self).await?;
         let existing = request::names(&mut tx).await?;
         let renamed_to = renamed_to(&mut tx, new).await?;
         check_rename(old, new, &existing, renamed_to.as_deref())?;
         check_idle(&mut tx, old).await?;
         // The new name may be one of its former names.
-        const TAKE_BACK: &str = "UPDATE outbox_destination SET former = (SELECT json_group_array(value) \
+        const RECLAIM_NAME: &str = "UPDATE outbox_destination SET former = (SELECT json_group_array(value) \
              FROM json_each(former) WHERE value <> ?2) WHERE name = ?1";
-        let take_back = sqlx::query(TAKE_BACK).bind(old.to_owned());
-        run(&mut tx, take_back.bind(new.to_owned())).await?;
-        run(&mut tx, sqlx::query(LEAVE_NAME).bind(old.to_owned())).await?;
+        let reclaim = sqlx::query(RECLAIM_NAME).bind(old.to_owned());
+        run(&mut tx, reclaim.bind(new.to_owned())).await?;
+        run(&mut tx, sqlx::query(RETIRE_NAME).bind(old.to_owned())).await?;
         run(&mut tx, sqlx::query("PRAGMA defer_foreign_keys = ON")).await?;
         for sql in RENAME {
             let rename = sqlx::query(sql).bind(old.to_owned()).bind(new.to_owned());
@@ -136,7 +136,7 @@ impl Operate for SqliteStore {
         selection: &Selection,
         rate: Option<u32>,
     ) -> Result<u64, StoreError> {
-        request::leave(self, destination, RequestAction::Resend, selection, rate).await
+        request::submit(self, destination, RequestAction::Resend, selection, rate).await
     }
 
     async fn retry(
@@ -160,7 +160,7 @@ impl Operate for SqliteStore {
     async fn cancel_resends(&self, destination: &str) -> Result<u64, StoreError> {
         const CANCEL: &str = "DELETE FROM outbox_request WHERE destination = ? AND action = 'resend' \
              RETURNING json_array_length(seqs)";
-        let mut tx = audit::Deciding::begin(self).await?;
+        let mut tx = audit::AuditedTransaction::begin(self).await?;
         request::check_name(&mut tx, destination).await?;
         let gone = sqlx::query(CANCEL).bind(destination.to_owned());
         let gone = gone.fetch_all(&mut *tx).await;
@@ -175,9 +175,9 @@ impl Operate for SqliteStore {
     }
 
     async fn take_back(&self, destination: &str, seqs: &[Seq]) -> Result<u64, StoreError> {
-        let mut tx = audit::Deciding::begin(self).await?;
+        let mut tx = audit::AuditedTransaction::begin(self).await?;
         request::check_name(&mut tx, destination).await?;
-        let taken = request::take_back(&mut tx, destination, seqs).await?;
+        let taken = request::cancel_resends(&mut tx, destination, seqs).await?;
         if taken > 0 {
             note(&mut tx, "cancel", destination, taken).await?;
         }
@@ -203,7 +203,7 @@ impl Operate for SqliteStore {
         let mut missed = unrouted_from(&mut read, topic, first).await?;
         drop(read);
         // Under the write lock, only the messages that arrived meanwhile remain to be searched.
-        let mut tx = audit::Deciding::begin(self).await?;
+        let mut tx = audit::AuditedTransaction::begin(self).await?;
         if first_unrouted(&mut tx, topic).await?.is_none() {
             return Ok(0);
         }
@@ -222,14 +222,14 @@ impl Operate for SqliteStore {
         if destinations.is_empty() {
             note(&mut tx, "forget_unrouted", topic, missed.len() as u64).await?;
         }
-        forget(&mut tx, topic).await?;
+        delete_unrouted(&mut tx, topic).await?;
         tx.commit().await?;
         Ok(missed.len() as u64)
     }
 
     async fn forget_unrouted(&self, topic: &str) -> Result<u64, StoreError> {
-        let mut tx = audit::Deciding::begin(self).await?;
-        let count = forget(&mut tx, topic).await?;
+        let mut tx = audit::AuditedTransaction::begin(self).await?;
+        let count = delete_unrouted(&mut tx, topic).await?;
         if count > 0 {
             note(&mut tx, "forget_unrouted", topic, count).await?;
         }
@@ -310,9 +310,9 @@ async fn unrouted_from(
     rows.iter().map(|row| get(row, 0)).collect()
 }
 
-async fn forget(tx: &mut SqliteConnection, topic: &str) -> Result<u64, StoreError> {
-    const FORGET: &str = "DELETE FROM outbox_unrouted WHERE topic = ? RETURNING count";
-    let row = sqlx::query(FORGET).bind(topic.to_owned());
+async fn delete_unrouted(tx: &mut SqliteConnection, topic: &str) -> Result<u64, StoreError> {
+    const DELETE: &str = "DELETE FROM outbox_unrouted WHERE topic = ? RETURNING count";
+    let row = sqlx::query(DELETE).bind(topic.to_owned());
     let row = row.fetch_optional(tx).await;
     let row = row.map_err(|e| failed(CONTEXT, e))?;
     row.map_or(Ok(0), |row| get(&row, 0))

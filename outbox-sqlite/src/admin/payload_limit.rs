@@ -4,7 +4,7 @@ use outbox_core::StoreError;
 use outbox_core::limits::{PAYLOAD_BYTES_MAX, check_payload_limit};
 use sqlx::SqliteConnection;
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use crate::enqueue::payload_limit::limit;
 use crate::error::failed;
 use crate::handle::SqliteStore;
@@ -20,7 +20,7 @@ pub(crate) async fn read(store: &SqliteStore) -> Result<usize, StoreError> {
 pub(crate) async fn set(store: &SqliteStore, bytes: usize) -> Result<(), StoreError> {
     const WRITE: &str = "REPLACE INTO outbox_payload_limit VALUES (1, ?)";
     check_payload_limit(bytes)?;
-    let mut tx = Deciding::begin(store).await?;
+    let mut tx = AuditedTransaction::begin(store).await?;
     if bytes > PAYLOAD_BYTES_MAX {
         exclude_older_relays(&mut tx).await?;
     }

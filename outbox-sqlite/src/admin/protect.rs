@@ -6,7 +6,7 @@
 use outbox_core::StoreError;
 use sqlx::SqliteConnection;
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use crate::error::failed;
 use crate::handle::SqliteStore;
 use crate::schema::audit::note;
@@ -28,7 +28,7 @@ pub(crate) async fn is_protected(tx: &mut SqliteConnection) -> Result<bool, Stor
 
 /// Returns whether it changed anything.
 pub(crate) async fn set(store: &SqliteStore, wanted: bool) -> Result<bool, StoreError> {
-    let mut tx = Deciding::begin(store).await?;
+    let mut tx = AuditedTransaction::begin(store).await?;
     check_version(&mut tx).await?;
     if is_protected(&mut tx).await? == wanted {
         return Ok(false);

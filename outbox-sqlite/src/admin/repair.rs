@@ -5,7 +5,7 @@ use sqlx::{AssertSqlSafe, Connection, SqliteConnection};
 
 use crate::error::failed;
 use crate::handle::SqliteStore;
-use crate::read::recovery::{self, Survey};
+use crate::read::recovery::{self, SequenceState};
 use crate::schema::audit::note;
 use crate::schema::preconditions::is_intact;
 use crate::schema::row::now;
@@ -69,7 +69,7 @@ pub(super) async fn repair(
 
 /// Creates the message table as the migrations do. Rows without a seq get one after all others.
 async fn rebuild(tx: &mut SqliteConnection, create: &str, columns: &str) -> Result<(), StoreError> {
-    let used = Survey::read(tx).await?.used;
+    let used = SequenceState::read(tx).await?.used;
     let copy =
         format!("INSERT INTO outbox_message ({columns}) SELECT {columns} FROM outbox_rebuilt");
     let sql = format!(

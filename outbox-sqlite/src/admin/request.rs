@@ -23,7 +23,7 @@ const DEAD: &str = "SELECT d.seq FROM outbox_delivery d JOIN outbox_message m ON
      AND d.seq NOT IN (SELECT e.value FROM outbox_request r, json_each(r.seqs) e \
      WHERE r.destination = ?1 AND r.action = 'discard') ORDER BY d.seq";
 
-const LEAVE: &str = "INSERT INTO outbox_request (destination, action, seqs, created_at, rate, \
+const INSERT: &str = "INSERT INTO outbox_request (destination, action, seqs, created_at, rate, \
      unsent_only) VALUES (?, ?, ?, ?, ?, ?)";
 
 const BUMP: &str =
@@ -42,7 +42,7 @@ pub(crate) async fn count(
 
 /// Queues a request for the selected messages in one transaction, and returns their number. A row
 /// holds up to 1,000 messages, and with a `rate` at most one second's.
-pub(crate) async fn leave(
+pub(crate) async fn submit(
     store: &SqliteStore,
     destination: &str,
     action: RequestAction,
@@ -57,7 +57,7 @@ pub(crate) async fn leave(
     if seqs.is_empty() {
         return Ok(0);
     }
-    let mut tx = audit::Deciding::begin(store).await?;
+    let mut tx = audit::AuditedTransaction::begin(store).await?;
     write(&mut tx, destination, action, &seqs, rate).await?;
     tx.commit().await?;
     Ok(seqs.len() as u64)
@@ -72,15 +72,15 @@ pub(crate) async fn write(
     seqs: &[Seq],
     rate: Option<u32>,
 ) -> Result<(), StoreError> {
-    let asked = match action {
-        RequestAction::Resend => asked(tx, destination, rate.is_some()).await?,
+    let queued = match action {
+        RequestAction::Resend => queued(tx, destination, rate.is_some()).await?,
         _ => HashSet::new(),
     };
-    let plan = RequestPlan::new(action, seqs, rate, &asked);
+    let plan = RequestPlan::new(action, seqs, rate, &queued);
     insert(tx, destination, action, &plan, false).await?;
     if action == RequestAction::Discard {
         // An earlier resend may have a low rate, and would send them after all.
-        take_back(tx, destination, seqs).await?;
+        cancel_resends(tx, destination, seqs).await?;
     }
     let written: usize = plan.parts.iter().map(Vec::len).sum();
     if written > 0 {
@@ -96,7 +96,7 @@ pub(crate) async fn retry(
     seqs: &[Seq],
     rate: Option<u32>,
 ) -> Result<(), StoreError> {
-    let mut tx = audit::Deciding::begin(store).await?;
+    let mut tx = audit::AuditedTransaction::begin(store).await?;
     check_name(&mut tx, destination).await?;
     write_retry(&mut tx, destination, seqs, rate).await?;
     tx.commit().await
@@ -108,11 +108,11 @@ pub(crate) async fn write_retry(
     seqs: &[Seq],
     rate: Option<u32>,
 ) -> Result<(), StoreError> {
-    let (action, asked) = (
+    let (action, queued) = (
         RequestAction::Resend,
-        asked(tx, destination, rate.is_some()).await?,
+        queued(tx, destination, rate.is_some()).await?,
     );
-    let plan = RequestPlan::retry(seqs, rate, &asked);
+    let plan = RequestPlan::retry(seqs, rate, &queued);
     if plan.parts.is_empty() {
         return Ok(());
     }
@@ -131,14 +131,14 @@ async fn insert(
 ) -> Result<(), StoreError> {
     for part in &plan.parts {
         let json = serde_json::to_string(part).map_err(|e| other(CONTEXT, e))?;
-        let leave = sqlx::query(LEAVE)
+        let submit = sqlx::query(INSERT)
             .bind(destination.to_owned())
             .bind(action.as_str())
             .bind(json)
             .bind(now())
             .bind(plan.rate)
             .bind(unsent_only);
-        leave
+        submit
             .execute(&mut *tx)
             .await
             .map_err(|e| failed(CONTEXT, e))?;
@@ -149,22 +149,24 @@ async fn insert(
 
 /// Returns the messages whose resend is queued. Rate-limited resends count only if the new request
 /// has a rate too, so that an unlimited one can overtake them.
-async fn asked(
+async fn queued(
     tx: &mut SqliteConnection,
     destination: &str,
-    slowly: bool,
+    has_rate: bool,
 ) -> Result<HashSet<Seq>, StoreError> {
-    const ASKED: &str = "SELECT e.value FROM outbox_request r, json_each(r.seqs) e \
+    const QUEUED: &str = "SELECT e.value FROM outbox_request r, json_each(r.seqs) e \
          WHERE r.destination = ? AND r.action = 'resend' AND (r.rate IS NULL OR ?)";
-    let asked = sqlx::query(ASKED).bind(destination.to_owned()).bind(slowly);
-    let rows = asked.fetch_all(tx).await;
+    let queued = sqlx::query(QUEUED)
+        .bind(destination.to_owned())
+        .bind(has_rate);
+    let rows = queued.fetch_all(tx).await;
     let rows = rows.map_err(|e| failed(CONTEXT, e))?;
     rows.iter().map(|row| get(row, 0)).collect()
 }
 
 /// Removes messages from the queued resends, and returns how many. The rest of a request gets a new
 /// id, so the settle of a leader that has read the old request fails.
-pub(crate) async fn take_back(
+pub(crate) async fn cancel_resends(
     tx: &mut SqliteConnection,
     destination: &str,
     seqs: &[Seq],
@@ -176,7 +178,8 @@ pub(crate) async fn take_back(
          SELECT destination, action, (SELECT json_group_array(e.value) FROM json_each(r.seqs) e \
          WHERE e.value NOT IN (SELECT value FROM json_each(?2))), created_at, rate, unsent_only \
          FROM outbox_request r WHERE id = ?1 RETURNING json_array_length(seqs)";
-    const GONE: &str = "DELETE FROM outbox_request WHERE id = ? RETURNING json_array_length(seqs)";
+    const DELETE: &str =
+        "DELETE FROM outbox_request WHERE id = ? RETURNING json_array_length(seqs)";
     let json = serde_json::to_string(seqs).map_err(|e| other(CONTEXT, e))?;
     let touched = sqlx::query(TOUCHED).bind(destination.to_owned());
     let touched = touched.bind(json.clone()).fetch_all(&mut *tx).await;
@@ -185,7 +188,7 @@ pub(crate) async fn take_back(
         let id: i64 = get(&row, 0)?;
         let rest = sqlx::query(REST).bind(id).bind(json.clone());
         let rest = rest.fetch_one(&mut *tx).await;
-        let gone = sqlx::query(GONE).bind(id).fetch_one(&mut *tx).await;
+        let gone = sqlx::query(DELETE).bind(id).fetch_one(&mut *tx).await;
         taken += get::<u64>(&gone.map_err(|e| failed(CONTEXT, e))?, 0)?;
         taken -= get::<u64>(&rest.map_err(|e| failed(CONTEXT, e))?, 0)?;
     }

@@ -8,7 +8,8 @@ use crate::error::{failed, is_busy};
 use crate::limits::{RETENTION_CHUNK_MESSAGES, RETENTION_CHUNKS_MAX};
 
 /// The walk's positions, and the seq that every destination has passed. Without a destination
-/// nothing has been passed: one may still be declared. One whose cursor was deleted has passed nothing.
+/// nothing has been passed: one may still be declared. One whose cursor was deleted has passed
+/// nothing.
 const START: &str = "SELECT coalesce(max(retention_front), 0), coalesce(max(retention_again), 0), \
      coalesce((SELECT min(cursor) FROM outbox_progress WHERE NOT EXISTS ( \
          SELECT 1 FROM outbox_destination \

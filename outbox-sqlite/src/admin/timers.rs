@@ -8,7 +8,7 @@ use outbox_core::{
 };
 use sqlx::SqliteConnection;
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use crate::enqueue::timers::fire::earliest;
 use crate::enqueue::timers::{AFTER_COLUMNS, columns, delete, stored, upsert, validate};
 use crate::error::failed;
@@ -89,7 +89,7 @@ impl TimerAdmin for SqliteStore {
     }
 
     async fn set(&self, timer: &Timer) -> Result<(), StoreError> {
-        let mut tx = Deciding::begin(self).await?;
+        let mut tx = AuditedTransaction::begin(self).await?;
         validate(&mut tx, timer).await?;
         upsert(&mut tx, timer).await?;
         note(&mut tx, "set_timer", &timer.message.topic, 1).await?;
@@ -98,7 +98,7 @@ impl TimerAdmin for SqliteStore {
 
     async fn cancel(&self, name: &str) -> Result<bool, StoreError> {
         check_timer_name(name)?;
-        let mut tx = Deciding::begin(self).await?;
+        let mut tx = AuditedTransaction::begin(self).await?;
         let Some(topic) = delete(&mut tx, name).await? else {
             return Ok(false);
         };

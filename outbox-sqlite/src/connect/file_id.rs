@@ -42,13 +42,13 @@ mod tests {
         let folder = tempfile::tempdir().expect("folder");
         let [a, b, c] = ["a", "b", "c"].map(|name| folder.path().join(name));
         std::fs::write(&a, "x").expect("write");
-        let home = of_file(&a).expect("identity");
+        let identity = of_file(&a).expect("identity");
         std::fs::copy(&a, &b).expect("copy");
-        assert_ne!(of_file(&b).expect("identity"), home);
+        assert_ne!(of_file(&b).expect("identity"), identity);
         std::fs::rename(&a, &c).expect("move");
-        assert_eq!(of_file(&c).expect("identity"), home);
+        assert_eq!(of_file(&c).expect("identity"), identity);
         std::fs::write(&c, "longer than before").expect("write");
-        assert_eq!(of_file(&c).expect("identity"), home);
+        assert_eq!(of_file(&c).expect("identity"), identity);
         assert!(matches!(of_file(&a), Err(StoreError::Outage(_))));
     }
 }

@@ -38,7 +38,7 @@ use crate::limits;
 /// cannot be opened.
 pub async fn pool(path: impl AsRef<Path>) -> Result<SqlitePool, StoreError> {
     let path = path.as_ref();
-    check_folder(path)?;
+    check_directory(path)?;
     open_pool(options(path).create_if_missing(true), limits::POOL_MAX).await
 }
 
@@ -205,20 +205,20 @@ impl OpenFile {
 }
 
 /// Reports a missing directory with a hint, instead of SQLite's "unable to open database file".
-pub(crate) fn check_folder(path: &Path) -> Result<(), StoreError> {
-    let folder = match path.parent() {
-        Some(folder) if !folder.as_os_str().is_empty() => folder,
+pub(crate) fn check_directory(path: &Path) -> Result<(), StoreError> {
+    let directory = match path.parent() {
+        Some(directory) if !directory.as_os_str().is_empty() => directory,
         _ => return Ok(()),
     };
-    if folder.is_dir() {
+    if directory.is_dir() {
         return Ok(());
     }
     Err(StoreError::Refused {
         problem: format!(
             "directory {} does not exist (needed for {})",
-            folder.display(),
+            directory.display(),
             path.display()
         ),
-        cure: format!("mkdir -p {}", folder.display()),
+        cure: format!("mkdir -p {}", directory.display()),
     })
 }

@@ -9,9 +9,9 @@ use super::{SqliteInbox, failed, now};
 
 /// Milliseconds without a report after which another process of the consumer deletes a process's
 /// row.
-const GONE: i64 = 86_400_000;
+const REPORT_AGE_MAX: i64 = 86_400_000;
 
-const FORGET: &str =
+const DELETE_STALE: &str =
     "delete from outbox_inbox_consumer where consumer = ?1 and instance <> ?2 and reported_at < ?3";
 
 const REPORT: &str =
@@ -20,14 +20,14 @@ const REPORT: &str =
      values (?1, ?2, ?3, ?4, ?5, ?6, ?7)";
 
 /// A process that has stopped counts for 30 s beside the others.
-const STANDINGS: &str = "select c.consumer, (?1 - max(c.reported_at)) / 1000.0, (?1 - min(c.waits_since)) / 1000.0,
+const PROGRESS: &str = "select c.consumer, (?1 - max(c.reported_at)) / 1000.0, (?1 - min(c.waits_since)) / 1000.0,
             cast(min(sum(c.waiting * 1.0), 9e18) as integer), sum(c.applied_per_second), sum(c.arrived_per_second)
        from (select *, max(reported_at) over (partition by consumer) as latest from outbox_inbox_consumer) c
       where c.reported_at > c.latest - 30000
       group by c.consumer
       order by min(max(c.reported_at), coalesce(min(c.waits_since), ?1)), c.consumer limit 10000";
 
-/// The same processes count as in [`STANDINGS`].
+/// The same processes count as in [`PROGRESS`].
 const ENQUEUE_TIMES: &str = "select distinct c.consumer, c.waits_since
        from (select *, max(reported_at) over (partition by consumer) as latest from outbox_inbox_consumer) c
       where c.reported_at > c.latest - 30000 and c.waits_since is not null";
@@ -39,9 +39,9 @@ impl SqliteInbox {
     /// # Errors
     /// The database's error.
     pub async fn standings(&self) -> Result<Vec<ConsumerStatus>, InboxError> {
-        let rows = sqlx::query(STANDINGS).bind(now());
+        let rows = sqlx::query(PROGRESS).bind(now());
         let rows = rows.fetch_all(self.pool()).await.map_err(failed)?;
-        let standings = rows.iter().map(standing);
+        let standings = rows.iter().map(status);
         standings.collect::<sqlx::Result<_>>().map_err(failed)
     }
 
@@ -52,17 +52,17 @@ impl SqliteInbox {
         Ok(rows.into_iter().filter_map(time).collect())
     }
 
-    pub(crate) async fn leave_report(
+    pub(crate) async fn save_report(
         &self,
         consumer: &str,
         instance: &str,
         report: &ConsumerReport,
     ) -> Result<(), InboxError> {
         let mut tx = self.begin().await?;
-        let forget = sqlx::query(FORGET).bind(consumer).bind(instance);
-        let forget = forget.bind(now() - GONE).execute(&mut *tx);
-        forget.await.map_err(failed)?;
-        let left = sqlx::query(REPORT)
+        let delete = sqlx::query(DELETE_STALE).bind(consumer).bind(instance);
+        let delete = delete.bind(now() - REPORT_AGE_MAX).execute(&mut *tx);
+        delete.await.map_err(failed)?;
+        let insert = sqlx::query(REPORT)
             .bind(consumer)
             .bind(instance)
             .bind(report.waits_since.map(|since| since.timestamp_millis()))
@@ -74,12 +74,12 @@ impl SqliteInbox {
             .bind(report.applied_per_second)
             .bind(report.arrived_per_second)
             .bind(now());
-        left.execute(&mut *tx).await.map_err(failed)?;
+        insert.execute(&mut *tx).await.map_err(failed)?;
         tx.commit().await.map_err(failed)
     }
 }
 
-fn standing(row: &SqliteRow) -> sqlx::Result<ConsumerStatus> {
+fn status(row: &SqliteRow) -> sqlx::Result<ConsumerStatus> {
     let status = ConsumerStatus::new(row.try_get(0)?, row.try_get(1)?, row.try_get(2)?);
     Ok(ConsumerStatus {
         waiting: row.try_get::<Option<i64>, _>(3)?.map(i64::unsigned_abs),

@@ -186,12 +186,14 @@ impl Inbox for SqliteInbox {
         instance: &str,
         report: &ConsumerReport,
     ) -> Result<(), InboxError> {
-        self.leave_report(consumer, instance, report).await
+        self.save_report(consumer, instance, report).await
     }
 
     fn is_outage(&self, error: &(dyn std::error::Error + 'static)) -> bool {
         let causes = std::iter::successors(Some(error), |error| error.source());
-        causes.filter_map(|cause| cause.downcast_ref()).any(away)
+        causes
+            .filter_map(|cause| cause.downcast_ref())
+            .any(is_unavailable)
     }
 }
 
@@ -201,7 +203,7 @@ pub(crate) fn now() -> i64 {
 }
 
 pub(crate) fn failed(error: sqlx::Error) -> InboxError {
-    match away(&error) {
+    match is_unavailable(&error) {
         true => InboxError::Outage(error.into()),
         false => InboxError::Other(error.into()),
     }
@@ -209,15 +211,15 @@ pub(crate) fn failed(error: sqlx::Error) -> InboxError {
 
 /// Returns whether the file is at fault, rather than the statement: it is locked for longer than
 /// the busy timeout, it is unreadable, or its disk is full.
-fn away(error: &sqlx::Error) -> bool {
+fn is_unavailable(error: &sqlx::Error) -> bool {
     /// Primary result codes: BUSY, LOCKED, READONLY, IOERR, FULL, CANTOPEN.
-    const AWAY: [i32; 6] = [5, 6, 8, 10, 13, 14];
+    const UNAVAILABLE: [i32; 6] = [5, 6, 8, 10, 13, 14];
     use sqlx::Error;
     match error {
         Error::Io(_) | Error::PoolTimedOut | Error::PoolClosed | Error::WorkerCrashed => true,
         Error::Database(error) => {
             let code = error.code().and_then(|code| code.parse::<i32>().ok());
-            code.is_some_and(|code| AWAY.contains(&(code & 0xff)))
+            code.is_some_and(|code| UNAVAILABLE.contains(&(code & 0xff)))
         }
         _ => false,
     }
@@ -313,7 +315,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_consumer_goes_on_after_sqlite_took_a_transaction_back() {
+    async fn consumer_continues_after_sqlite_rolls_a_transaction_back() {
         // What a full disk does.
         const FULL: &str = "create trigger full before insert on outbox_inbox
              begin select raise(rollback, 'database or disk is full'); end";
@@ -358,7 +360,7 @@ mod tests {
     }
 
     /// Dead-letters a record, and returns the letter's id.
-    async fn bury(inbox: &SqliteInbox, record: &Record) -> i64 {
+    async fn dead_letter(inbox: &SqliteInbox, record: &Record) -> i64 {
         let mut tx = inbox.begin().await.expect("begun");
         let kept = inbox.dead_letter(&mut tx, "a", record, 1, "no").await;
         kept.expect("kept");
@@ -373,17 +375,17 @@ mod tests {
         // The schema of an earlier release.
         let older = sqlx::raw_sql(outbox_migrations::SQLITE_INBOX);
         older.execute(&inbox.pool).await.expect("made");
-        let first = bury(&inbox, &record(1)).await;
+        let first = dead_letter(&inbox, &record(1)).await;
         inbox.migrate().await.expect("migrated");
-        let second = bury(&inbox, &record(2)).await;
+        let second = dead_letter(&inbox, &record(2)).await;
         for id in [first, second] {
             assert!(inbox.remove_dead_letter(id).await.expect("removed"));
         }
         inbox.migrate().await.expect("migrated again");
-        let third = bury(&inbox, &record(3)).await;
+        let third = dead_letter(&inbox, &record(3)).await;
         assert!(third > second);
         // The same record fails again, while an operator deletes its earlier letter.
-        let again = bury(&inbox, &record(3)).await;
+        let again = dead_letter(&inbox, &record(3)).await;
         assert!(!inbox.remove_dead_letter(third).await.expect("asked"));
         assert!(inbox.remove_dead_letter(again).await.expect("removed"));
     }
@@ -419,8 +421,8 @@ mod tests {
             id: Some(Uuid::now_v7()),
             ..record(1)
         };
-        bury(&inbox, &applied).await;
-        let left = bury(&inbox, &record(2)).await;
+        dead_letter(&inbox, &applied).await;
+        let left = dead_letter(&inbox, &record(2)).await;
         let mut tx = inbox.begin().await.expect("begun");
         let id = applied.id.expect("its own");
         assert!(inbox.accept(&mut tx, "a", id).await.expect("asked"));
@@ -439,7 +441,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn pruning_waits_for_no_writer_while_it_looks() {
+    async fn pruning_waits_for_no_writer_while_it_scans() {
         let (_dir, inbox) = fresh().await;
         let mut tx = inbox.begin().await.expect("begun");
         let accepted = inbox.accept(&mut tx, "a", Uuid::now_v7()).await;

@@ -5,11 +5,11 @@ use outbox_core::{BlockedKey, KeyRef, Lease, Opened, Seq, StoreError};
 use sqlx::SqliteConnection;
 
 use super::lease::{holds, lost};
-use super::recovery::{Survey, went_back};
+use super::recovery::{SequenceState, went_back};
 use crate::error::failed;
 use crate::handle::SqliteStore;
 use crate::schema::destination::config;
-use crate::schema::identity::Home;
+use crate::schema::identity::Identity;
 use crate::schema::preconditions;
 use crate::schema::row::get;
 use crate::schema::version::check_version;
@@ -39,14 +39,14 @@ pub(crate) async fn load(
     lease: &Lease,
 ) -> Result<Opened, StoreError> {
     // Read before `tx` takes its snapshot, because other sessions keep advancing the witness.
-    let handed_out = store.witness().highest()?;
+    let highest_read = store.witness().highest()?;
     check_version(tx).await?;
     if !holds(tx, lease).await? {
         return Err(lost(lease));
     }
-    let home = Home::read(store.path(), tx).await?;
-    if !home.is_home() {
-        return Err(home.foreign(&lease.destination));
+    let identity = Identity::read(store.path(), tx).await?;
+    if !identity.is_same_file() {
+        return Err(identity.foreign(&lease.destination));
     }
     preconditions::check_rows(tx, &lease.destination).await?;
     let row = sqlx::query(DESTINATION)
@@ -55,10 +55,10 @@ pub(crate) async fn load(
         .await;
     let row = row.map_err(|e| failed(CONTEXT, e))?;
     let cursor = get(&row, 2)?;
-    let last_seq = check_sequence(tx, lease, handed_out).await?;
+    let last_seq = check_sequence(tx, lease, highest_read).await?;
     Ok(Opened {
         destination: config(get(&row, 0)?)?,
-        incarnation: home.store_id,
+        incarnation: identity.store_id,
         publisher: get(&row, 3)?,
         cursor,
         last_seq,
@@ -75,11 +75,11 @@ async fn check_sequence(
     lease: &Lease,
     high_water: Seq,
 ) -> Result<Seq, StoreError> {
-    let survey = Survey::read(tx).await?;
-    if survey.needs_repair() {
+    let sequence = SequenceState::read(tx).await?;
+    if sequence.needs_repair() {
         return Err(went_back());
     }
-    let last = survey.last;
+    let last = sequence.last;
     if last >= high_water {
         return Ok(last);
     }

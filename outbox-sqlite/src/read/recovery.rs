@@ -45,7 +45,7 @@ const PROBE: &str = "SELECT \
      (SELECT created_at FROM outbox_message WHERE seq = ?)";
 
 /// The state of the sequence.
-pub(crate) struct Survey {
+pub(crate) struct SequenceState {
     /// The sequence's value.
     pub(crate) last: Seq,
     /// The highest seq that anything in the file refers to.
@@ -54,7 +54,7 @@ pub(crate) struct Survey {
     pub(crate) skipped_after: Option<Seq>,
 }
 
-impl Survey {
+impl SequenceState {
     pub(crate) async fn read(connection: &mut SqliteConnection) -> Result<Self, StoreError> {
         let row = sqlx::query(SURVEY).bind(now()).fetch_one(connection).await;
         let row = row.map_err(|e| failed(CONTEXT, e))?;
@@ -80,7 +80,7 @@ pub(crate) async fn recover(
     if !is_intact(connection).await? {
         return Err(needs_adopt(REBUILT.to_owned()));
     }
-    if !Survey::read(connection).await?.needs_repair() {
+    if !SequenceState::read(connection).await?.needs_repair() {
         return Ok(());
     }
     let mut tx = store.write().await?;
@@ -94,17 +94,17 @@ pub(crate) async fn repair(
     tx: &mut SqliteConnection,
     opening: Option<&str>,
 ) -> Result<(), StoreError> {
-    let survey = Survey::read(tx).await?;
-    if !survey.needs_repair() {
+    let sequence = SequenceState::read(tx).await?;
+    if !sequence.needs_repair() {
         return Ok(());
     }
-    let mut last = (survey.used.max(survey.last)).max(store.witness().highest()?);
+    let mut last = (sequence.used.max(sequence.last)).max(store.witness().highest()?);
     let mut messages = 0;
-    if let Some(after) = survey.skipped_after {
+    if let Some(after) = sequence.skipped_after {
         let moved = sqlx::query(MOVE).bind(after).bind(last);
         let moved = moved.execute(&mut *tx).await;
         messages = moved.map_err(|e| failed(CONTEXT, e))?.rows_affected();
-        last = last.max(Survey::read(tx).await?.used);
+        last = last.max(SequenceState::read(tx).await?.used);
     }
     if messages > 0 {
         let release = sqlx::query(RELEASE).bind(opening.map(str::to_owned));

@@ -10,7 +10,7 @@ use crate::handle::{SqliteStore, commit};
 use crate::schema::row::{get, now};
 
 /// Stores the report of `instance`.
-pub(crate) async fn leave(
+pub(crate) async fn save(
     store: &SqliteStore,
     instance: &str,
     report: &StoredReport,
@@ -18,19 +18,21 @@ pub(crate) async fn leave(
     const REPORT: &str = "UPDATE outbox_relay SET report = ? WHERE instance = ?";
     let report = serde_json::to_string(report).map_err(|e| other("write the report", e))?;
     let mut tx = store.write().await?;
-    let left = sqlx::query(REPORT).bind(report).bind(instance.to_owned());
-    left.execute(&mut *tx)
+    let update = sqlx::query(REPORT).bind(report).bind(instance.to_owned());
+    update
+        .execute(&mut *tx)
         .await
         .map_err(|e| failed("report", e))?;
     commit(tx).await
 }
 
 /// Removes a relay that has stopped.
-pub(crate) async fn gone(store: &SqliteStore, instance: &str) -> Result<(), StoreError> {
-    const GONE: &str = "DELETE FROM outbox_relay WHERE instance = ?";
+pub(crate) async fn remove(store: &SqliteStore, instance: &str) -> Result<(), StoreError> {
+    const REMOVE: &str = "DELETE FROM outbox_relay WHERE instance = ?";
     let mut tx = store.write().await?;
-    let gone = sqlx::query(GONE).bind(instance.to_owned());
-    gone.execute(&mut *tx)
+    let remove = sqlx::query(REMOVE).bind(instance.to_owned());
+    remove
+        .execute(&mut *tx)
         .await
         .map_err(|e| failed("leave", e))?;
     commit(tx).await

@@ -5,7 +5,7 @@ use sqlx::SqliteConnection;
 
 use crate::error::{corrupt, failed};
 use crate::limits::REQUEST_MESSAGES_MAX;
-use crate::schema::row::{delivery_columns, exception, get, shown};
+use crate::schema::row::{delivery_columns, exception, get, lossy_text};
 
 const REQUESTS: &str = "SELECT id, action, seqs, json_array_length(seqs), rate, unsent_only \
      FROM outbox_request WHERE destination = ? ORDER BY rate IS NOT NULL, id LIMIT ?";
@@ -65,8 +65,8 @@ async fn requested(
     for row in rows.map_err(|e| failed("read operator requests", e))? {
         messages.push(Requested {
             seq: get(&row, 0)?,
-            topic: shown(&row, 1)?.unwrap_or_default().into(),
-            key: shown(&row, 2)?.map(Into::into),
+            topic: lossy_text(&row, 1)?.unwrap_or_default().into(),
+            key: lossy_text(&row, 2)?.map(Into::into),
             exception: exception(&row, 3)?,
         });
     }

@@ -13,8 +13,8 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Connection, SqliteConnection};
 use super::opening::load;
 use super::recovery::{Anchor, recover};
 use super::requested::requests;
-use super::unrouted::Uncovered;
-use super::waiting::{Behind, apply_edits, followers, marker, parked_rows};
+use super::unrouted::UnroutedMessages;
+use super::waiting::{FollowerRange, apply_edits, followers, marker, parked_rows};
 use super::{held, settle};
 use crate::connect::{file_id, options};
 use crate::error::failed;
@@ -23,7 +23,7 @@ use crate::schema::preconditions;
 use crate::schema::routes::Routes;
 use crate::schema::row::{
     DELIVERY, Listing, delivery_columns, from_micros, get, message_columns, pending, small_payload,
-    to_micros, with_row,
+    to_micros, with_record,
 };
 use crate::schema::version::check_version;
 
@@ -42,7 +42,7 @@ pub(crate) struct SqliteSession {
     /// The cursor as this session settled it last.
     settled: Seq,
     routes: Routes,
-    uncovered: Uncovered,
+    unrouted: UnroutedMessages,
     strings: Interner,
 }
 
@@ -74,7 +74,7 @@ impl SqliteSession {
             read_to: opened.cursor,
             anchor,
             settled: opened.cursor,
-            uncovered: Uncovered::behind(opened.cursor),
+            unrouted: UnroutedMessages::after(opened.cursor),
             opened,
             routes,
             strings: Interner::default(),
@@ -150,7 +150,7 @@ impl Session for SqliteSession {
         self.anchor.check(&mut tx).await?;
         preconditions::check_rows(&mut tx, destination).await?;
         self.routes = Routes::read(&mut tx, self.read_to).await?;
-        self.uncovered
+        self.unrouted
             .begin_page(&mut tx, self.routes.counts_unrouted(destination))
             .await?;
         let mut page = Page {
@@ -174,17 +174,17 @@ impl Session for SqliteSession {
             if covered {
                 page.messages.push(message);
             } else if !self.routes.cover(&message.topic, message.seq) {
-                self.uncovered.saw(message.seq, message.topic);
+                self.unrouted.record(message.seq, message.topic);
             }
         }
         drop(rows);
         filling.complete(&mut tx, page.messages.iter_mut()).await?;
         let anchor = Anchor::at(&mut tx, page.through).await?;
         tx.rollback().await.map_err(|e| failed(CONTEXT, e))?;
-        self.store.witness().hand_out(page.through)?;
+        self.store.witness().advance(page.through)?;
         self.anchor = anchor;
         self.read_to = page.through;
-        page.unrouted = self.uncovered.end_page();
+        page.unrouted = self.unrouted.end_page();
         Ok(page)
     }
 
@@ -201,7 +201,7 @@ impl Session for SqliteSession {
             .map_err(|e| failed("read due messages", e))?
         {
             let at: i64 = get(&row, DELIVERY + 5)?;
-            let (message, found) = with_row(&row, &mut self.strings)?;
+            let (message, found) = with_record(&row, &mut self.strings)?;
             if at > now || !filling.takes(&row, Some(&message)) {
                 due.next = Some(from_micros(at)?);
                 break;
@@ -239,14 +239,14 @@ impl Session for SqliteSession {
             // The marker may be older than the last page's routes, so this reads closed ones too.
             let routes = Routes::read(&mut tx, 0).await?;
             let covered = routes.condition(destination);
-            let behind = Behind {
+            let range = FollowerRange {
                 destination,
                 key,
                 covered: &covered,
                 from,
                 to: self.read_to,
             };
-            parked = followers(&mut tx, behind, limit, strings).await?;
+            parked = followers(&mut tx, range, limit, strings).await?;
         }
         tx.rollback()
             .await
@@ -276,11 +276,11 @@ impl Session for SqliteSession {
         let through = settlement.through.max(self.settled);
         settle::write(&mut tx, &self.lease, settlement, self.read_to).await?;
         self.anchor.check(&mut tx).await?;
-        self.uncovered.settle(&mut tx, through).await?;
+        self.unrouted.settle(&mut tx, through).await?;
         handle::commit(tx).await?;
         self.settled = through;
         self.held.settled(settlement);
-        self.uncovered.settled(through);
+        self.unrouted.settled(through);
         Ok(())
     }
 }

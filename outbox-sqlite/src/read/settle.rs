@@ -52,7 +52,7 @@ const MARK: &str = "INSERT INTO outbox_parked_key (destination, topic, key, from
 const UNMARK: &str =
     "DELETE FROM outbox_parked_key WHERE destination = ? AND topic = ? AND key = ?";
 
-const ASKED: &str = "SELECT count(*) FROM outbox_request WHERE destination = ?1 \
+const QUEUED: &str = "SELECT count(*) FROM outbox_request WHERE destination = ?1 \
      AND id IN (SELECT value FROM json_each(?2))";
 
 const APPLIED: &str = "DELETE FROM outbox_request WHERE destination = ?1 \
@@ -89,7 +89,7 @@ pub(crate) async fn write(
     let discarding = settlement.discarding_erased(&erased);
     let settlement = discarding.as_ref().unwrap_or(settlement);
     let destination = &lease.destination;
-    check_asked(tx, destination, &settlement.requests).await?;
+    check_still_queued(tx, destination, &settlement.requests).await?;
     move_cursor(tx, destination, settlement.through).await?;
     let sent_at = now();
     let sent: Vec<_> = settlement.remove.iter().map(|seq| (seq, sent_at)).collect();
@@ -107,7 +107,7 @@ pub(crate) async fn write(
 }
 
 /// Fails if an operator has cancelled one of `requests`. The relay then reads them again.
-async fn check_asked(
+async fn check_still_queued(
     tx: &mut SqliteConnection,
     destination: &str,
     requests: &[i64],
@@ -116,10 +116,10 @@ async fn check_asked(
         return Ok(());
     }
     let json = serde_json::to_string(requests).map_err(|e| other("settle", e))?;
-    let asked = sqlx::query(ASKED).bind(destination.to_owned()).bind(json);
-    let asked = asked.fetch_one(tx).await;
-    let asked: i64 = get(&asked.map_err(|e| failed("settle", e))?, 0)?;
-    match asked == requests.len() as i64 {
+    let queued = sqlx::query(QUEUED).bind(destination.to_owned()).bind(json);
+    let queued = queued.fetch_one(tx).await;
+    let queued: i64 = get(&queued.map_err(|e| failed("settle", e))?, 0)?;
+    match queued == requests.len() as i64 {
         true => Ok(()),
         false => Err(other(
             "settle",

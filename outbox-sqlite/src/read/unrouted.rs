@@ -15,10 +15,10 @@ use crate::schema::row::get;
 
 /// The unrouted messages that a session has read and not settled.
 #[derive(Debug)]
-pub(crate) struct Uncovered {
+pub(crate) struct UnroutedMessages {
     seen: VecDeque<(Seq, Arc<str>)>,
     /// The cursor at which the session opened. It has read nothing at or below this seq.
-    behind: Seq,
+    opened_at: Seq,
     /// This destination reports in its pages.
     reports: bool,
     /// The store's watermark.
@@ -26,12 +26,12 @@ pub(crate) struct Uncovered {
     page: BTreeMap<Arc<str>, Unrouted>,
 }
 
-impl Uncovered {
+impl UnroutedMessages {
     /// Returns the state of a session that opens at `cursor`.
-    pub(crate) fn behind(cursor: Seq) -> Self {
+    pub(crate) fn after(cursor: Seq) -> Self {
         Self {
             seen: VecDeque::new(),
-            behind: cursor,
+            opened_at: cursor,
             reports: false,
             counted: 0,
             page: BTreeMap::new(),
@@ -50,7 +50,7 @@ impl Uncovered {
     }
 
     /// Records an unrouted message of the current page.
-    pub(crate) fn saw(&mut self, seq: Seq, topic: Arc<str>) {
+    pub(crate) fn record(&mut self, seq: Seq, topic: Arc<str>) {
         if seq <= self.counted {
             return;
         }
@@ -76,8 +76,8 @@ impl Uncovered {
              VALUES (?, ?, ?, ?) ON CONFLICT (topic) DO UPDATE SET count = count + excluded.count, \
              first = min(first, excluded.first), last = max(last, excluded.last)";
         let counted = watermark(tx).await?;
-        let whole = self.behind <= counted || self.reports;
-        if through <= counted || !whole {
+        let may_count = self.opened_at <= counted || self.reports;
+        if through <= counted || !may_count {
             return Ok(());
         }
         let mut topics = BTreeMap::new();

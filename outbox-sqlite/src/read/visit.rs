@@ -8,7 +8,7 @@ use outbox_core::{Seq, StoreError, Visit, Visitable, Visited, Visitor};
 use sqlx::sqlite::SqliteRow;
 use sqlx::{Connection, SqliteConnection};
 
-use super::recovery::Survey;
+use super::recovery::SequenceState;
 use crate::connect::visiting;
 use crate::enqueue::timers;
 use crate::error::{failed, is_busy};
@@ -18,9 +18,9 @@ use crate::schema::version::check_version;
 
 const CONTEXT: &str = "visit the store";
 
-/// For each destination: its declaration and lease, its cursor, the next due time, whether a request
-/// or a free key waits, whether messages wait, and the dead ones. As for a session, a record without
-/// its message is never sent.
+/// For each destination: its declaration and lease, its cursor, the next due time, whether a
+/// request or a free key waits, whether messages wait, and the dead ones. As for a session, a
+/// record without its message is never sent.
 const DESTINATIONS: &str = "SELECT o.config, o.paused, l.owner, p.cursor, \
      (SELECT d.next_attempt FROM outbox_delivery d CROSS JOIN outbox_message m ON m.seq = d.seq \
        WHERE d.destination = o.name AND d.next_attempt IS NOT NULL \
@@ -107,7 +107,7 @@ async fn visit(
 }
 
 async fn destinations(tx: &mut SqliteConnection) -> Result<Vec<Visited>, StoreError> {
-    let survey = Survey::read(tx).await?;
+    let sequence = SequenceState::read(tx).await?;
     let rows = sqlx::query(DESTINATIONS).fetch_all(tx).await;
     let now = now();
     let visited = |row: &SqliteRow| {
@@ -115,8 +115,8 @@ async fn destinations(tx: &mut SqliteConnection) -> Result<Vec<Visited>, StoreEr
         (one.paused, one.owner) = (get(row, 1)?, get(row, 2)?);
         let due: Option<i64> = get(row, 4)?;
         one.due_in = due.map(|due| micros(due.saturating_sub(now)));
-        one.has_work = survey.needs_repair()
-            || get::<Option<Seq>>(row, 3)? != Some(survey.last)
+        one.has_work = sequence.needs_repair()
+            || get::<Option<Seq>>(row, 3)? != Some(sequence.last)
             || one.due_in == Some(Duration::ZERO)
             || get(row, 5)?;
         (one.has_waiting, one.dead) = (get(row, 6)?, get(row, 7)?);

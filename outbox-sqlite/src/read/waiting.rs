@@ -9,7 +9,7 @@ use sqlx::{AssertSqlSafe, SqliteConnection};
 use crate::error::failed;
 use crate::limits::MARKER_SCAN_SEQS;
 use crate::schema::row::{
-    Listing, delivery_columns, get, headers, message_columns, pending, small_payload, with_row,
+    Listing, delivery_columns, get, headers, message_columns, pending, small_payload, with_record,
 };
 
 /// The followers of a key from a seq on that have no row of their own.
@@ -60,7 +60,7 @@ pub(crate) async fn parked_rows(
         .await
         .map_err(|e| failed("read parked messages", e))?
     {
-        let (message, _) = with_row(&row, strings)?;
+        let (message, _) = with_record(&row, strings)?;
         if !filling.takes(&row, Some(&message)) {
             parked.more = true;
             break;
@@ -89,7 +89,7 @@ pub(crate) async fn marker(
 }
 
 /// Where to find a marker's followers: the later messages of its key.
-pub(crate) struct Behind<'a> {
+pub(crate) struct FollowerRange<'a> {
     pub(crate) destination: &'a str,
     pub(crate) key: &'a KeyRef,
     pub(crate) covered: &'a str,
@@ -101,25 +101,25 @@ pub(crate) struct Behind<'a> {
 /// Reads the followers of a marker from a bounded range of the message table.
 pub(crate) async fn followers(
     tx: &mut SqliteConnection,
-    behind: Behind<'_>,
+    range: FollowerRange<'_>,
     limit: PageLimit,
     strings: &mut Interner,
 ) -> Result<Parked, StoreError> {
-    let end = behind
+    let end = range
         .to
-        .min(behind.from.saturating_add(MARKER_SCAN_SEQS - 1));
+        .min(range.from.saturating_add(MARKER_SCAN_SEQS - 1));
     let mut parked = Parked {
-        through: Some(end.max(behind.from - 1)),
-        more: end < behind.to,
+        through: Some(end.max(range.from - 1)),
+        more: end < range.to,
         ..Parked::default()
     };
     let mut filling = Listing::new(limit);
-    let mut rows = sqlx::query(followers_sql(behind.covered))
-        .bind(behind.destination.to_owned())
-        .bind(behind.from)
+    let mut rows = sqlx::query(followers_sql(range.covered))
+        .bind(range.destination.to_owned())
+        .bind(range.from)
         .bind(end)
-        .bind(behind.key.topic.to_string())
-        .bind(behind.key.key.to_string())
+        .bind(range.key.topic.to_string())
+        .bind(range.key.key.to_string())
         .bind(filling.rows_to_read())
         .fetch(&mut *tx);
     while let Some(row) = rows

@@ -9,7 +9,7 @@
 //!   `store_id`, and it resumes from the copied cursors.
 //! - `mv` within a file system keeps the inode, and the store continues.
 //! - A reboot or a remount keeps both. It changes the device number, which is therefore left out.
-//! - A backup written over the file (`cp backup.db outbox.db`) keeps both, but [`crate::schema::witness`]
+//! - A backup written over the file (`cp backup.db outbox.db`) keeps both, but [`super::witness`]
 //!   detects that the sequence moved backwards.
 //! - **Not detected:** a clone of the whole disk, and a backup written over both the file and its
 //!   witness. The bundled log detects these by the messages' ids and rejects the store that
@@ -28,7 +28,7 @@ use crate::error::failed;
 
 /// The store's id, with the recorded and the actual identity of its file.
 #[derive(Debug, PartialEq)]
-pub(crate) struct Home {
+pub(crate) struct Identity {
     pub(crate) store_id: String,
     /// Identity of the file as stored.
     pub(crate) stored: String,
@@ -36,7 +36,7 @@ pub(crate) struct Home {
     pub(crate) found: String,
 }
 
-impl Home {
+impl Identity {
     /// Reads the store's record, and examines the file.
     pub(crate) async fn read(path: &Path, tx: &mut SqliteConnection) -> Result<Self, StoreError> {
         let row = sqlx::query("SELECT store_id, file FROM outbox_store")
@@ -52,7 +52,7 @@ impl Home {
     }
 
     /// Returns whether this is the file that the store has recorded.
-    pub(crate) fn is_home(&self) -> bool {
+    pub(crate) fn is_same_file(&self) -> bool {
         self.stored == self.found
     }
 

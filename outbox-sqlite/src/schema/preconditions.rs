@@ -73,10 +73,10 @@ pub(crate) async fn check_engine(tx: &mut SqliteConnection) -> Result<(), StoreE
         });
     }
     let version = library::version(tx).await?;
-    if !library::is_sound(&version) {
+    if !library::has_wal_reset_fix(&version) {
         return Err(StoreError::Refused {
             problem: format!("SQLite {version} can lose committed transactions at a checkpoint"),
-            cure: library::CURE.to_owned(),
+            cure: library::UPGRADE_HINT.to_owned(),
         });
     }
     Ok(())

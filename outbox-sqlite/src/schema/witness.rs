@@ -64,7 +64,7 @@ impl Witness {
     }
 
     /// Records that a page with seqs up to `seq` is about to be returned.
-    pub(crate) fn hand_out(&self, seq: Seq) -> Result<(), StoreError> {
+    pub(crate) fn advance(&self, seq: Seq) -> Result<(), StoreError> {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         // Another process may have recorded a higher seq.
         let noted = self
@@ -106,11 +106,11 @@ mod tests {
             Witness::open(&store).expect("open"),
         );
         assert_eq!(a.highest().expect("read"), 0);
-        a.hand_out(7).expect("write");
-        b.hand_out(3).expect("write");
+        a.advance(7).expect("write");
+        b.advance(3).expect("write");
         assert_eq!(a.highest().expect("read"), 7);
-        b.hand_out(Seq::MAX).expect("write");
-        a.hand_out(8).expect("write");
+        b.advance(Seq::MAX).expect("write");
+        a.advance(8).expect("write");
         assert_eq!(a.highest().expect("read"), Seq::MAX);
         assert_eq!(
             Witness::open(&store)
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_witness_knows_nothing() {
+    fn corrupt_witness_counts_as_zero() {
         let folder = tempfile::tempdir().expect("folder");
         let store = folder.path().join("outbox.db");
         std::fs::write(
@@ -132,7 +132,7 @@ mod tests {
         .expect("write");
         let witness = Witness::open(&store).expect("open");
         assert_eq!(witness.highest().expect("read"), 0);
-        witness.hand_out(5).expect("write");
+        witness.advance(5).expect("write");
         assert_eq!(witness.highest().expect("read"), 5);
     }
 }

@@ -55,7 +55,7 @@ impl Admin for SqliteStore {
         action: RequestAction,
         selection: &Selection,
     ) -> Result<u64, StoreError> {
-        request::leave(self, destination, action, selection, None).await
+        request::submit(self, destination, action, selection, None).await
     }
 
     async fn edit(&self, destination: &str, edits: &[Edit]) -> Result<u64, StoreError> {

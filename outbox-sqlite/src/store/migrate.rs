@@ -26,7 +26,7 @@ pub(crate) async fn run(store: &SqliteStore) -> Result<u32, StoreError> {
     for script in sqlite().iter().filter(|s| s.version > found) {
         apply(&mut tx, script).await?;
     }
-    settle_in(store, &mut tx).await?;
+    record_identity(store, &mut tx).await?;
     commit(tx).await?;
     if (1..SQLITE_VERSION).contains(&found) {
         let path = store.path().display();
@@ -92,13 +92,16 @@ async fn apply(tx: &mut SqliteConnection, script: &Script) -> Result<(), StoreEr
 }
 
 /// Records a new store's id and the identity of its file. Later migrations keep both.
-async fn settle_in(store: &SqliteStore, tx: &mut SqliteConnection) -> Result<(), StoreError> {
-    const HOME: &str = "INSERT INTO outbox_store (one, store_id, file) VALUES (1, ?, ?) \
+async fn record_identity(store: &SqliteStore, tx: &mut SqliteConnection) -> Result<(), StoreError> {
+    const RECORD_IDENTITY: &str = "INSERT INTO outbox_store (one, store_id, file) VALUES (1, ?, ?) \
          ON CONFLICT (one) DO NOTHING";
     let file = file_id::of_file(store.path())?;
-    let home = sqlx::query(HOME)
+    let identity = sqlx::query(RECORD_IDENTITY)
         .bind(Uuid::now_v7().simple().to_string())
         .bind(file);
-    home.execute(tx).await.map_err(|e| failed("migrate", e))?;
+    identity
+        .execute(tx)
+        .await
+        .map_err(|e| failed("migrate", e))?;
     Ok(())
 }

@@ -15,7 +15,7 @@ use outbox_core::{
 };
 
 use crate::admin::{census, disk, maintain};
-use crate::connect::{check_folder, existing_options, open_pool, options};
+use crate::connect::{check_directory, existing_options, open_pool, options};
 use crate::enqueue::timers;
 use crate::handle::SqliteStore;
 use crate::inbox::SqliteInbox;
@@ -35,7 +35,7 @@ impl SqliteStore {
     /// [`StoreError::Outage`] when it cannot be opened.
     pub async fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         let path = path.as_ref().to_owned();
-        check_folder(&path)?;
+        check_directory(&path)?;
         let writer = open_pool(options(&path).create_if_missing(true), 1).await?;
         let readers = open_pool(options(&path), limits::READERS_MAX).await?;
         let witness = Witness::open(&path)?;
@@ -87,7 +87,7 @@ impl Store for SqliteStore {
         alerts: &[FiringAlert],
     ) -> Result<(), StoreError> {
         let report = &StoredReport::new(report, alerts);
-        report::leave(self, instance, report).await
+        report::save(self, instance, report).await
     }
 
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
@@ -108,7 +108,7 @@ impl Store for SqliteStore {
     }
 
     async fn leave(&self, instance: &str) -> Result<(), StoreError> {
-        report::gone(self, instance).await
+        report::remove(self, instance).await
     }
 
     async fn open(&self, lease: &Lease) -> Result<Box<dyn Session>, StoreError> {

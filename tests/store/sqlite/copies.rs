@@ -67,7 +67,7 @@ async fn a_file_copied_byte_by_byte_does_not_open() {
 }
 
 #[tokio::test]
-async fn a_moved_file_goes_on() {
+async fn moved_file_needs_no_adoption() {
     let f = fixture().await;
     let mut session = lead_all(&f, "d").await;
     f.enqueue(messages("t", 3)).await.expect("enqueue");

@@ -26,7 +26,7 @@ fn assert_schema(error: &StoreError, cure: &str) {
 }
 
 #[tokio::test]
-async fn a_file_without_a_schema_prints_the_cure_everywhere() {
+async fn file_without_a_schema_gets_the_hint_from_every_call() {
     let (_folder, store, pool) = empty_file().await;
     let mut tx = pool.begin_with("BEGIN IMMEDIATE").await.expect("begin");
     let enqueued = Outbox::default()
@@ -58,7 +58,7 @@ async fn a_file_without_a_schema_prints_the_cure_everywhere() {
 }
 
 #[tokio::test]
-async fn a_schema_of_another_version_prints_the_cure() {
+async fn schema_of_another_version_is_rejected_with_a_hint() {
     let f = fixture().await;
     let lease = {
         f.admin()
@@ -82,7 +82,7 @@ async fn a_schema_of_another_version_prints_the_cure() {
 }
 
 #[tokio::test]
-async fn a_store_of_every_earlier_version_is_told_so_and_upgraded() {
+async fn every_earlier_version_is_reported_and_upgraded() {
     const NOTE: &str = "INSERT INTO outbox_migrations VALUES (?, 'by hand', 0)";
     const TABLE: &str = "CREATE TABLE outbox_migrations \
          (version integer PRIMARY KEY, description text NOT NULL, run_at integer NOT NULL) STRICT";
@@ -263,7 +263,7 @@ async fn sequence_that_was_set_back_is_advanced_when_a_session_opens() {
 }
 
 #[tokio::test]
-async fn the_doctor_names_what_hurts() {
+async fn doctor_reports_each_problem() {
     let f = fixture().await;
     let mut session = lead_all(&f, "d").await;
     f.enqueue(keyed("t", "k", 3)).await.expect("enqueue");

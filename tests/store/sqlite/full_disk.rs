@@ -16,7 +16,7 @@ async fn fill(f: &SqliteFixture) {
 }
 
 #[tokio::test]
-async fn a_relay_goes_on_once_there_is_room_again() {
+async fn relay_resumes_when_the_disk_has_space() {
     let f = fixture().await;
     fill(&f).await;
     let error = f.store.beat("a").await.expect_err("full");
@@ -26,7 +26,7 @@ async fn a_relay_goes_on_once_there_is_room_again() {
 }
 
 #[tokio::test]
-async fn a_service_goes_on_once_there_is_room_again() {
+async fn service_resumes_when_the_disk_has_space() {
     const BEAT: &str = "INSERT INTO outbox_relay (instance, beat, beat_at) VALUES ('a', 1, 0)";
     let f = fixture().await;
     fill(&f).await;

@@ -24,7 +24,7 @@ async fn fill(f: &SqliteFixture) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn house_keeping_empties_the_log_as_soon_as_no_reader_is_in_it() {
+async fn maintenance_truncates_the_log_once_no_reader_uses_it() {
     let f = fixture().await;
     f.enqueue(messages("t", 1)).await.expect("enqueue");
     let mut reader = f.pool.begin().await.expect("begin");
@@ -70,7 +70,7 @@ async fn sessions_between_their_calls_are_no_readers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn house_keeping_puts_off_what_a_writer_holds_up() {
+async fn maintenance_defers_steps_that_a_writer_blocks() {
     let f = fixture().await;
     let mut session = lead_all(&f, "d").await;
     f.enqueue(messages("t", 10)).await.expect("enqueue");

@@ -26,7 +26,7 @@ async fn enqueue(tx: &mut SqliteConnection) -> Result<(), StoreError> {
 }
 
 /// Asserts that the error names `problem`, and has the hint.
-fn assert_cure(result: Result<(), StoreError>, problem: &str) {
+fn assert_hint(result: Result<(), StoreError>, problem: &str) {
     let error = result.expect_err("refused");
     assert!(matches!(error, StoreError::Refused { .. }), "{error}");
     let text = error.to_string();
@@ -38,22 +38,22 @@ fn assert_cure(result: Result<(), StoreError>, problem: &str) {
 }
 
 #[tokio::test]
-async fn a_deferred_transaction_is_refused_with_the_cure() {
+async fn deferred_transaction_is_rejected_with_a_hint() {
     let f = fixture().await;
     let mut connection = connect(&f).await;
     let mut tx = connection.begin().await.expect("begin");
-    assert_cure(enqueue(&mut tx).await, "deferred");
+    assert_hint(enqueue(&mut tx).await, "deferred");
     sqlx::query("SELECT count(*) FROM outbox_message")
         .fetch_one(&mut *tx)
         .await
         .expect("read");
-    assert_cure(enqueue(&mut tx).await, "deferred");
+    assert_hint(enqueue(&mut tx).await, "deferred");
     tx.commit().await.expect("commit");
     assert_eq!(status(&f).await.last_seq, 0, "nothing was written");
 }
 
 #[tokio::test]
-async fn a_deferred_transaction_is_refused_while_another_writes() {
+async fn deferred_transaction_is_rejected_while_another_writes() {
     let f = fixture().await;
     let (mut connection, mut other) = (connect(&f).await, connect(&f).await);
     let mut tx = connection.begin().await.expect("begin");
@@ -62,18 +62,18 @@ async fn a_deferred_transaction_is_refused_while_another_writes() {
         .await
         .expect("read");
     let mut writer = other.begin_with(IMMEDIATE).await.expect("begin");
-    assert_cure(enqueue(&mut tx).await, "deferred");
+    assert_hint(enqueue(&mut tx).await, "deferred");
     enqueue(&mut writer).await.expect("the writer enqueues");
     writer.commit().await.expect("commit");
-    assert_cure(enqueue(&mut tx).await, "deferred");
+    assert_hint(enqueue(&mut tx).await, "deferred");
 }
 
 #[tokio::test]
-async fn a_refusal_leaves_the_lock_to_others() {
+async fn rejected_enqueue_holds_no_write_lock() {
     let f = fixture().await;
     let mut connection = connect(&f).await;
     let mut tx = connection.begin().await.expect("begin");
-    assert_cure(enqueue(&mut tx).await, "deferred");
+    assert_hint(enqueue(&mut tx).await, "deferred");
     let mut other = connect(&f).await;
     let mut writer = other.begin_with(IMMEDIATE).await.expect("the lock is free");
     enqueue(&mut writer).await.expect("enqueue");
@@ -99,12 +99,12 @@ async fn a_deferred_transaction_that_has_written_is_a_writer() {
 }
 
 #[tokio::test]
-async fn a_call_outside_of_a_transaction_is_refused_with_the_cure() {
+async fn call_outside_a_transaction_is_rejected_with_a_hint() {
     let f = fixture().await;
     let (mut connection, mut other) = (connect(&f).await, connect(&f).await);
-    assert_cure(enqueue(&mut connection).await, "outside of a transaction");
+    assert_hint(enqueue(&mut connection).await, "outside of a transaction");
     let writer = other.begin_with(IMMEDIATE).await.expect("begin");
-    assert_cure(enqueue(&mut connection).await, "outside of a transaction");
+    assert_hint(enqueue(&mut connection).await, "outside of a transaction");
     writer.rollback().await.expect("roll back");
     assert_eq!(status(&f).await.last_seq, 0);
 }
@@ -151,7 +151,7 @@ async fn a_savepoint_that_is_rolled_back_takes_its_messages_along() {
 }
 
 #[tokio::test]
-async fn a_connection_whose_commits_may_be_taken_back_is_refused() {
+async fn connection_without_durable_commits_is_rejected() {
     let f = fixture().await;
     for mode in ["OFF", "NORMAL"] {
         let options = SqliteConnectOptions::new()

@@ -40,7 +40,7 @@ const ROWS: [(&str, &str); 7] = [
 ];
 
 #[tokio::test]
-async fn a_row_that_is_no_message_spoils_nothing_but_itself() {
+async fn invalid_row_does_not_affect_other_messages() {
     let f = fixture().await;
     let mut session = lead_all(&f, "d").await;
     f.enqueue(messages("t", 1)).await.expect("enqueue");

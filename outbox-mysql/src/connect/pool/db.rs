@@ -10,8 +10,8 @@ use sqlx::mysql::MySqlRow;
 use sqlx::{Either, Executor};
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::setup::Found;
-use super::{Open, Pool};
+use super::setup::SessionInfo;
+use super::{Pool, PooledConnection};
 use crate::connect::server::Variables;
 use crate::error::{failed, is_outage, other, outage, unwritable};
 use crate::limits::{PACKET_BYTES, WATCH_INTERVAL};
@@ -27,9 +27,9 @@ const READ_UNCOMMITTED: Sql = Sql::fixed("set transaction isolation level read u
 /// back whatever was open.
 pub(crate) struct Db {
     pool: Arc<Pool>,
-    open: Option<Open>,
+    open: Option<PooledConnection>,
     slot: Option<OwnedSemaphorePermit>,
-    found: Arc<Found>,
+    found: Arc<SessionInfo>,
     in_transaction: bool,
     is_private: bool,
     outlives_errors: bool,
@@ -38,9 +38,9 @@ pub(crate) struct Db {
 
 /// Retires the pool's connections unless it is passed to `mem::forget`. If one connection had to be
 /// abandoned, the others are probably dead too.
-struct Suspect<'a>(&'a Pool);
+struct RetireOnDrop<'a>(&'a Pool);
 
-impl Drop for Suspect<'_> {
+impl Drop for RetireOnDrop<'_> {
     fn drop(&mut self) {
         self.0.retire_all();
     }
@@ -49,7 +49,7 @@ impl Drop for Suspect<'_> {
 impl Db {
     pub(super) fn new(
         pool: Arc<Pool>,
-        open: Open,
+        open: PooledConnection,
         slot: Option<OwnedSemaphorePermit>,
         context: &'static str,
     ) -> Self {
@@ -141,7 +141,7 @@ impl Db {
         mut on_row: impl FnMut(usize, MySqlRow) -> ControlFlow<()> + Send,
     ) -> sqlx::Result<u64> {
         let mut open = self.open.take().ok_or(sqlx::Error::PoolClosed)?;
-        let (suspect, bytes) = (Suspect(&self.pool), sql.len());
+        let (retire, bytes) = (RetireOnDrop(&self.pool), sql.len());
         let work = async {
             let (mut result, mut affected) = (0, 0);
             let mut items = open.connection.fetch_many(sql.into_query());
@@ -166,8 +166,8 @@ impl Db {
             why = self.pool.watch(self.found.id, &self.found.server, bytes) => Err(std::io::Error::other(why).into()),
         };
         match done.as_ref().is_err_and(is_outage) {
-            true => drop(suspect),
-            false => std::mem::forget(suspect),
+            true => drop(retire),
+            false => std::mem::forget(retire),
         }
         match &done {
             Ok(Some(_)) => self.open = Some(open),

@@ -42,23 +42,23 @@ pub(crate) struct Pool {
 
 #[derive(Default)]
 struct State {
-    idle: Vec<Open>,
+    idle: Vec<PooledConnection>,
     /// Connections of an earlier generation are not used again.
     generation: u64,
     /// The server and the address of the newest connection.
     server: String,
-    place: String,
+    address: String,
 }
 
 /// An open connection.
-struct Open {
+struct PooledConnection {
     connection: MySqlConnection,
-    found: Arc<setup::Found>,
+    found: Arc<setup::SessionInfo>,
     generation: u64,
     since: Instant,
 }
 
-impl Open {
+impl PooledConnection {
     /// Ending TLS waits for the server, which may be silent. An error means that the connection is
     /// closed already.
     async fn close(self) {
@@ -85,8 +85,8 @@ impl Pool {
     }
 
     /// Returns the address by which the server was last reached.
-    pub(crate) fn place(&self) -> String {
-        self.state().place.clone()
+    pub(crate) fn address_text(&self) -> String {
+        self.state().address.clone()
     }
 
     /// Borrows a connection. `context` completes "failed to …" in its errors. A caller must not
@@ -151,10 +151,10 @@ impl Pool {
     }
 
     async fn close_stale(&self) {
-        let stale: Vec<Open> = {
+        let stale: Vec<PooledConnection> = {
             let mut state = self.state();
             let generation = state.generation;
-            let is_stale = |open: &mut Open| {
+            let is_stale = |open: &mut PooledConnection| {
                 let lifetime = match open.found.variables.is_replica {
                     true => REPLICA_CONNECTION_LIFETIME,
                     false => CONNECTION_LIFETIME,
@@ -168,8 +168,8 @@ impl Pool {
         }
     }
 
-    async fn open(&self) -> Result<Open, StoreError> {
-        let (mut connection, place) = self.connector.connect().await?;
+    async fn open(&self) -> Result<PooledConnection, StoreError> {
+        let (mut connection, address) = self.connector.connect().await?;
         let prepared = tokio::time::timeout(CONNECT_TIMEOUT, setup::prepare(&mut connection)).await;
         let found = prepared.map_err(|_| outage("the server did not respond"))??;
         let mut state = self.state();
@@ -177,8 +177,8 @@ impl Pool {
             state.generation += 1;
             state.server.clone_from(&found.server);
         }
-        state.place = place;
-        Ok(Open {
+        state.address = address;
+        Ok(PooledConnection {
             connection,
             found: Arc::new(found),
             generation: state.generation,

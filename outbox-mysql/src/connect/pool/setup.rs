@@ -23,8 +23,8 @@ const SESSION: [&str; 3] = [
      wait_timeout = 30, innodb_lock_wait_timeout = 40, lock_wait_timeout = 40",
 ];
 
-/// Settings that proxies may not know. Each is set to 0 only if the server has it, with a value other
-/// than these.
+/// Settings that proxies may not know. Each is set to 0 only if the server has it, with a value
+/// other than these.
 const RARE: [(&str, &[&str]); 4] = [
     ("completion_type", &["NO_CHAIN"]),
     ("max_execution_time", &["0"]),
@@ -33,7 +33,7 @@ const RARE: [(&str, &[&str]); 4] = [
 ];
 
 /// The state of the server and the session when a connection opened.
-pub(crate) struct Found {
+pub(crate) struct SessionInfo {
     pub id: u64,
     pub server: String,
     /// The server's [`SETTINGS`]. The rest is valid while they stay the same.
@@ -42,7 +42,7 @@ pub(crate) struct Found {
 }
 
 /// Applies the pool's settings, and [examines](examine) the connection.
-pub(super) async fn prepare(connection: &mut MySqlConnection) -> Result<Found, StoreError> {
+pub(super) async fn prepare(connection: &mut MySqlConnection) -> Result<SessionInfo, StoreError> {
     server::check_version(&one::<String>(connection, sql!("select version()")).await?)?;
     for statement in SESSION {
         all::<bool>(connection, Sql::fixed(statement)).await?;
@@ -58,9 +58,9 @@ pub(super) async fn prepare(connection: &mut MySqlConnection) -> Result<Found, S
     Ok(found)
 }
 
-/// Reads the server's state. On a replica or a read-only server, it makes the session read-only. The
-/// server then rejects every write, also by a login with `SUPER` and by a procedure's definer.
-pub(crate) async fn examine(connection: &mut MySqlConnection) -> Result<Found, StoreError> {
+/// Reads the server's state. On a replica or a read-only server, it makes the session read-only.
+/// The server then rejects every write, also by a login with `SUPER` and by a procedure's definer.
+pub(crate) async fn examine(connection: &mut MySqlConnection) -> Result<SessionInfo, StoreError> {
     let query = sql!(
         "select connection_id(), {SERVER}, {SETTINGS}",
         SERVER,
@@ -72,7 +72,7 @@ pub(crate) async fn examine(connection: &mut MySqlConnection) -> Result<Found, S
     if variables.unwritable().is_some() {
         all::<bool>(connection, sql!("set session transaction read only")).await?;
     }
-    Ok(Found {
+    Ok(SessionInfo {
         id,
         server,
         settings,

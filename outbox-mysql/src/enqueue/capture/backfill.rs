@@ -14,7 +14,7 @@ use super::link::Link;
 use super::table::Table;
 use super::trigger::{arguments, condition};
 use crate::limits::PACKET_BYTES;
-use crate::sql::Shown;
+use crate::sql::AsLiteral;
 use crate::sql::row::bytes;
 
 /// The rows that one statement reads.
@@ -54,7 +54,7 @@ impl Backfill {
             return Err(invalid(
                 format!(
                     "the backfill needs a primary key, and {} has none that it can use",
-                    table.name.shown()
+                    table.name.qualified()
                 ),
                 "add one of numbers, text or bytes, or leave --backfill out",
             ));
@@ -172,7 +172,7 @@ impl Backfill {
             );
             let mut calls = String::new();
             for row in reader.fetch(&read).await? {
-                let value = |at| bytes(&row, at).map(|value| Shown(&value).to_string());
+                let value = |at| bytes(&row, at).map(|value| AsLiteral(&value).to_string());
                 let values = (0..self.arguments.len()).map(value);
                 let mut values = values.collect::<Result<Vec<_>, _>>()?;
                 let problem = std::mem::replace(&mut values[1], "@problem".to_owned());

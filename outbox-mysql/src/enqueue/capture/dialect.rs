@@ -5,7 +5,7 @@
 
 use outbox_core::capture::{Column, Dialect, Kind};
 
-use crate::sql::Shown;
+use crate::sql::AsLiteral;
 
 const UUID_PATTERN: &str = "^[0-9a-fA-F]{8}(-[0-9a-fA-F]{4}){3}-[0-9a-fA-F]{12}";
 const SPAN_PATTERN: &str = "^([0-9]{1,6}[.])?[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]+)?$";
@@ -41,7 +41,7 @@ fn literal_in(charset: &str, text: &str) -> String {
     let is_plain = |b: u8| (b' '..=b'~').contains(&b) && !b"'\\".contains(&b);
     match text.bytes().all(is_plain) {
         true => format!("_{charset}'{text}'"),
-        false => Shown(text).to_string().replacen("binary", charset, 1),
+        false => AsLiteral(text).to_string().replacen("binary", charset, 1),
     }
 }
 

@@ -17,7 +17,7 @@ use super::watch::{CAPTURES, observe};
 use crate::error::number;
 use crate::handle::MySqlStore;
 use crate::schema::version::check_version;
-use crate::sql::Shown;
+use crate::sql::AsLiteral;
 
 const NO_SUCH_TABLE: u16 = 1146;
 
@@ -50,7 +50,7 @@ pub async fn install(store: &MySqlStore, table: &str, options: &Options) -> Resu
         return Err(obstacle);
     }
     let map = |database: &str| {
-        let (name, origin) = (table.name.shown(), table.origin(database));
+        let (name, origin) = (table.name.qualified(), table.origin(database));
         Mapping::in_store(&MySql, &name, &table.columns, options, &origin)
     };
     // In a trigger, this is the table's database. In the backfill it would be the outbox's.
@@ -80,7 +80,7 @@ pub async fn install(store: &MySqlStore, table: &str, options: &Options) -> Resu
         plan.drop_triggers(&table);
     }
 
-    let mut report = Report::new(table.name.shown(), change, plan.text(), options.dry_run);
+    let mut report = Report::new(table.name.qualified(), change, plan.text(), options.dry_run);
     (report.topics, report.warnings) = (mapping.topics, mapping.warnings);
     let isolation = "select 1 /*!80000 - (@@global.transaction_isolation = 'REPEATABLE-READ') */";
     if !link.one::<bool>(isolation).await? {
@@ -147,7 +147,7 @@ pub async fn remove(store: &MySqlStore, table: &str, dry_run: bool) -> Result<Re
             link.fetch(&plan.records).await?;
         }
         return Ok(Report::new(
-            name.shown(),
+            name.qualified(),
             Change::Removed,
             plan.text(),
             dry_run,
@@ -155,7 +155,7 @@ pub async fn remove(store: &MySqlStore, table: &str, dry_run: bool) -> Result<Re
     }
     let found = found.ok_or_else(|| Error::NoSuchTable(table.to_owned()))?;
     Ok(Report::new(
-        found.name.shown(),
+        found.name.qualified(),
         Change::Unchanged,
         String::new(),
         dry_run,
@@ -179,7 +179,7 @@ impl<'a> Plan<'a> {
         let rows = link.try_fetch(CAPTURES).await.unwrap_or_default();
         let mut names = vec![name.clone()];
         for (former, seen) in observe(&rows, outbox)? {
-            if seen.columns.is_none() && seen.moved_to == Some(name.shown()) {
+            if seen.columns.is_none() && seen.moved_to == Some(name.qualified()) {
                 names.push(former);
             }
         }
@@ -211,9 +211,9 @@ impl<'a> Plan<'a> {
         self.is_removal = false;
         self.records += &format!(
             "insert into outbox_capture values ({}, {}, {}, {is_backfilled});\n",
-            Shown(recorded_database(self.name, self.outbox)),
-            Shown(&self.name.table),
-            Shown(trigger)
+            AsLiteral(recorded_database(self.name, self.outbox)),
+            AsLiteral(&self.name.table),
+            AsLiteral(trigger)
         );
     }
 
@@ -306,7 +306,7 @@ impl<'a> Plan<'a> {
                 format!(
                     "the trigger runs as the definer of the outbox's procedures, which lacks \
                      privileges on {}",
-                    self.name.shown()
+                    self.name.qualified()
                 ),
                 "grant that account SELECT and TRIGGER on the table",
             )),
@@ -334,7 +334,7 @@ fn own_table(name: &Name, outbox: &str) -> Option<Error> {
         .flat_map(|m| m.creates("table"));
     (name.database == outbox && ours.any(|table| table == name.table)).then(|| {
         invalid(
-            format!("{} is one of the outbox's own tables", name.shown()),
+            format!("{} is one of the outbox's own tables", name.qualified()),
             "name the table that the service writes",
         )
     })
@@ -445,6 +445,9 @@ fn recorded_database<'a>(name: &'a Name, outbox: &str) -> &'a str {
 
 /// Returns the condition for the table's row in `outbox_capture`.
 fn record_of(name: &Name, outbox: &str) -> String {
-    let (database, table) = (Shown(recorded_database(name, outbox)), Shown(&name.table));
+    let (database, table) = (
+        AsLiteral(recorded_database(name, outbox)),
+        AsLiteral(&name.table),
+    );
     format!("table_schema = {database} and table_name = {table}")
 }

@@ -9,8 +9,8 @@ use super::trigger::{FORMAT, format_of};
 /// The longest identifier.
 const NAME_CHARS_MAX: usize = 64;
 
-/// MariaDB has no `server_uuid`, and many of its servers keep the default `server_id`. A comment for
-/// one product cannot choose between the two, because dumps strip comments.
+/// MariaDB has no `server_uuid`, and many of its servers keep the default `server_id`. A comment
+/// for one product cannot choose between the two, because dumps strip comments.
 const MYSQL_SERVER: &str = "@@global.server_uuid";
 const MARIADB_SERVER: &str = "@@global.server_id, @@global.hostname, @@global.port";
 
@@ -47,7 +47,7 @@ impl Name {
     }
 
     /// Returns the qualified name, quoted where necessary.
-    pub(super) fn shown(&self) -> String {
+    pub(super) fn qualified(&self) -> String {
         let is_plain = |c: char| c.is_ascii_alphanumeric() || c == '_';
         let parts = [&self.database, &self.table].map(|part| match part.chars().all(is_plain) {
             true => part.clone(),
@@ -126,7 +126,7 @@ impl Table {
         engine: Option<String>,
         bytes: u64,
     ) -> Result<Self, Error> {
-        let shown = name.shown();
+        let shown = name.qualified();
         let turn = format!(
             "select get_lock(sha2({}, 256), 3600)",
             characters(&format!("outbox capture {shown}"))

@@ -42,7 +42,7 @@ pub(super) fn arguments(table: &Table, mapping: &Mapping) -> [(&'static str, Opt
             _ => MySql.text(&column),
         }
     });
-    let (key, name) = (key.collect::<Vec<_>>().join(", "), table.name.shown());
+    let (key, name) = (key.collect::<Vec<_>>().join(", "), table.name.qualified());
     let source = match key.is_empty() {
         true => MySql.literal(&name),
         false => {
@@ -146,7 +146,10 @@ impl Body {
             let (statement, handler) = match name {
                 "source" => (
                     format!("set outbox_source = {value}"),
-                    format!("set outbox_source = {}", MySql.literal(&table.name.shown())),
+                    format!(
+                        "set outbox_source = {}",
+                        MySql.literal(&table.name.qualified())
+                    ),
                 ),
                 "problem" => (
                     format!("set outbox_problem = coalesce(outbox_problem, {value})"),

@@ -69,7 +69,7 @@ pub(super) fn observe(
             all.len() - 1
         });
         let seen = &mut all[at].1;
-        (seen.table, seen.seen_by) = (name.shown(), Some(owner.clone()));
+        (seen.table, seen.seen_by) = (name.qualified(), Some(owner.clone()));
         if let Some(names) = get::<Option<String>>(row, 4)? {
             let names: Vec<String> =
                 serde_json::from_str(&names).map_err(|_| corrupt("column list"))?;
@@ -78,7 +78,7 @@ pub(super) fn observe(
         match on_table.filter(|_| body.is_some()) {
             None => {}
             Some(table) if table != name.table => {
-                seen.moved_to = Some(Name { table, ..name }.shown())
+                seen.moved_to = Some(Name { table, ..name }.qualified())
             }
             Some(_) => {
                 let definer: String = get(row, 6)?;

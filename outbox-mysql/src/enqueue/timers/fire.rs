@@ -117,7 +117,7 @@ pub(crate) async fn fire_held(
 
 async fn check_may_fire(store: &MySqlStore, db: &mut Db) -> Result<(), StoreError> {
     db.check_writable()?;
-    let identity = Identity::read(db, store.pool().place()).await?;
+    let identity = Identity::read(db, store.pool().address_text()).await?;
     identity.resolve().map_err(|problem| {
         let hint = "to make this store the authoritative one, run `outbox adopt`";
         refused(format!("a copy fires no timers: {problem}"), hint)

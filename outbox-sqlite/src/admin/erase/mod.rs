@@ -7,7 +7,7 @@ use async_trait::async_trait;
 use outbox_core::{Erase, Erased, Erasure, StoreError, Subjects};
 use sqlx::SqliteConnection;
 
-use super::audit::Deciding;
+use super::audit::AuditedTransaction;
 use crate::connect::secure_delete::{empty_wal, secure_delete};
 use crate::enqueue::Outbox;
 use crate::error::failed;
@@ -86,7 +86,7 @@ impl Erase for SqliteStore {
             after: last_seq(&mut read).await?,
         };
         read.rollback().await.map_err(|e| failed(CONTEXT, e))?;
-        let mut tx = Deciding::begin(self).await?;
+        let mut tx = AuditedTransaction::begin(self).await?;
         let erased = erase(&mut tx, subjects, &scope).await?;
         tx.commit().await?;
         empty_wal(self.path()).await;

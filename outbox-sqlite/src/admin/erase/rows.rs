@@ -86,7 +86,7 @@ impl Rows {
         while let Some(row) = rows.try_next().await? {
             let text = |at: usize| row.try_get::<Option<&str>, _>(at);
             let (key, headers) = (text(1)?.map(str::as_bytes), text(2)?.map(str::as_bytes));
-            let subjects = matcher.subjects_of(row::id(row.try_get(0)?), key, headers);
+            let subjects = matcher.subjects_of(row::optional_id(row.try_get(0)?), key, headers);
             self.found.matched.extend(subjects);
         }
         Ok(())
@@ -125,7 +125,9 @@ impl Rows {
         let ids = format!("SELECT id FROM outbox_message WHERE seq IN {SEQS}");
         let mut rows = self.query(&ids).fetch(tx);
         while let Some(row) = rows.try_next().await? {
-            self.found.message_ids.extend(row::id(row.try_get(0)?));
+            self.found
+                .message_ids
+                .extend(row::optional_id(row.try_get(0)?));
         }
         Ok(())
     }
@@ -172,8 +174,8 @@ impl Rows {
             ),
             format!("DELETE FROM outbox_timer AS t WHERE {timer}"),
             format!("DELETE FROM outbox_inbox_dead AS l WHERE {letter}"),
-            // A relay may hold the messages or their keys in memory. Without its lease, it can write
-            // none of that back, and reads the store again.
+            // A relay may hold the messages or their keys in memory. Without its lease, it can
+            // write none of that back, and reads the store again.
             format!(
                 "UPDATE outbox_lease SET owner = NULL, epoch = epoch + 1, changed_at = ?3 \
                  WHERE destination IN (SELECT t.name {UNSENT} \

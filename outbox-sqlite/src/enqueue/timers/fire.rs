@@ -13,7 +13,7 @@ use super::{AFTER_COLUMNS, columns, delete, stored};
 use crate::enqueue::payload_limit::payload_max;
 use crate::error::failed;
 use crate::handle::{SqliteStore, commit};
-use crate::schema::identity::Home;
+use crate::schema::identity::Identity;
 use crate::schema::preconditions::needs_adopt;
 use crate::schema::row::{from_micros, get, now, to_micros};
 
@@ -35,11 +35,11 @@ pub(crate) async fn fire(store: &SqliteStore) -> Result<FiredTimers, StoreError>
     let file = std::path::absolute(store.path()).unwrap_or_default();
     let scope = timer_scope(&file.to_string_lossy(), store.name());
     let mut tx = store.write().await?;
-    let home = Home::read(store.path(), &mut tx).await?;
-    if !home.is_home() {
+    let identity = Identity::read(store.path(), &mut tx).await?;
+    if !identity.is_same_file() {
         return Err(needs_adopt(format!(
             "a copy fires no timers: {}",
-            home.problem()
+            identity.problem()
         )));
     }
     let now = Utc::now();

@@ -76,7 +76,8 @@ impl SqliteInbox {
             .and_then(DateTime::from_timestamp_millis))
     }
 
-    /// What `consumer` has applied since `since`: at most `limit` messages whose ids come after `after`, by id.
+    /// What `consumer` has applied since `since`: at most `limit` messages whose ids come after
+    /// `after`, by id.
     ///
     /// # Errors
     /// The database's error.

@@ -6,7 +6,7 @@ use sqlx::{Row, SqliteConnection};
 
 use crate::connect::secure_delete::{empty_wal, secure_delete};
 use crate::inbox::{SqliteInbox, failed};
-use crate::schema::row::id;
+use crate::schema::row::optional_id;
 
 /// Deletes or counts the selected dead letters in an inbox, which may have its own file.
 pub(crate) async fn in_inbox(
@@ -43,7 +43,11 @@ pub(crate) async fn letters(
          FROM outbox_inbox_dead";
     let (mut rows, mut letters) = (sqlx::query(LETTERS).fetch(tx), Vec::new());
     while let Some(row) = rows.try_next().await? {
-        let (id, topic, key) = (id(row.try_get(1)?), row.try_get(2)?, row.try_get(3)?);
+        let (id, topic, key) = (
+            optional_id(row.try_get(1)?),
+            row.try_get(2)?,
+            row.try_get(3)?,
+        );
         let headers = row.try_get::<&str, _>(4)?.as_bytes();
         if selection.takes_letter(found, id, topic, key, headers, row.try_get(5)?) {
             letters.push(row.try_get(0)?);

@@ -32,7 +32,7 @@ impl SqliteInbox {
         let mut pruned = 0;
         for consumer in self.consumers().await? {
             while self.has_old(&consumer, before).await? {
-                pruned += self.forget(&consumer, before).await?;
+                pruned += self.delete_old(&consumer, before).await?;
             }
         }
         Ok(pruned)
@@ -44,9 +44,9 @@ impl SqliteInbox {
         query.fetch_one(self.pool()).await.map_err(failed)
     }
 
-    async fn forget(&self, consumer: &str, before: i64) -> Result<u64, InboxError> {
+    async fn delete_old(&self, consumer: &str, before: i64) -> Result<u64, InboxError> {
         let mut tx = self.begin().await?;
-        let forgotten = sqlx::query(PRUNE)
+        let deleted = sqlx::query(PRUNE)
             .bind(consumer)
             .bind(before)
             .bind(PRUNE_ROWS)
@@ -54,6 +54,6 @@ impl SqliteInbox {
             .await
             .map_err(failed)?;
         tx.commit().await.map_err(failed)?;
-        Ok(forgotten.rows_affected())
+        Ok(deleted.rows_affected())
     }
 }

@@ -78,7 +78,7 @@ pub(crate) fn pending(row: &SqliteRow, strings: &mut Interner) -> Result<Pending
 }
 
 /// Reads column `at` as text, and replaces invalid UTF-8. SQLite accepts any bytes as text.
-pub(crate) fn shown(row: &SqliteRow, at: usize) -> Result<Option<Cow<'_, str>>, StoreError> {
+pub(crate) fn lossy_text(row: &SqliteRow, at: usize) -> Result<Option<Cow<'_, str>>, StoreError> {
     Ok(get::<Option<&[u8]>>(row, at)?.map(String::from_utf8_lossy))
 }
 
@@ -116,7 +116,7 @@ pub(crate) fn exception(row: &SqliteRow, at: usize) -> Result<Option<Exception>,
 pub(crate) const DELIVERY: usize = 10;
 
 /// Reads a message, and the delivery record that follows it in the row.
-pub(crate) fn with_row(
+pub(crate) fn with_record(
     row: &SqliteRow,
     strings: &mut Interner,
 ) -> Result<(Pending, Exception), StoreError> {
@@ -132,6 +132,6 @@ pub(crate) fn headers(text: &str) -> Result<Headers, StoreError> {
     serde_json::from_str(text).map_err(|_| corrupt("edited headers", text))
 }
 
-pub(crate) fn id(bytes: Option<&[u8]>) -> Option<Uuid> {
+pub(crate) fn optional_id(bytes: Option<&[u8]>) -> Option<Uuid> {
     Uuid::from_slice(bytes?).ok()
 }
