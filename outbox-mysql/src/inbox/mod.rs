@@ -1,6 +1,7 @@
 //! The consumer's side: an inbox in the consumer's own database.
 
 mod admin;
+mod append;
 mod contract;
 
 use std::collections::HashMap;

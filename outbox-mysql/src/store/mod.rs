@@ -1,7 +1,6 @@
 //! Opens and migrates the store, and implements its ports.
 
 mod admin;
-mod append;
 mod definers;
 mod migrate;
 mod replace;

@@ -1,9 +1,9 @@
 //! Enqueue: a message becomes a row of the caller's own transaction.
 
 pub(crate) mod dedup;
+mod in_transaction;
 pub(crate) mod payload_limit;
 pub(crate) mod timers;
-mod transaction;
 
 use std::sync::{Arc, LazyLock};
 
@@ -16,8 +16,8 @@ use uuid::Uuid;
 use crate::error::{failed, is_busy, other};
 use crate::limits::INSERT_ROWS;
 use crate::schema::row::{now, to_micros};
+use in_transaction::{TransactionCheck, not_a_writer};
 use payload_limit::payload_max;
-use transaction::{TransactionCheck, not_a_writer};
 
 /// Columns of one insert, and its parameters.
 const INSERT: &str = "INSERT INTO outbox_message \

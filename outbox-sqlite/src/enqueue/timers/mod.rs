@@ -11,8 +11,8 @@ use sqlx::sqlite::SqliteRow;
 use uuid::Uuid;
 
 use super::Outbox;
+use super::in_transaction::not_a_writer;
 use super::payload_limit::payload_max;
-use super::transaction::not_a_writer;
 use crate::error::{failed, is_busy, other};
 use crate::schema::row::{from_micros, get, now, to_micros, uuid};
 
