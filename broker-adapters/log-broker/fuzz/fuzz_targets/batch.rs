@@ -1,4 +1,5 @@
-//! Record batches: checked, opened, read, and what a publication says about them.
+//! Fuzzes the validation, decompression and decoding of record batches, and the publication
+//! decoder.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
@@ -11,7 +12,7 @@ fuzz_target!(
         outbox_broker::fuzzing::publication(data);
         let mut sealed = data.to_vec();
         read(&sealed);
-        // With a checksum that is right, so that what stands behind it is read.
+        // Repeat with a valid checksum, so that the rest of the batch is parsed.
         if sealed.len() > 61 {
             let length = sealed.len() as i32 - 12;
             sealed[8..12].copy_from_slice(&length.to_be_bytes());

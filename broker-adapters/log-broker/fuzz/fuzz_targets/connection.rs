@@ -1,4 +1,4 @@
-//! Bytes on a connection of a running broker that has one of everything; another connection must not notice.
+//! Sends arbitrary bytes to a populated broker. Another connection must be unaffected.
 #![no_main]
 
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ use tokio::runtime::Runtime;
 use tokio::time::timeout;
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(runtime);
-/// With the inputs that it has had.
+/// The broker, and the number of inputs that it has received.
 static SERVED: Mutex<Option<(Served, u32)>> = Mutex::new(None);
 
 fuzz_target!(
@@ -47,7 +47,7 @@ async fn start() -> Served {
     served
 }
 
-/// Sends the bytes and hangs up. What is answered meanwhile is read.
+/// Sends the bytes, briefly reads any response, and disconnects.
 async fn rude(addr: SocketAddr, data: &[u8]) {
     let mut stream = TcpStream::connect(addr).await.expect("it listens");
     // The broker may close before all is sent.

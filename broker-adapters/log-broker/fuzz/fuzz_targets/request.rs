@@ -1,6 +1,7 @@
-//! Any request of Kafka's protocol, as the broker reads it.
+//! Fuzzes the broker's request decoders.
 //!
-//! One byte is the request's key, one its version; the rest is its body. It begins with the inputs of `rights`.
+//! An input is one byte of API key, one byte of version, and the body. The seeds are those of
+//! `rights`.
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;

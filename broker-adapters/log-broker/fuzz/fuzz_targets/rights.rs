@@ -1,10 +1,11 @@
-//! One request, sent by three users of a broker on which two tenants have one of everything.
+//! Sends one request as each of three users, to brokers on which two tenants own one resource of
+//! each kind.
 //!
-//! - Who has a login and no rights changes nothing: the log gets no frame. And he learns nothing: he is told to the byte what a
-//!   broker tells him that has nothing at all.
-//! - Who may do everything with his own things changes nothing of the other tenant's, and is told none of their names that he
-//!   has not said himself.
-//! - Who may do everything brings nothing down.
+//! - A user without permissions changes nothing: the log gets no frame. That user also learns
+//!   nothing: the response is byte for byte that of an empty broker.
+//! - A tenant with all permissions on its own resources changes nothing of the other tenant's, and
+//!   sees none of their names unless it sent them itself.
+//! - A user with all permissions cannot crash the broker.
 #![no_main]
 
 use std::sync::{LazyLock, Mutex};
@@ -18,11 +19,11 @@ use outbox_fuzz::served::{ADMIN, INPUTS_MAX, Served, empty_log, places, runtime}
 use outbox_fuzz::wire::{Heard, PASSWORD, Wire};
 use tokio::runtime::Runtime;
 
-/// Has a password, and no rights.
+/// A user with a password but no permissions.
 const NOBODY: &str = "nobody";
-/// For so long an answer is waited for. What comes later is not compared.
+/// The response timeout. Later responses are not compared.
 const AT_ONCE: Duration = Duration::from_millis(30);
-/// What the owner has named his things, behind his own name.
+/// The owner's resource names, without the tenant prefix.
 const NAMES: [&str; 7] = [
     "orders", "billing", "mailing", "payments", "relay", "member", "reader",
 ];
@@ -30,15 +31,16 @@ const NAMES: [&str; 7] = [
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(runtime);
 static TRIAL: Mutex<Option<Trial>> = Mutex::new(None);
 
-/// A broker for each question, and whoever is tried on it.
+/// One broker per check, each with the connection of the user under test.
 struct Trial {
     empty: (Served, Wire),
     locked: (Served, Wire),
     shared: (Served, Wire),
     open: (Served, Wire),
-    /// Of the owner's things on the locked one, and on the shared one.
+    /// Snapshots of the owner's resources on the `locked` and `shared` brokers.
     pictures: [Vec<Bytes>; 2],
-    /// The owner's names that the neighbour has said: he may find them again, in notes and records of his own.
+    /// The owner's names that the neighbour has sent. They may come back in the neighbour's own
+    /// metadata and records.
     said: Vec<&'static str>,
     inputs: u32,
 }
@@ -108,7 +110,7 @@ impl Trial {
         }
         let changed = frames.has_changed().expect("the log is open");
         assert!(!changed, "who has no rights has the log write");
-        // Members of groups are in no frame.
+        // Group membership is not in the log, so compare snapshots too.
         let picture = self.locked.0.picture(OWNER).await;
         assert_eq!(
             picture, self.pictures[0],
@@ -143,7 +145,7 @@ async fn send((served, wire): &mut (Served, Wire), body: &Body) -> Heard {
     wire.send(&body, AT_ONCE).await
 }
 
-/// Whether the broker may keep what it says without a frame.
+/// Whether the request can change broker state without writing a log frame.
 fn is_of_members(body: &Body) -> bool {
     use proto_kafka::messages::ApiKey::{ConsumerGroupHeartbeat, JoinGroup, SyncGroup};
     [JoinGroup, SyncGroup, ConsumerGroupHeartbeat]
@@ -151,7 +153,7 @@ fn is_of_members(body: &Body) -> bool {
         .contains(&body.key)
 }
 
-/// A request that is served, and of which there is none to begin with, would hardly ever be tried.
+/// Asserts that every supported API has a seed. The fuzzer would rarely reach one that has none.
 async fn expect_seeds(served: &mut Served) {
     let seeds = OWNER.requests();
     for (key, _, newest) in served.apis().await {

@@ -1,7 +1,7 @@
-//! A log whose files were damaged: it is opened, read, appended to and verified.
+//! Opens, reads, appends to and verifies a log with corrupt files.
 //!
-//! Bit 0 of the first byte says whether checksums are recomputed, and bit 1 selects format 2 instead
-//! of format 1. Then come edits: which file, how many bytes, where (two bytes), the bytes.
+//! Bit 0 of the first byte says whether checksums are recomputed, and bit 1 selects format 2
+//! instead of format 1. Then come edits: which file, how many bytes, where (two bytes), the bytes.
 #![no_main]
 
 use std::path::Path;
@@ -82,10 +82,10 @@ fuzz_target!(
             }
         }
         let memory = Memory::with(files);
-        // A damaged log may be refused, or be read-only; it may not bring the program down.
+        // A corrupt log may be rejected or become read-only, but must not crash the program.
         let _ = verify_on(&memory, Path::new(DIR));
         look(Arc::new(memory.clone()));
-        // What was opened once is opened again the same way.
+        // Open it again, in the state that the first recovery left.
         look(Arc::new(memory));
     }
 );

@@ -6,17 +6,18 @@ use std::path::{Path, PathBuf};
 
 use outbox_log_broker::batch::{BatchEncoder, HeaderBlock, RecordFields};
 
-/// Where the log lies on the disk in memory.
+/// The log's directory on the in-memory disk.
 pub const DIR: &str = "/log";
 
 /// Bytes of a WAL file.
 pub const WAL_FILE_BYTES: u64 = 65_536;
 
-/// Zeros in a row that are not worth being written.
+/// A run of at least this many zeros is omitted.
 const GAP: usize = 16;
 
-/// Of each file its path below [`DIR`], a NUL, its length (u32), and what is in it: place (u32), length
-/// (u32) and bytes of each piece between zeros, and a piece without bytes.
+/// Writes each file as its path under [`DIR`], a NUL, its length (u32), and its pieces between runs
+/// of zeros. A piece is an offset (u32), a length (u32) and the bytes. An empty piece ends the
+/// file.
 pub fn pack(files: &[(PathBuf, Vec<u8>)]) -> Vec<u8> {
     let mut packed = Vec::new();
     for (path, bytes) in files {
@@ -40,7 +41,7 @@ pub fn pack(files: &[(PathBuf, Vec<u8>)]) -> Vec<u8> {
     packed
 }
 
-/// What [`pack`] packed.
+/// The inverse of [`pack`].
 pub fn unpack(mut packed: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
     fn number(packed: &mut &[u8]) -> usize {
         let (number, rest) = packed.split_first_chunk::<4>().expect("four bytes");
@@ -66,7 +67,7 @@ pub fn unpack(mut packed: &[u8]) -> Vec<(PathBuf, Vec<u8>)> {
     files
 }
 
-/// So many records; with a producer's id, epoch and first sequence.
+/// Builds a batch of `records` records, optionally with a producer's id, epoch and first sequence.
 pub fn batch(records: usize, producer: Option<(i64, i16, i32)>) -> Vec<u8> {
     let (mut batch, none, mut own) = (Vec::new(), HeaderBlock::default(), HeaderBlock::default());
     own.push("ce_id", b"0198");
@@ -114,7 +115,7 @@ pub fn seal_state(bytes: &mut Vec<u8>, format: u32) {
     bytes.extend(body);
 }
 
-/// Makes the checksums of all frames right, for a log whose id has this checksum.
+/// Recomputes the checksums of all WAL frames. `seed` is the checksum of the log's id.
 pub fn seal_wal(bytes: &mut [u8], seed: u32) {
     for at in (0..bytes.len()).step_by(4096) {
         let frame = &mut bytes[at..];
@@ -135,9 +136,9 @@ pub fn seal_wal(bytes: &mut [u8], seed: u32) {
     }
 }
 
-/// Makes the checksum of each record batch of a segment right.
+/// Recomputes the checksum of each record batch in a segment.
 pub fn seal_segment(mut bytes: &mut [u8]) {
-    // Base offset and length stand before what the length counts.
+    // The length excludes the base offset and the length field itself.
     while let Some(length) = bytes.get(8..12) {
         let length = u32::from_be_bytes(length.try_into().expect("four bytes"));
         let end = (length as usize).saturating_add(12);

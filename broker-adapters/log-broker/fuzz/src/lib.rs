@@ -17,8 +17,8 @@ pub fn allow_allocations_up_to(bytes: usize) {
     LIMIT.store(bytes, Ordering::Relaxed);
 }
 
-/// The system's allocator, which ends the process on a request that is too large: a length that came
-/// from outside was believed.
+/// Wraps the system allocator, and aborts on an oversized allocation, which means that an untrusted
+/// length went unchecked.
 struct Bounded;
 
 #[global_allocator]
@@ -33,28 +33,28 @@ fn check(bytes: usize) {
     }
 }
 
-// SAFETY: every call goes to the system's allocator as it came.
+// SAFETY: every call is forwarded unchanged to the system allocator.
 unsafe impl GlobalAlloc for Bounded {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         check(layout.size());
-        // SAFETY: the caller's promises are handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         check(layout.size());
-        // SAFETY: the caller's promises are handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.alloc_zeroed(layout) }
     }
 
     unsafe fn realloc(&self, at: *mut u8, layout: Layout, bytes: usize) -> *mut u8 {
         check(bytes);
-        // SAFETY: the caller's promises are handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.realloc(at, layout, bytes) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promises are handed on.
+        // SAFETY: the caller upholds the same contract.
         unsafe { System.dealloc(at, layout) }
     }
 }

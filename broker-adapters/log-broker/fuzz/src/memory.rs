@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use outbox_log_broker::{File, Mode, Storage};
 
-/// Largest file: what a file's own bytes ask for may not fill the machine's memory.
+/// Maximum file size, so that a corrupt length cannot exhaust memory.
 const FILE_BYTES_MAX: usize = 8 << 20;
 
 type Content = Arc<Mutex<Vec<u8>>>;

@@ -1,4 +1,4 @@
-//! A running broker on a disk in memory, on which tenants have one of everything.
+//! A running broker on an in-memory disk, on which tenants own one resource of each kind.
 
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -19,32 +19,34 @@ use crate::memory::Memory;
 use crate::requests::{Body, Tenant, admin, groups, records};
 use crate::wire::{Heard, PATIENCE, Wire};
 
-/// May do everything, where there are users.
+/// The user with all permissions, if authentication is enabled.
 pub const ADMIN: &str = "admin";
-/// Inputs after which a broker is replaced: they have deleted what there was, and filled it with other things.
+/// A broker is replaced after this many inputs, which by then have deleted its resources and filled
+/// it with others.
 pub const INPUTS_MAX: u32 = 500;
 
 pub struct Served {
     pub broker: Broker,
     has_users: bool,
     admin: Wire,
-    /// Placeholders, and what the broker has chosen.
+    /// Each placeholder, with the id that the broker assigned.
     chosen: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
-/// For a broker and its clients.
+/// Builds the runtime for a broker and its clients.
 pub fn runtime() -> Runtime {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
         .enable_all()
         .build()
         .expect("a runtime");
-    // A client that hangs up would end a process whose `main` is not Rust's. What is caught once stays caught.
+    // Rust ignores SIGPIPE only under its own `main`, so a disconnect would kill this process. The
+    // handler stays installed after the drop.
     runtime.block_on(async { drop(signal(SignalKind::pipe()).expect("a handler")) });
     runtime
 }
 
-/// A log without anything in it. Brokers on copies of it say that they are the same cluster.
+/// Returns an empty log. Brokers on copies of it report the same cluster id.
 pub fn empty_log() -> Memory {
     let memory = Memory::default();
     let log = Log::open_on(Arc::new(memory.clone()), log_options());
@@ -66,7 +68,7 @@ fn serve(log: Arc<Log>, options: BrokerOptions) -> Pin<Box<dyn Future<Output = B
 }
 
 impl Served {
-    /// On a copy of `log`.
+    /// Starts a broker on a copy of `log`.
     pub async fn start(log: &Memory, security: SecurityOptions) -> Self {
         let log = Log::open_on(Arc::new(Memory::with(log.files())), log_options());
         let addr = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -87,13 +89,13 @@ impl Served {
         }
     }
 
-    /// A connection of this user's.
+    /// Returns a connection for `user`.
     pub fn wire(&self, user: &'static str) -> Wire {
         Wire::new(self.broker.local_addr(), self.has_users.then_some(user))
     }
 
-    /// Gives a tenant a topic with records, an open transaction, a publisher, and a group of each protocol with a member;
-    /// where there are users also one of those, with a rule and a quota.
+    /// Gives a tenant a topic with records, an open transaction, a publisher, and a one-member
+    /// group of each protocol. With authentication, also adds a user, an ACL and a quota.
     pub async fn populate(&mut self, of: Tenant) {
         let own = self.wire(of.0);
         let admin = std::mem::replace(&mut self.admin, own);
@@ -141,8 +143,8 @@ impl Served {
         self.chosen.push((placeholder.to_vec(), chosen.to_vec()));
     }
 
-    /// Puts what the broker has chosen in place of its placeholders, and makes the checksums of batches right: no fuzzer
-    /// would guess either.
+    /// Replaces placeholders with the broker's ids, and recomputes batch checksums. A fuzzer would
+    /// guess neither.
     pub fn fill_in(&self, bytes: &mut [u8]) {
         for (placeholder, chosen) in &self.chosen {
             for at in places(bytes, placeholder) {
@@ -156,7 +158,7 @@ impl Served {
         }
     }
 
-    /// Everything that an administrator is told of a tenant's things, and of users, rules and quotas.
+    /// Returns an administrator's snapshot of a tenant's resources, and of users, ACLs and quotas.
     pub async fn picture(&mut self, of: Tenant) -> Vec<Bytes> {
         let looks = [
             Body::of(&admin::metadata(of), 12),
@@ -206,7 +208,7 @@ impl Served {
     }
 }
 
-/// Where `what` stands in `bytes`.
+/// Returns every position of `what` in `bytes`.
 pub fn places(bytes: &[u8], what: &[u8]) -> Vec<usize> {
     let windows = bytes.windows(what.len()).enumerate();
     windows

@@ -1,4 +1,4 @@
-//! A client that says what it is told to.
+//! A client that sends arbitrary request bodies.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,25 +12,25 @@ use tokio::time::timeout;
 
 use crate::requests::Body;
 
-/// Everybody's.
+/// The password of every user.
 pub const PASSWORD: &str = "correct horse";
-/// An answer that must come does within this time, however busy the machine is.
+/// The timeout for a required response, long enough for a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// One user's connection, made again whenever it is of no more use.
+/// One user's connection, reopened whenever it becomes unusable.
 pub struct Wire {
     broker: SocketAddr,
-    /// `None`: he does not log in.
+    /// `None` skips authentication.
     user: Option<&'static str>,
     stream: Option<TcpStream>,
 }
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Heard {
     Answer(Bytes),
     Closed,
-    /// Many wait for something, and some are never answered.
+    /// No response in time. Many requests wait, and some never get one.
     Nothing,
 }
 
@@ -49,7 +49,7 @@ impl Wire {
             None => self.connect().await,
         };
         let heard = exchange(&mut stream, body, patience).await;
-        // Behind a second log-in it is closed, whatever is answered.
+        // Never reuse a connection after a second login attempt, whatever the response.
         let logs_in = [SaslHandshakeRequest::KEY, SaslAuthenticateRequest::KEY];
         if matches!(heard, Heard::Answer(_)) && !logs_in.contains(&i16::from(body.key)) {
             self.stream = Some(stream);
@@ -77,12 +77,12 @@ impl Wire {
 }
 
 impl Heard {
-    /// Of a request that must be answered.
+    /// Decodes the response, and panics if there is none.
     pub fn answer<R: Request>(self, version: i16) -> R::Response {
         let Self::Answer(bytes) = self else {
             panic!("request {} is answered: {self:?}", R::KEY);
         };
-        // Behind the number of the request, and the tagged fields, of which there are none.
+        // Skip the correlation id and the empty tagged fields.
         let head = 4 + usize::from(R::Response::header_version(version) >= 1);
         R::Response::decode(&mut bytes.slice(head..), version).expect("an answer")
     }

@@ -1,4 +1,4 @@
-//! Work that keeps a thread busy, or waits for the disk.
+//! Runs CPU-heavy or disk-bound work without stalling other tasks.
 
 use std::time::Duration;
 
@@ -6,18 +6,19 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 
-/// Does work where it is. If it is `much`, another thread goes on with all other tasks of this one meanwhile, so that what
-/// one client asks for keeps nobody else waiting; handing them over takes some microseconds.
+/// Runs `work` on the current thread. If it is `expensive`, the thread's other tasks first move to
+/// another thread, so that one client's request delays no others. The handover takes a few
+/// microseconds.
 pub(crate) fn aside_if<T>(much: bool, work: impl FnOnce() -> T) -> T {
     let flavor = || Handle::try_current().map(|runtime| runtime.runtime_flavor());
     match much && matches!(flavor(), Ok(RuntimeFlavor::MultiThread)) {
         true => block_in_place(work),
-        // There may be no other thread.
+        // A current-thread runtime has no other thread to take the tasks.
         false => work(),
     }
 }
 
-/// How long this thread has worked: what others of the machine take does not count.
+/// Returns the CPU time of this thread, which other load on the machine does not affect.
 pub(crate) fn thread_time() -> Duration {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     Duration::try_from(time).unwrap_or_default()

@@ -1,7 +1,8 @@
-//! The audit log: who logged in, was refused, or changed a topic, a user or a rule. One line for each, in a file of its own.
+//! The audit log: a separate file with one line per login, denial, or change to a topic, user or
+//! rule.
 //!
-//! It is written by a thread of its own, for a disk that is slow must not hold up clients. What it cannot take is counted,
-//! and said.
+//! A dedicated thread writes it, so that a slow disk does not block clients. Lines that overflow
+//! its queue are dropped, and their number is logged.
 
 use std::fs::{File, OpenOptions};
 use std::hash::{BuildHasher, RandomState};
@@ -25,17 +26,17 @@ use crate::limits::{
 };
 use crate::places::network;
 
-/// Where it is written down who did what.
+/// The location and format of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditOptions {
-    /// The file. When it has 64 MiB it gets `.1` behind its name, in the place of the one before.
+    /// The file. At 64 MiB it is renamed with the suffix `.1`, replacing the previous such file.
     pub path: PathBuf,
-    /// Each line is a JSON object; otherwise text for people.
+    /// Writes each line as a JSON object instead of plain text.
     pub json: bool,
 }
 
 impl AuditOptions {
-    /// Whether there is a folder for the file, which is not opened.
+    /// Checks that the file's directory exists, without opening the file.
     pub(crate) fn examine(&self) -> Result<(), StartError> {
         let folder = self.path.parent();
         let folder = folder.filter(|folder| !folder.as_os_str().is_empty());
@@ -51,15 +52,15 @@ impl AuditOptions {
     }
 }
 
-/// What was done.
+/// An audited action.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Event<'a> {
-    /// As rules name him; empty before a log-in.
+    /// The user name that rules match. Empty before authentication.
     pub user: &'a str,
     pub peer: SocketAddr,
-    /// In the past tense.
+    /// The action, in the past tense.
     pub event: &'static str,
-    /// To what.
+    /// The affected resource.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub on: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
@@ -69,7 +70,7 @@ pub(crate) struct Event<'a> {
 /// The audit log of one broker.
 pub(crate) struct Audit {
     json: bool,
-    /// `None` when nothing is written down.
+    /// `None` when auditing is disabled.
     files: Option<Files>,
     repeated: Mutex<Repeated>,
     hashes: RandomState,
@@ -77,25 +78,27 @@ pub(crate) struct Audit {
 
 struct Files {
     all: Lines,
-    /// What busy clients change, so that they push nobody else's lines out of the other one.
+    /// Takes a client's changes beyond its rate limit, so that they do not rotate other clients'
+    /// lines out of the main file.
     busy: Lines,
 }
 
-/// Lines on their way to a file.
+/// The queue and writer thread of one file.
 struct Lines {
     lines: Option<SyncSender<String>>,
-    /// Those for which there was no room.
+    /// The number of lines dropped because the queue was full.
     lost: AtomicU64,
     thread: Option<JoinHandle<()>>,
 }
 
-/// What clients do again and again, by hashes: nobody pushes what others did out of the file by it.
+/// Fixed-size hash tables that rate-limit each client, so that it cannot rotate other clients'
+/// lines out of the file.
 struct Repeated {
-    /// The event that was written last in each place, and when.
+    /// The hash and time of the last event written, per bucket.
     events: Vec<Option<(u64, Instant)>>,
-    /// How many lines a client has had since then.
+    /// Per client: the start of the window, and the repeatable events in it.
     clients: Vec<Option<(Instant, usize)>>,
-    /// How many changes he has made.
+    /// Per client: the start of the window, and the changes in it.
     changes: Vec<Option<(Instant, usize)>>,
 }
 
@@ -107,7 +110,7 @@ struct Line<'a> {
 }
 
 impl Audit {
-    /// Begins to write; nothing without options.
+    /// Starts the writer threads. Without options, auditing is disabled.
     ///
     /// # Errors
     /// When the file cannot be opened.
@@ -130,12 +133,12 @@ impl Audit {
         })
     }
 
-    /// Writes down what was done.
+    /// Records an event.
     pub fn note(&self, event: &Event<'_>) {
         let Some(files) = &self.files else {
             return;
         };
-        // A user is one wherever he comes from.
+        // A user counts as one client across all addresses.
         let client = match event.user {
             "" => self.hashes.hash_one(client(event)),
             user => self.hashes.hash_one(user),
@@ -165,8 +168,9 @@ impl Audit {
         to.send(self.line(event), 1);
     }
 
-    /// As [`Audit::note`], of what a client can do again and again without a right to anything: the same is written once a
-    /// minute, and not more than [`AUDIT_REPEATED_MAX`] in a minute of one user and address.
+    /// Like [`Audit::record`], for events that a client can repeat without any permission. An
+    /// identical event is written once a minute, and each user and address gets at most
+    /// [`AUDIT_REPEATED_MAX`] lines a minute.
     pub fn note_repeated(&self, event: &Event<'_>) {
         let Some(files) = &self.files else {
             return;
@@ -194,7 +198,7 @@ impl Audit {
         };
         if self.json {
             let time = &time;
-            // Of texts alone: it cannot fail.
+            // Serializing strings cannot fail.
             return serde_json::to_string(&Line { time, event }).unwrap_or_default() + "\n";
         }
         let mut line = format!(
@@ -203,7 +207,7 @@ impl Audit {
         );
         for (name, value) in [("on", event.on), ("detail", event.detail)] {
             if !value.is_empty() {
-                // Quoted and escaped: names come from outside.
+                // Quoted and escaped, because names are untrusted input.
                 line += &format!(" {name}={value:?}");
             }
         }
@@ -223,7 +227,7 @@ impl Lines {
         })
     }
 
-    /// Sends a line that stands for so many.
+    /// Queues a line. If the queue is full, adds `count` to the lost lines.
     fn send(&self, line: String, count: u64) {
         let sent = self.lines.as_ref().map(|lines| lines.try_send(line));
         if !matches!(sent, Some(Ok(()))) {
@@ -232,12 +236,13 @@ impl Lines {
     }
 }
 
-/// Who is told from others.
+/// Returns the key by which clients are rate-limited.
 fn client<'a>(event: &Event<'a>) -> (&'a str, IpAddr) {
     (event.user, network(event.peer.ip()))
 }
 
-/// How often a client has been counted in this time, this one included. Two whose hashes meet share a place.
+/// Increments and returns a client's count in the current window of length `time`. Clients whose
+/// hashes collide share a counter.
 fn counted(places: &mut [Option<(Instant, usize)>], client: u64, time: Duration) -> usize {
     let now = Instant::now();
     let place = &mut places[client as usize % AUDIT_PLACES];
@@ -253,7 +258,7 @@ fn with_end(path: &Path, end: &str) -> PathBuf {
     path.into()
 }
 
-/// The beginning of a text.
+/// Truncates `text` to [`AUDIT_TEXT_MAX`] characters.
 fn cut(text: &str) -> &str {
     let end = text.char_indices().nth(AUDIT_TEXT_MAX);
     end.map_or(text, |(end, _)| &text[..end])
@@ -275,7 +280,7 @@ impl Repeated {
     }
 }
 
-/// Everything that was noted is in the file then.
+/// Waits until all queued lines are in the file.
 impl Drop for Lines {
     fn drop(&mut self) {
         drop(self.lines.take());
@@ -319,12 +324,12 @@ impl Writer {
         }
     }
 
-    /// Writes what is there, and hands it to the system.
+    /// Writes the queued lines and flushes them to the operating system.
     fn write(&mut self, first: &str, lines: &Receiver<String>) -> io::Result<()> {
         if self.bytes >= AUDIT_FILE_BYTES && !self.is_moved()? {
             std::fs::rename(&self.path, with_end(&self.path, ".1"))?;
         }
-        // By us, or by somebody who keeps more of them.
+        // The file was rotated, either above or by an external tool.
         if self.is_moved()? {
             *self = Self::open(self.path.clone())?;
         }
@@ -335,7 +340,7 @@ impl Writer {
         self.file.flush()
     }
 
-    /// Whether another file stands there now, or none.
+    /// Whether the path no longer refers to the open file.
     fn is_moved(&self) -> io::Result<bool> {
         let own = self.file.get_ref().metadata()?;
         match std::fs::metadata(&self.path) {
@@ -378,7 +383,7 @@ mod tests {
         for n in 0..AUDIT_CHANGES_MAX + 5 {
             audit.note(&event("group_deleted", &n.to_string()));
             if n % 1_000 == 0 {
-                // The disk keeps up.
+                // Let the writer thread keep up.
                 std::thread::yield_now();
             }
         }

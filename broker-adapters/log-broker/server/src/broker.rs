@@ -18,8 +18,8 @@ use crate::security::{Security, forget_replaced, keep_secret};
 use crate::server;
 use crate::shared::Shared;
 
-/// A running broker. Dropping it closes every connection at once; [`Broker::stop`] lets what is
-/// under way end first.
+/// A running broker. Dropping it closes every connection immediately. [`Broker::stop`] lets
+/// in-flight requests finish first.
 pub struct Broker {
     shared: Arc<Shared>,
     local_addr: SocketAddr,
@@ -36,10 +36,10 @@ impl std::fmt::Debug for Broker {
 }
 
 impl Broker {
-    /// Opens the log and begins to serve it. To be called in a runtime of tokio.
+    /// Opens the log and starts serving it. Must be called within a Tokio runtime.
     ///
     /// # Errors
-    /// [`StartError`]; nothing runs then.
+    /// [`StartError`]. Nothing is left running.
     pub async fn start(options: BrokerOptions) -> Result<Self, StartError> {
         options.check()?;
         let log_options = options.log.clone();
@@ -48,8 +48,8 @@ impl Broker {
         Self::start_on(log, options).await
     }
 
-    /// Begins to serve a log that is open: others in this process may use it at the same time.
-    /// `options.log` is of no effect.
+    /// Starts serving an open log, which other code in this process may use concurrently.
+    /// `options.log` is ignored.
     ///
     /// # Errors
     /// As [`Broker::start`].
@@ -76,7 +76,7 @@ impl Broker {
         let listener = server::listen(addr).map_err(listen)?;
         let local_addr = listener.local_addr().map_err(listen)?;
         let advertised = match &options.advertised {
-            // Port 0 stands for the one that was found.
+            // Port 0 means the port that was bound.
             Some(Advertised { host, port: 0 }) => Advertised {
                 host: host.clone(),
                 port: local_addr.port(),
@@ -95,12 +95,13 @@ impl Broker {
         Ok(Self::serve(Arc::new(shared), listener, local_addr))
     }
 
-    /// Not `async`, and not inlined: every crate that starts a broker would compile all of it again, for minutes.
+    /// Neither `async` nor inlined. Otherwise every crate that starts a broker would compile the
+    /// whole server again, which takes minutes.
     #[inline(never)]
     fn serve(shared: Arc<Shared>, listener: TcpListener, local_addr: SocketAddr) -> Self {
         tokio::spawn(shared.groups.clone().keep_time(shared.stop.clone()));
         let connections = TaskTracker::new();
-        // Tracked, for it holds the log.
+        // Tracked, because the task keeps the log open.
         connections.spawn(group::offsets::expire(shared.clone()));
         let server = tokio::spawn(server::run(shared.clone(), listener, connections.clone()));
         Self {
@@ -111,7 +112,7 @@ impl Broker {
         }
     }
 
-    /// Where it listens.
+    /// The listener's address.
     pub fn local_addr(&self) -> SocketAddr {
         self.local_addr
     }
@@ -121,11 +122,11 @@ impl Broker {
         &self.shared.log
     }
 
-    /// Takes over users, rules and certificates as they are configured by now, without a restart: connections stay, and
-    /// what their users may do is different from the next request on. Certificates count for new connections.
+    /// Applies new users, rules and certificates without a restart. Connections stay open, and
+    /// changed permissions apply from their next request. Certificates apply to new connections.
     ///
     /// # Errors
-    /// When they could not be started with; all stays as it was then.
+    /// When the options are rejected. The previous ones stay in effect.
     pub async fn reload(&self, security: SecurityOptions) -> Result<(), StartError> {
         let options = BrokerOptions {
             security,
@@ -162,9 +163,9 @@ impl Broker {
         Ok(())
     }
 
-    /// Stops: takes no more connections and requests, answers the Produce requests that were
-    /// received, and gives up long polls. Waits at most [`STOP_TIME_MAX`]. The log stays open for
-    /// others who hold it, and is closed, with a checkpoint, when nobody does.
+    /// Shuts down gracefully: stops accepting connections and requests, responds to the Produce
+    /// requests already received, and cancels long polls. Waits at most [`STOP_TIME_MAX`]. The log
+    /// is checkpointed and closed when its last reference is dropped.
     pub async fn stop(mut self) {
         self.shared.stop.cancel();
         let _ = (&mut self.server).await;
@@ -183,7 +184,7 @@ impl Broker {
     }
 }
 
-/// Says what others may read or do that they perhaps should not.
+/// Warns about insecure settings on a non-loopback listener.
 fn warn_of_risks(options: &BrokerOptions) {
     let (addr, security) = (options.listen, &options.security);
     if addr.ip().is_loopback() {
@@ -203,7 +204,7 @@ fn warn_of_risks(options: &BrokerOptions) {
     }
 }
 
-/// Hashing passwords and reading files blocks.
+/// Sets up security on a blocking thread, because that hashes passwords and reads files.
 async fn security(options: &SecurityOptions, log: &Arc<Log>) -> Result<Security, StartError> {
     if !options.users.is_empty() {
         keep_secret(log).await;

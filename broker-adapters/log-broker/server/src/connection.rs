@@ -1,8 +1,8 @@
-//! One client.
+//! The request loop of one connection.
 //!
-//! Everything of a connection happens in one task, request after request, but for the appends of
-//! Produce requests: those overlap, in the order of the requests. Any other request runs when the
-//! answers before it have been sent, for clients count on its seeing what they did before.
+//! One task handles a connection's requests in order. Only the appends of Produce requests overlap.
+//! Any other request runs after all earlier responses have been sent, because clients expect it to
+//! see the effects of their earlier requests.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -28,7 +28,7 @@ use crate::shared::Shared;
 use crate::tenant::Held;
 use crate::wire::{Wire, send_reply};
 
-/// Room for some answers to Produce requests.
+/// Initial buffer capacity, enough for a few Produce responses.
 const ANSWER_BYTES_USUAL: usize = 512;
 
 /// One client's connection.
@@ -38,21 +38,21 @@ pub(crate) struct Connection<W> {
     wire: W,
     reader: FrameReader,
     pipeline: Pipeline,
-    /// Whether the client has ever asked for anything.
+    /// Whether the client has sent any request.
     heard: bool,
-    /// How often it has asked before it logged in.
+    /// The number of requests that it sent before authenticating.
     asked_unknown: usize,
-    /// Of the ticket that it was admitted by, until the client is known to have some right.
+    /// The cooldown of its admission token. Cancelled once the client has any permission.
     rest: Option<Rest>,
 }
 
-/// Why the waiting ended.
+/// What woke the request loop.
 enum Event {
     /// The oldest request in the pipeline is done.
     Done,
-    /// More was received, or what was received before may be heard.
+    /// More bytes arrived, or the throttle ended and buffered requests can be processed.
     Received,
-    /// The client has closed, has been silent for too long, or the broker stops.
+    /// The client disconnected or reached the idle timeout, or the broker is stopping.
     End,
 }
 
@@ -72,14 +72,15 @@ impl<W: Wire> Connection<W> {
         }
     }
 
-    /// Serves the client until it goes, the broker stops, or the client misbehaves. What was
-    /// started is finished and answered in the first two cases.
+    /// Serves the client until it disconnects, the broker stops, or the client misbehaves. In the
+    /// first two cases, in-flight Produce requests complete and get their responses.
     ///
     /// # Errors
-    /// Why the connection is closed by this side.
+    /// The reason why the broker closes the connection.
     pub async fn run(mut self) -> Result<(), ConnectionError> {
         loop {
-            // Looked at once: if it ended behind this, what has come already would wait for more to come.
+            // `wait` must get the value read here. If it checked again and the throttle had just
+            // ended, buffered requests would stall until more bytes arrived.
             let mut silent_until = self.session.silent_until();
             while self.pipeline.has_room() && silent_until.is_none() {
                 if self.session.principal().is_some()
@@ -92,9 +93,9 @@ impl<W: Wire> Connection<W> {
                 let Some(frame) = self.reader.next()? else {
                     break;
                 };
-                // What is refused is done at once: without it others would not get their turn.
+                // Rejected requests never await, so they would otherwise starve other tasks.
                 tokio::task::coop::consume_budget().await;
-                // Boxed, or every idle connection would have the room of one that works.
+                // Boxed, or every idle connection would use as much memory as a busy one.
                 Box::pin(self.take(frame)).await?;
                 silent_until = self.session.silent_until();
                 if silent_until.is_some() {
@@ -120,8 +121,8 @@ impl<W: Wire> Connection<W> {
             false => shared.options.idle_time.min(FIRST_REQUEST_MAX),
         };
         let idle = pipeline.is_empty().then_some(patience);
-        // Dropping any of these loses nothing: the pipeline keeps what is known, and received
-        // bytes stay in the reader.
+        // All arms are cancel-safe: the pipeline keeps completed results, and received bytes stay
+        // in the reader.
         tokio::select! {
             biased;
             () = pipeline.oldest_done(shared), if !pipeline.is_empty() => Ok(Event::Done),
@@ -134,7 +135,7 @@ impl<W: Wire> Connection<W> {
         }
     }
 
-    /// Starts a Produce request, or runs another one to its end.
+    /// Starts a Produce request, or runs any other request to completion.
     async fn take(&mut self, frame: Frame) -> Result<(), ConnectionError> {
         let first = self.hear().await?;
         let bytes = frame.bytes.len();
@@ -160,7 +161,7 @@ impl<W: Wire> Connection<W> {
                     }
                     false => None,
                 };
-                // Nobody waits with it, for others or for the client.
+                // The guard is never held across a long poll, a rebalance or a send.
                 let first = first.filter(|_| !api.waits());
                 let Some(reply) = self.run_alone(api, &head, body, frame.room).await? else {
                     return Ok(());
@@ -176,7 +177,7 @@ impl<W: Wire> Connection<W> {
         }
     }
 
-    /// Starts a Produce request, once its user has room for its partitions, and time by his quota.
+    /// Starts a Produce request once the user's partition budget and time quota allow it.
     async fn start_produce(
         &mut self,
         head: &RequestHead,
@@ -190,7 +191,8 @@ impl<W: Wire> Connection<W> {
             let is_due = self.session.until_next_turn().is_zero();
             room = is_due.then(|| share.clone().try_take(partitions)).flatten();
             if room.is_none() {
-                // It takes ten times its bytes. And what this connection holds may be what it would wait for.
+                // Drop the decoded request while waiting, since it takes ten times its wire size.
+                // Drain first, since this connection may itself hold the permits that it needs.
                 drop(request);
                 self.drain().await?;
                 let paid = self.session.pay_for_turns();
@@ -202,7 +204,8 @@ impl<W: Wire> Connection<W> {
         Ok((api::produce::start(&call, request).await, room))
     }
 
-    /// The client asks for something. Waits until it is heard, which takes its time where its user has no rights.
+    /// Waits until the next request may be processed. Requests of an unprivileged user are
+    /// serialized and rate-limited.
     async fn hear(&mut self) -> Result<Option<First>, ConnectionError> {
         if !std::mem::replace(&mut self.heard, true) {
             self.session.begins();
@@ -229,7 +232,7 @@ impl<W: Wire> Connection<W> {
         }
     }
 
-    /// Whether the client is heard once more.
+    /// Checks that the client may send another request.
     fn check_client(&mut self) -> Result<(), ConnectionError> {
         let security = &self.shared.security;
         let Some(who) = self.session.principal() else {
@@ -240,14 +243,16 @@ impl<W: Wire> Connection<W> {
             };
         };
         if !security.knows(who, self.session.since) {
-            // Refused, clients would stay as they are. So they come back, and say who they are by now.
+            // After an error response, clients would keep the connection. Closing it makes them
+            // reconnect and authenticate again.
             return Err(ConnectionError::NoLongerKnown);
         }
         self.note_rights();
         Ok(())
     }
 
-    /// Notes whether the client has any right by now.
+    /// Rechecks the client's permissions. Once it has any, its address becomes known and its
+    /// admission is refunded.
     fn note_rights(&mut self) {
         if self.session.check_rights(&self.shared.security)
             && let Some(rest) = self.rest.take()
@@ -258,11 +263,12 @@ impl<W: Wire> Connection<W> {
         }
     }
 
-    /// Holds a Produce request back until its user may write again, and counts it: whether it is stored or refused, it was sent.
-    /// Answers for how long the client is to be silent, in ms.
+    /// Delays a Produce request until the user's quota allows writes, then charges its bytes
+    /// whether or not they are stored. Returns the throttle time in ms.
     ///
     /// # Errors
-    /// When its client has given it up: he sends it again, and would pay for both.
+    /// When the client disconnects meanwhile. It will resend the request, and would otherwise be
+    /// charged twice.
     async fn pay_for_bytes(&mut self, bytes: usize) -> Result<i32, ConnectionError> {
         while self.session.has_written_too_much() {
             self.drain().await?;
@@ -275,11 +281,11 @@ impl<W: Wire> Connection<W> {
         Ok(self.session.takes(Taken::Written(bytes)))
     }
 
-    /// Answers a Produce request that is too large to be taken.
+    /// Rejects a Produce request that exceeds the size limit.
     async fn refuse_oversized(&mut self, bytes: usize) -> Result<(), ConnectionError> {
         let first = self.hear().await?;
         let throttle_ms = self.pay_for_bytes(bytes).await?;
-        // Before it is begun: he need not end it.
+        // Charged up front, because the client may never finish sending.
         self.session.is_read(bytes.div_ceil(READ_BYTES));
         drop(first);
         self.shared.meters.request(ApiKey::Produce as i16);
@@ -295,7 +301,7 @@ impl<W: Wire> Connection<W> {
         self.answer().await
     }
 
-    /// Runs a request to its end; `None` when the connection is of no more use.
+    /// Runs a request to completion. Returns `None` if no response is to be sent.
     async fn run_alone(
         &mut self,
         api: Api,
@@ -305,14 +311,15 @@ impl<W: Wire> Connection<W> {
     ) -> Result<Option<Reply>, ConnectionError> {
         let call = Call::new(&self.shared, &self.session, head);
         let was_known = self.session.principal().is_some();
-        // Boxed by itself, or every Produce request would take as much as the largest handler.
+        // Boxed separately, or every Produce request would allocate as much as the largest handler.
         let reply = Box::pin(timed(answer(&call, api, body, room)));
         let (reply, worked) = tokio::select! {
             biased;
             reply = reply => reply,
-            // A member that is gone while it waits for its group may be waited for itself.
+            // Detect a disconnect during the wait, because a rebalance may be waiting for this
+            // member.
             () = self.wire.closed(), if api.ends_with_its_client() => return Ok(None),
-            // Whoever waits for records or a group learns of the stop by the close.
+            // A client in a long poll or a rebalance sees the shutdown as a closed connection.
             () = self.shared.stop.cancelled() => return Ok(None),
         };
         self.session.takes(Taken::Worked(worked));
@@ -332,9 +339,9 @@ impl<W: Wire> Connection<W> {
         reply.map(Some)
     }
 
-    /// Sends the answer to a request that ran alone. A large one about what the broker knows keeps its user's place among
-    /// those until it is sent, for which there is a limit. Others have theirs made meanwhile, unless such answers fill the
-    /// memory.
+    /// Sends the response to a request other than Produce. A large describe response keeps its
+    /// tenant's permit until it is sent. It releases the global permit early, unless unread
+    /// describe responses have used up their memory budget.
     async fn send_alone(
         &mut self,
         reply: Reply,
@@ -361,7 +368,8 @@ impl<W: Wire> Connection<W> {
         }
     }
 
-    /// Room for an answer until it is read: clients that do not read would fill the memory. Small ones need none.
+    /// Reserves memory for a response until it is sent, so that clients that do not read cannot
+    /// exhaust memory. Small responses are exempt.
     fn room_for(&self, bytes: usize) -> Result<Option<Held>, ConnectionError> {
         if bytes <= ANSWER_BYTES_FREE {
             return Ok(None);
@@ -371,9 +379,10 @@ impl<W: Wire> Connection<W> {
         room.ok_or(ConnectionError::Unread(ANSWER_BYTES_OF_ONE_MAX))
     }
 
-    /// Sends the answers that are there.
+    /// Sends the responses of completed Produce requests.
     async fn answer(&mut self) -> Result<(), ConnectionError> {
-        // Not kept for the next ones: every idle connection would have the room of its largest answer.
+        // Not reused, or every idle connection would keep a buffer the size of its largest
+        // response.
         let mut out = BytesMut::with_capacity(ANSWER_BYTES_USUAL);
         let answered = self.pipeline.answer_done(&self.shared, &mut out);
         if !out.is_empty() {
@@ -384,7 +393,7 @@ impl<W: Wire> Connection<W> {
         answered
     }
 
-    /// Waits for everything that was started, and sends the answers.
+    /// Waits for all in-flight Produce requests and sends their responses.
     async fn drain(&mut self) -> Result<(), ConnectionError> {
         while !self.pipeline.is_empty() {
             self.pipeline.oldest_done(&self.shared).await;
@@ -402,9 +411,9 @@ fn request_bytes_max(shared: &Shared, session: &Session) -> usize {
     }
 }
 
-/// Runs a request to its end: in its user's turn, if it began with one, until it waits for something. Answers about what the
-/// broker knows keep theirs, for they wait for nobody. `room` is that of its frame, of which one that may wait for others keeps
-/// nothing then.
+/// Runs a request to completion. A large request holds a CPU turn until it first waits. A describe
+/// request keeps its turn, because it never waits for other clients. `budget` is the frame's memory
+/// reservation, which a request that can wait for other clients releases after its first poll.
 async fn answer(
     call: &Call<'_>,
     api: Api,
@@ -420,7 +429,7 @@ async fn answer(
     let mut room = Some(room);
     let mut answer = pin!(api::answer(call, api, body));
     poll_fn(|context| {
-        // A thread that is left is not enough: it may sleep, and be woken by none but this one.
+        // A spare worker thread is not enough: it may be parked, with only this thread to wake it.
         let polled = aside_if(is_large || api.looks(), || answer.as_mut().poll(context));
         if !api.looks() {
             call.end_turn();
@@ -433,7 +442,7 @@ async fn answer(
     .await
 }
 
-/// Returns when a silence is over; never if there is none.
+/// Completes when the throttle ends. Never completes if there is none.
 async fn over(silent_until: Option<Instant>) {
     match silent_until {
         Some(until) => sleep_until(until).await,
@@ -441,8 +450,8 @@ async fn over(silent_until: Option<Instant>) {
     }
 }
 
-/// Receives more of a request. `idle` is how long a client may be silent between two of them;
-/// `None` while it waits for an answer.
+/// Receives more bytes of a request. `idle` is the timeout between requests, or `None` while the
+/// client awaits a response.
 async fn receive(
     reader: &mut FrameReader,
     wire: &mut impl Wire,

@@ -1,23 +1,23 @@
-//! How the files that the process may open are shared out.
+//! Divides up the process's open-file limit.
 //!
-//! A connection is one of them, and so is a segment. Clients that only connect must not keep the log from
-//! opening its files.
+//! Each connection and each open segment uses a file descriptor. Clients must not be able to keep
+//! the log from opening its files just by connecting.
 
 use rustix::process::{Resource, getrlimit};
 
 use crate::limits::{CONNECTIONS_LEAST, DESCRIPTORS_RESERVED, FETCH_FILES_MAX};
 
-/// What of them clients may take.
+/// The file descriptors available to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Descriptors {
-    /// Connections at a time.
+    /// Concurrent connections.
     pub connections: usize,
-    /// Files that answers to Fetch hold open.
+    /// Files that Fetch responses hold open.
     pub fetch_files: usize,
 }
 
 impl Descriptors {
-    /// Leaves `log` of them to the log, and gives clients no more than `wanted` connections.
+    /// Reserves `log` descriptors for the log, and allows at most `wanted` connections.
     pub fn share(log: usize, wanted: usize) -> Self {
         let allowed = getrlimit(Resource::Nofile).current;
         let allowed = allowed.map_or(usize::MAX, |n| usize::try_from(n).unwrap_or(usize::MAX));

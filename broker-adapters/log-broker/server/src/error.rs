@@ -10,7 +10,7 @@ use outbox_log_broker::OpenError;
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
-    /// The address can be reached from outside, and nobody is asked who they are.
+    /// The listener is reachable from other machines, and clients are not authenticated.
     #[error(
         "start the broker: {addr} is reachable from other machines and clients are not \
          authenticated, so anyone could read, write and delete every topic. Hint: listen on \
@@ -21,10 +21,10 @@ pub enum StartError {
         /// The address.
         addr: SocketAddr,
     },
-    /// Users, rules or certificates are of no use.
+    /// The users, rules or certificates are invalid.
     #[error("start the broker: {0}")]
     Security(#[from] crate::security::options::SecurityError),
-    /// Clients cannot be told where to connect.
+    /// The listener has a wildcard address, and no advertised address is set.
     #[error(
         "start the broker: {addr} is a wildcard address, which cannot be advertised to clients. \
          Hint: set advertise to the host and port that clients connect to"
@@ -40,9 +40,9 @@ pub enum StartError {
         option: &'static str,
         /// Its value.
         value: usize,
-        /// The least.
+        /// The minimum.
         min: usize,
-        /// The most.
+        /// The maximum.
         max: usize,
     },
     /// The log could not be opened.
@@ -53,31 +53,31 @@ pub enum StartError {
     Audit {
         /// The file.
         path: std::path::PathBuf,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
-    /// The address could not be listened at.
+    /// The address could not be bound.
     #[error("start the broker: listen on {addr}: {source}")]
     Listen {
         /// The address.
         addr: SocketAddr,
-        /// What the system said.
+        /// The operating system's error.
         #[source]
         source: io::Error,
     },
 }
 
-/// Why a connection was closed by this side.
+/// Why the broker closed a connection.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
-    /// The bytes are no request.
+    /// The request is malformed.
     #[error(transparent)]
     Codec(#[from] crate::codec::CodecError),
-    /// The request is not served.
+    /// The API key is not supported.
     #[error("the request has API key {key}, which is not supported")]
     UnknownApi { key: i16 },
-    /// The request is served in other versions.
+    /// The API version is not supported.
     #[error("{api} is supported in versions {min} to {max}, but the request has version {version}")]
     UnknownVersion {
         api: &'static str,
@@ -85,46 +85,46 @@ pub(crate) enum ConnectionError {
         min: i16,
         max: i16,
     },
-    /// The client must say who it is first.
+    /// The client must authenticate first.
     #[error(
         "the client sent {api} before it logged in. Hint: in the client, set security.protocol = \
          SASL_SSL (or SASL_PLAINTEXT) with a mechanism, user and password"
     )]
     NotLoggedIn { api: &'static str },
-    /// The user was removed, users were configured since, or an authority is no longer trusted.
+    /// The user was removed, authentication was enabled, or a CA is no longer trusted.
     #[error("the client's authentication is no longer valid: it must log in again")]
     NoLongerKnown,
-    /// A request without an answer failed: this is the only way to say so.
+    /// A request with `acks=0` failed. Closing the connection is the only way to report that.
     #[error("a Produce request with acks=0 failed: {0}")]
     Unanswered(String),
-    /// The client speaks no TLS, or another one, or has not the certificate that it needs.
+    /// The client does not use TLS, uses an incompatible version, or lacks a valid certificate.
     #[error("no encrypted connection: {}", crate::security::tls_told(.0))]
     Tls(#[source] io::Error),
-    /// The client's certificate must say who it is.
+    /// The client's certificate does not name a user.
     #[error(transparent)]
     Nameless(#[from] crate::security::Nameless),
-    /// The user has as many connections as one may have.
+    /// The user has reached the per-user connection limit.
     #[error("this user has {0} connections, which is the most that one may have")]
     TooMany(usize),
-    /// The client has not said who it is in time.
+    /// Authentication timed out.
     #[error("the client did not log in within {0:?}")]
     LoginStalled(Duration),
-    /// The client asks and asks, and does not say who it is.
+    /// The client sent too many requests without authenticating.
     #[error("the client did not log in within {0} requests")]
     NoLogin(usize),
-    /// It has asked for nothing so far, and somebody else needs its connection.
+    /// The connection was still pending, and another client needed its slot.
     #[error("this unauthenticated or unused connection was evicted to admit another client")]
     GaveWay,
-    /// The broker stops while a request arrives that it would not take.
+    /// The broker is stopping before it has accepted the current request.
     #[error("the broker is shutting down")]
     Stopping,
-    /// The client did not wait for its user's quota.
+    /// The client disconnected while throttled.
     #[error(
         "the client disconnected while throttled by its user's producer_byte_rate, so its records \
          were not stored. Hint: write less, or raise the quota"
     )]
     GaveUpOnQuota,
-    /// The client did not wait to be refused.
+    /// An unprivileged client disconnected while its request was queued.
     #[error(
         "the client disconnected while queued after other requests of its user, which has no \
          permissions"
@@ -133,19 +133,19 @@ pub(crate) enum ConnectionError {
     /// The request did not arrive in time.
     #[error("a request was still incomplete after {0:?}")]
     ReceiveStalled(Duration),
-    /// The answer was not taken.
+    /// The client did not read the response in time.
     #[error("the client did not read a response within {0:?}")]
     SendStalled(Duration),
-    /// The client asks for much, and does not read it.
+    /// The user has too many bytes of unread responses.
     #[error("this user exceeded the per-user limit of {0} bytes of unread responses")]
     Unread(usize),
-    /// The network said no.
+    /// A network error.
     #[error("{0}")]
     Io(#[from] io::Error),
 }
 
 impl ConnectionError {
-    /// Whether this happens to honest clients, or in great numbers: it is not worth a warning.
+    /// Whether the error needs no warning, because it happens to well-behaved clients or in bulk.
     pub fn is_usual(&self) -> bool {
         matches!(
             self,

@@ -1,16 +1,19 @@
-//! Has the system drop a flood before there are connections.
+//! Drops a connection flood in the kernel, before the TCP handshake.
 //!
-//! Even a connection that is closed as it comes costs a handshake, and a place in the queue in which honest ones wait. So what
-//! [the gate](crate::gate) would close until its round ends is dropped by a filter on the listening socket, for which no privilege is
-//! needed. Its sender tries again after a second, as when the queue is full. Known addresses are never dropped: a balancer would take the
-//! broker for dead. The gate does not count on any of this, and only Linux has it.
+//! Even a connection that is closed on accept costs a handshake, and an entry in the accept queue
+//! that legitimate clients need. So a BPF filter on the listening socket drops the SYNs that the
+//! [flood guard](crate::flood) would reject for the rest of its round. This needs no privileges.
+//! The sender retries after a second, as when the queue is full. Known addresses are never dropped,
+//! because a load balancer would mark the broker as down. The filter exists only on Linux, and the
+//! guard does not rely on it.
 
 use std::io;
 use std::net::IpAddr;
 
 use socket2::SockRef;
 
-/// Whose new connections are dropped. Of IPv6, addresses stand for their [networks](crate::places::network).
+/// The addresses whose new connections are dropped. An IPv6 address represents its
+/// [network](crate::slots::network).
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Filter {
     These(Vec<IpAddr>),
@@ -28,10 +31,10 @@ impl Filter {
 
 #[cfg(target_os = "linux")]
 impl Filter {
-    /// Puts it in the place of the one that a listener has.
+    /// Attaches the filter to a listener, replacing any previous one.
     ///
     /// # Errors
-    /// When the system has no room for it (`net.core.optmem_max`), or forbids filters.
+    /// When the filter exceeds `net.core.optmem_max`, or the system forbids filters.
     pub fn attach(&self, listener: SockRef<'_>) -> io::Result<()> {
         listener.attach_filter(&match self {
             Self::These(addresses) => bpf::program(addresses, bpf::DROP, bpf::PASS),
@@ -39,14 +42,15 @@ impl Filter {
         })
     }
 
-    /// Takes it from a listener, or from a connection that has inherited it and would keep it in memory.
+    /// Detaches the filter from a listener, or from a connection that inherited it and would keep
+    /// it in memory.
     pub fn detach(socket: SockRef<'_>) {
-        // It fails where there is none.
+        // This fails harmlessly if no filter is attached.
         let _ = socket.detach_filter();
     }
 }
 
-/// Classic BPF, as `linux/filter.h` has it. Offsets count from the head of TCP.
+/// Classic BPF, as defined in `linux/filter.h`. Offsets are relative to the TCP header.
 #[cfg(target_os = "linux")]
 mod bpf {
     use std::net::IpAddr;
@@ -68,7 +72,7 @@ mod bpf {
     const FLAGS: u32 = 13;
     const SYN: u32 = 0x02;
     const ACK: u32 = 0x10;
-    /// The head of IP: `SKF_NET_OFF`.
+    /// The offset of the IP header: `SKF_NET_OFF`.
     const IP: u32 = -0x10_0000_i32 as u32;
     const SOURCE_V4: u32 = IP + 12;
     const SOURCE_V6: u32 = IP + 8;
@@ -85,7 +89,8 @@ mod bpf {
         SockFilter::new(SKIP_BY_EQUALITY, 0, instructions, value)
     }
 
-    /// Does one thing to the first packet of a connection from these addresses, and another to all other first packets.
+    /// Builds a program that returns `listed` for a SYN from `addresses`, and `others` for any
+    /// other SYN.
     pub fn program(addresses: &[IpAddr], listed: u32, others: u32) -> Vec<SockFilter> {
         let mut v4 = vec![op(LOAD_WORD, SOURCE_V4)];
         let mut v6 = vec![
@@ -113,7 +118,7 @@ mod bpf {
             op(AND, SYN | ACK),
             skip_if(SYN, 1),
             op(RETURN, PASS),
-            // The version.
+            // The IP version.
             op(LOAD_BYTE, IP),
             op(AND, 0xf0),
             skip_if(0x40, 1),
@@ -134,7 +139,7 @@ mod tests {
     use super::*;
     use crate::limits::FLOOD_ADDRESSES_MAX;
 
-    /// On loopback a connection is there at once, or its first packet was dropped.
+    /// A loopback connection succeeds within this time unless its SYN was dropped.
     const AT_ONCE: Duration = Duration::from_millis(200);
 
     fn ip(last: u8) -> IpAddr {
@@ -176,7 +181,7 @@ mod tests {
     #[test]
     fn of_ipv6_both_halves_of_the_network_count() {
         let Ok(listener) = TcpListener::bind("[::1]:0") else {
-            // Past the runner, which would keep it to itself.
+            // Bypasses the test runner's output capture.
             let _ = writeln!(io::stderr(), "LEFT OUT: filters of IPv6: there is no ::1");
             return;
         };

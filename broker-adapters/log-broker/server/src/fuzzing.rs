@@ -1,11 +1,11 @@
-//! Entrances for the fuzz targets, which reach what is not public otherwise.
+//! Entry points that give the fuzz targets access to private decoders.
 
 use bytes::Bytes;
 
 use crate::api::{APIS, reads};
 use crate::codec::{read_assignment, read_publication, read_published, read_subscription};
 
-/// Reads a request: one byte is its key, one its version, the rest is its body.
+/// Decodes a request from one byte of API key, one byte of version, and the body.
 pub fn request(data: &[u8]) {
     let [key, version, body @ ..] = data else {
         return;
@@ -19,7 +19,7 @@ pub fn request(data: &[u8]) {
     let _ = read_assignment(body);
 }
 
-/// Reads what a publish says beside its records, and what it is answered.
+/// Decodes the publication field of a Produce request and of its response.
 pub fn publication(data: &[u8]) {
     let field = Bytes::copy_from_slice(data);
     let _ = read_publication(field.clone());

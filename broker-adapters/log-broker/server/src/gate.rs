@@ -1,8 +1,9 @@
-//! Which connections are taken up at all.
+//! Rate-limits new connections.
 //!
-//! One that is taken up costs a place and a task before anything is known of its client, many times as much as one that is
-//! closed as it comes. So each is counted, until its client shows a right, against what is allowed in a second. Beyond that there
-//! is a flood, and an address gets only a few more, which is enough for whoever has no part in it.
+//! Admitting a connection costs a slot and a task before the client is identified, many times more
+//! than closing it on accept. So each connection counts against a global rate until its client
+//! proves to have a permission. Exceeding that rate is a flood. During a flood each address gets
+//! only a few extra connections, which is enough for legitimate clients.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -16,26 +17,26 @@ use crate::limits::{FLOOD_ADDRESSES_MAX, FLOOD_BURST, FLOOD_OF_KNOWN_MAX, FLOOD_
 use crate::pace::KnownAddresses;
 use crate::places::network;
 
-/// What addresses have had in a flood is forgotten so often.
+/// The interval at which the per-address counts of a flood are reset.
 const ROUND: Duration = Duration::from_secs(1);
 
-/// The gate of one broker.
+/// The connection rate limiter of one broker.
 pub(crate) struct Gate {
-    /// How far `paid_at` may lie ahead without a flood.
+    /// How far `paid_at` may be in the future before there is a flood.
     burst: Duration,
     counted: Mutex<Counted>,
 }
 
 struct Counted {
-    /// When all that were let in would have been, at [`FLOOD_PACE`].
+    /// When the admitted connections are paid off, at one per [`FLOOD_PACE`].
     paid_at: Instant,
-    /// Those that were let in besides, in this round.
+    /// Extra connections admitted in this round, per address.
     besides: HashMap<IpAddr, u32>,
     round_ends: Instant,
 }
 
 impl Gate {
-    /// For a broker with so many places: all of them may be taken at once.
+    /// Allows a burst large enough to fill all `slots` at once.
     pub fn new(places: usize) -> Self {
         let now = Instant::now();
         Self {
@@ -48,7 +49,7 @@ impl Gate {
         }
     }
 
-    /// Whether a connection from `ip` is taken up. Then it is counted.
+    /// Returns whether a connection from `ip` is admitted, and counts it if so.
     pub fn lets_in(&self, ip: IpAddr, is_known: bool) -> bool {
         let (mut counted, now) = (self.lock(), Instant::now());
         if counted.paid_at < now + self.burst {
@@ -68,7 +69,7 @@ impl Gate {
         has_room
     }
 
-    /// The client of a connection from `ip` has shown a right: it counts no longer.
+    /// Refunds a connection from `ip` whose client proved to have a permission.
     pub fn forget(&self, ip: IpAddr) {
         let (mut counted, now) = (self.lock(), Instant::now());
         let is_this_round = now < counted.round_ends;
@@ -78,8 +79,8 @@ impl Gate {
         }
     }
 
-    /// The addresses that are not known and get no more in this round, and when that ends. `None` if there are none, or too many
-    /// to be told from the known ones.
+    /// Returns a filter for the unknown addresses that are blocked in this round, and the round's
+    /// end. Returns `None` if there are none, or if the filter would need too many addresses.
     pub fn shut_out(&self, known: &KnownAddresses) -> Option<(Filter, Instant)> {
         let counted = self.lock();
         let filter = if counted.besides.len() >= FLOOD_ADDRESSES_MAX {
@@ -105,14 +106,15 @@ mod tests {
 
     const PLACES: usize = 100;
     const ROUNDS: u32 = 10;
-    /// Connections of a flood in each [`FLOOD_PACE`].
+    /// Flood connections per [`FLOOD_PACE`].
     const TOO_MANY: u32 = 20;
 
     fn ip(number: u32) -> IpAddr {
         IpAddr::V4(number.into())
     }
 
-    /// Addresses from 1 on flood, and `honest` is called all the while. Answers how many of theirs were let in beyond the pace.
+    /// Floods from addresses 1 to `addresses`, calling `honest` throughout. Returns how many flood
+    /// connections were admitted beyond the global rate.
     async fn flood(addresses: u32, mut honest: impl FnMut(&Gate, u32)) -> usize {
         let gate = Gate::new(PLACES);
         let steps = (ROUND * ROUNDS).div_duration_f64(FLOOD_PACE) as u32;

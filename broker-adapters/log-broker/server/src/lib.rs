@@ -1,27 +1,35 @@
-//! The Kafka-protocol server over the bundled log: any Kafka client works against it, and an
-//! acknowledgement means that the records are on disk.
+//! A Kafka-protocol server over the bundled log. Any Kafka client works against it, and an
+//! acknowledgement means that the records are on disk. It does not depend on the outbox.
 //!
-//! A tour, in reading order:
+//! # Modules
 //!
-//! - [`Broker`]: the handle of a running server. [`BrokerOptions`]: how it is started.
-//! - `server`: the listener, and how many connections it takes.
-//! - `descriptors`: what of the process' files connections may take.
-//! - `places`: who has which of the connections. `tenant`: whom what a client takes counts for.
-//!   `turns`: who keeps a thread busy next. `pace`: how much is done in vain for those who are nobody yet.
-//! - `audit`: who did what, in a file of its own.
-//! - `quotas`: what each user may take in a second. `aside`: work that would keep the others of its thread waiting.
-//! - `connection`: one client. Produce requests overlap, all others run one at a time, and every
-//!   answer goes out in the order of its request.
-//! - `api`: one file for each request, and the one table that says which versions are served.
-//! - `group`: consumer groups, as a pure state machine with a clock beside it.
-//! - `codec`: the only module that knows how requests are laid out. Every length and count is
-//!   bounded there before anything is allocated.
-//! - [`client`]: the other side, for the project's own tools.
-//! - `topic_config`: a topic's options under the names that Kafka gives them.
-//! - `security`: who a client is, and what it may do.
-//! - [`limits`]: every bound.
+//! - [`Broker`] is the handle of a running server, and [`BrokerOptions`] configures it.
+//! - `server`: the accept loop. A new connection passes `flood` (with the kernel `filter`), takes
+//!   one of the `slots`, and waits for an `admission` token. `descriptors` derives the number of
+//!   slots from the open-file limit.
+//! - `connection`: the request loop of one client, over a `transport`. Produce requests overlap in
+//!   the `pipeline`, and all others run one at a time. Responses are sent in request order.
+//! - `session` holds the state of one connection, and `shared` that of the whole broker.
+//! - `api`: one handler per Kafka API, and the table of supported versions.
+//! - `group`: the group coordinator, a pure state machine driven by a timer task.
+//! - `codec`: the wire format. It bounds every length and count before it allocates.
+//! - `security`: authentication and authorization. `audit`: the audit log.
+//! - `quotas`, `tenant`, `scheduler` and `blocking` keep one client from starving the others.
+//! - `topic_config`: topic options under Kafka's config names.
+//! - [`client`]: a Kafka client for the project's own tools.
+//! - [`limits`]: the broker's limits.
 //!
-//! It knows nothing of an outbox.
+//! # Terms
+//!
+//! - The *log* is the broker log, which stores records, offsets and metadata.
+//! - A *tenant* is the unit of resource accounting: a user, or an IP address where clients have no
+//!   user name.
+//! - A *budget* caps a resource in total and per tenant.
+//! - A *CPU turn* allows a tenant to occupy a runtime thread with an expensive request.
+//! - A *describe request* returns broker state, which can be large: Metadata, OffsetFetch,
+//!   ListGroups, DescribeConfigs and the like.
+//! - A client is *unprivileged* if no rule or ACL allows it anything.
+//! - An IP address is *known* once a client with some permission has connected from it.
 
 pub mod client;
 pub mod limits;

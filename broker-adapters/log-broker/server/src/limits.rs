@@ -1,335 +1,349 @@
-//! Every bound of the server, with what it costs to raise it.
+//! The server's limits, and what it costs to raise them.
+//!
+//! The [crate documentation](crate#terms) defines tenant, CPU turn, describe request, unprivileged
+//! and known address.
 
 use std::time::Duration;
 
-/// Default for the largest request, in bytes. A Produce request holds at least one whole batch for
-/// each partition it names; each one being received takes so much memory.
+/// Default maximum request size, in bytes. A Produce request holds at least one complete batch per
+/// partition. Each request being received can use this much memory.
 pub const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Smallest value that may be configured for it.
+/// Lowest configurable maximum request size.
 pub const REQUEST_BYTES_MIN: usize = 64 * 1024;
 
-/// Largest value that may be configured for it: a request says its length as an i32.
+/// Highest configurable maximum request size. A request's length is an `i32` on the wire.
 pub const REQUEST_BYTES_LIMIT: usize = i32::MAX as usize;
 
-/// Largest request other than Produce that says something about each partition, in bytes. The decoded form of a request may take a hundred
-/// times its bytes, for an element of an array may be one byte on the wire.
+/// Maximum size of a request with per-partition data, other than Produce, in bytes. Decoding can
+/// expand a request a hundredfold, because an array element can be one byte on the wire.
 pub const CONTROL_BYTES_MAX: usize = 1024 * 1024;
 
-/// Largest request that is a list of names, in bytes: each name may be three bytes on the wire and some 500 of
-/// memory in its answer.
+/// Maximum size of a request that is a list of names, in bytes. A name can be three bytes on the
+/// wire and use about 500 bytes of memory in the response.
 pub const NAMES_BYTES_MAX: usize = 256 * 1024;
 
-/// The same of Metadata, in which a client names every topic that it has to do with. No more than there can be are
-/// answered.
+/// Maximum size of a Metadata request, in which a client lists every topic that it uses. The
+/// response covers at most as many topics as can exist.
 pub const METADATA_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// Largest Produce request that is answered, in bytes, though it is too large to be taken: Kafka's largest. Its records
-/// are dropped as they come.
+/// An oversized Produce request still gets an error response up to this size, in bytes, which is
+/// Kafka's request limit. Its records are discarded as they arrive.
 pub const SKIMMED_BYTES_MAX: usize = 100 * 1024 * 1024;
 
-/// Resources whose configuration one request is told: a topic has some 30 settings, and takes 13 KiB of memory
-/// until its answer is written.
+/// Maximum resources described per DescribeConfigs request. A topic has about 30 settings, and uses
+/// 13 KiB of memory until the response is written.
 pub const DESCRIBED_CONFIGS_MAX: usize = 1_000;
 
-/// Most bytes of an answer about several groups, but for their members; what does not fit is answered with an
-/// error. All offsets of one group fit, with the longest texts.
+/// Maximum bytes of a response about several groups, excluding their members. What does not fit
+/// gets an error. All offsets of one group fit, even with the longest metadata.
 pub const GROUPS_ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Requests that are answered with what the broker knows, and that are being worked on at a time;
-/// further ones wait. Such an answer may have some 100 MiB.
+/// Maximum concurrent describe requests. Further ones wait. A response can be about 100 MiB.
 pub const LOOKS_MAX: usize = 8;
 
-/// What one user (one address, where nobody logs in) may have of them. He has one of them worked on at a time, and all
-/// users together leave one thread to everything else.
+/// One tenant's share of [`LOOKS_MAX`]. Only one of its requests uses the CPU at a time, and all
+/// tenants together leave one thread free for other work.
 pub const LOOKS_OF_ONE_MAX: usize = 2;
 
-/// Answers with no more bytes, but for records, are sent without a thought. Larger ones take room of their user's until they
-/// are read.
+/// Responses up to this size, excluding records, are not accounted for. Larger ones count against
+/// [`ANSWER_BYTES_OF_ONE_MAX`] until the client reads them.
 pub const ANSWER_BYTES_FREE: usize = 16 * 1024;
 
-/// The room for those that one user has, or one address, where nobody logs in. Who needs more is cut off.
+/// Maximum bytes of unread responses per tenant. A connection that exceeds it is closed.
 pub const ANSWER_BYTES_OF_ONE_MAX: usize = 32 * 1024 * 1024;
 
-/// Such an answer keeps its user's place only if it has more bytes than this when it is sent, and for no longer than
-/// [`LOOK_SEND_MAX`].
+/// A describe response larger than this keeps its tenant's permit while it is being sent, for at
+/// most [`LOOK_SEND_MAX`].
 pub const LOOK_BYTES_FREE: usize = 256 * 1024;
 
 /// See [`LOOK_BYTES_FREE`].
 pub const LOOK_SEND_MAX: Duration = Duration::from_secs(60);
 
-/// While those that are on their way have no more bytes than this, nobody else waits for them; of one user no more than
-/// a quarter of it counts.
+/// Bytes of unread describe responses up to which they do not block other tenants. One tenant can
+/// use a quarter of this.
 pub const LOOK_UNREAD_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Changes of topics, users, rules and quotas, and deletions of records, that are made at a time: each is synced for itself,
-/// while others wait. One user (one address, where nobody logs in) has one of them.
+/// Maximum concurrent record deletions and changes to topics, users, rules and quotas. Each needs
+/// its own disk sync, which delays other writes. The limit per tenant is one.
 pub const CHANGES_MAX: usize = 16;
 
-/// Requests of one user that are about more partitions are worked on one at a time too: commits, and heartbeats of groups that
-/// share them.
+/// A request that covers more partitions than this needs a CPU turn, so a tenant runs one at a
+/// time. Examples are offset commits and ConsumerGroupHeartbeat.
 pub const PARTITIONS_WITHOUT_TURN: usize = 1_000;
 
-/// And so are all of more bytes, until they wait for something.
+/// A request of more bytes than this holds a CPU turn until it first waits.
 pub const BYTES_WITHOUT_TURN: usize = 16 * 1024;
 
-/// Most partitions, and topics, of one Produce request: some 56 bytes of memory for each, which may be 6 bytes on
-/// the wire.
+/// Maximum partitions, and topics, per Produce request. Each uses about 56 bytes of memory, and can
+/// be 6 bytes on the wire.
 pub const PRODUCE_PARTITIONS_MAX: usize = 16 * 1024;
 
-/// Most tagged fields in one place of a head, or of a request that may be very large. Kafka has none there and we have one; each may be
-/// two bytes, and takes its time.
+/// Maximum tagged fields in one section of a header, or of a request that can be very large. Kafka
+/// defines none there, and this broker one. Each can be just two bytes but takes time to parse.
 pub const TAGS_MAX: usize = 16;
 
-/// Compressed batches that are looked through at a time, to see whether each record can be read: so many on a machine with few
-/// processors, and half as many as there are on others. A user has half of them. Each takes a processor.
+/// Compressed batches that are decompressed for validation concurrently: half the number of CPU
+/// cores, but at least this many. Each occupies a core. One tenant can use half of them.
 pub const OPENING_MIN: usize = 2;
 
-/// One that is not larger, and does not open to more, is looked through at once: it takes less than a millisecond.
+/// A compressed batch of at most this size, which expands to at most [`OPENED_AT_ONCE_BYTES_MAX`],
+/// is validated inline. That takes less than a millisecond.
 pub const PACKED_AT_ONCE_BYTES_MAX: usize = 16 * 1024;
 
 /// See [`PACKED_AT_ONCE_BYTES_MAX`].
 pub const OPENED_AT_ONCE_BYTES_MAX: usize = 128 * 1024;
 
-/// Records of a batch that are looked through without others' having a turn before.
+/// Maximum records of a batch that is validated without first yielding to other tasks.
 pub const RECORDS_WITHOUT_TURN: i32 = 10_000;
 
-/// What those of one request may open to together, in bytes, but for the last one: sixteen times the largest request.
+/// Maximum decompressed bytes per request, not counting its last batch. This is sixteen times the
+/// maximum request size.
 pub const OPENED_REQUEST_BYTES_MAX: usize = 256 * 1024 * 1024;
 
-/// Searches for a record by its time, and for topics by a pattern, that go on at once, one of each user (of each address, where nobody logs in). Each takes a
-/// processor, and the memory of a batch that is opened.
+/// Maximum concurrent timestamp lookups and topic regex matches. The limit per tenant is one. Each
+/// occupies a CPU core, and the memory of one decompressed batch.
 pub const SEARCHES_MAX: usize = 2;
 
-/// Time of a processor after which a search for topics by a pattern is given up. An ordinary one takes a twentieth of it for all
-/// topics that there can be; one that is made for it takes milliseconds for each name.
+/// CPU time limit for matching a subscription regex. An ordinary regex needs a twentieth of this
+/// for the maximum number of topics. A malicious one needs milliseconds per name.
 pub const PATTERN_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Bytes that are received, copied or written out while others of the same thread wait, some 0.1 ms. What is more is done
-/// in parts, or aside.
+/// Maximum bytes received, copied or encoded while other tasks of the thread wait, for about
+/// 0.1 ms. Larger amounts are split into chunks or run as blocking work.
 pub const BYTES_AT_ONCE_MAX: usize = 256 * 1024;
 
-/// Room for what one read of a socket brings. Each thread has it, and a connection only what has arrived; more means
-/// fewer system calls for a client that pipelines small requests.
+/// Size of each thread's socket read buffer. A connection keeps only the bytes that arrived. A
+/// larger buffer saves system calls for clients that pipeline small requests.
 pub const READ_BYTES: usize = 64 * 1024;
 
-/// Bytes of requests larger than [`READ_BYTES`] that one user (one address, where nobody logs in) may have in
-/// reception at a time, on all connections together; further ones wait. Raised to the largest request if that is
-/// more.
+/// Maximum bytes of requests larger than [`READ_BYTES`] being received from one tenant, across its
+/// connections. Further requests wait. Raised to the maximum request size if that is larger.
 pub const RECEIVE_BYTES_OF_ONE_MAX: usize = 16 * 1024 * 1024;
 
-/// Bytes of large requests that all connections together may have in reception, with the default
-/// request size.
+/// Maximum bytes of large requests being received on all connections, with the default request
+/// size.
 pub const RECEIVE_BYTES_MAX: usize = RECEIVE_SHARES * RECEIVE_BYTES_OF_ONE_MAX;
 
-/// So many may have as much at a time. A request counts here when a quarter of it has arrived.
+/// The global receive budget, as a multiple of one tenant's. A request counts against it once a
+/// quarter of the request has arrived.
 pub const RECEIVE_SHARES: usize = 4;
 
-/// Produce requests of one connection that may wait for their sync; then it is read no further.
+/// Maximum Produce requests per connection that await their disk sync. At the limit, the broker
+/// stops reading the connection.
 pub const PIPELINE_REQUESTS_MAX: usize = 128;
 
-/// Bytes of those requests. The log bounds those of all connections together.
+/// Maximum bytes of those requests. The log limits the total across connections.
 pub const PIPELINE_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Partitions of those requests that need no room: some 200 bytes of memory each until they are answered, also when they are refused.
+/// In-flight Produce partitions per connection that are exempt from the tenant's budget. Each uses
+/// about 200 bytes of memory until the response, even if it is rejected.
 pub const PIPELINE_PARTITIONS_FREE: usize = PIPELINE_REQUESTS_MAX;
 
-/// The room for further ones that one user has, or one address, where nobody logs in. Who needs more waits for his answers.
+/// One tenant's budget for further in-flight partitions. At the limit, its requests wait for
+/// earlier responses.
 pub const PIPELINE_PARTITIONS_OF_ONE_MAX: usize = 4 * PRODUCE_PARTITIONS_MAX;
 
-/// Most bytes of records in one answer to Fetch, but for a single larger batch. A reader that does
-/// not take its answer holds so much memory.
+/// Maximum bytes of records per Fetch response, unless a single batch is larger. A consumer that
+/// does not read its response pins this much memory.
 pub const FETCH_ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
 
-/// Bytes of records in memory, of all answers to Fetch that are not yet written to their sockets. Beyond it
-/// an answer has at most [`FETCH_LEAN_BYTES`], so that readers who do not read slow nobody down.
+/// Maximum bytes of records in memory across all unsent Fetch responses. Beyond it, a response has
+/// at most [`FETCH_LEAN_BYTES`], so that stalled consumers do not block others.
 pub const FETCH_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// The same of the answers to one user (to one address, where nobody logs in).
+/// One tenant's share of [`FETCH_BYTES_MAX`].
 pub const FETCH_BYTES_OF_ONE_MAX: usize = FETCH_BYTES_MAX / 4;
 
 /// See [`FETCH_BYTES_MAX`].
 pub const FETCH_LEAN_BYTES: usize = 64 * 1024;
 
-/// Files that answers to Fetch hold open until they are sent, where the process may open enough. Beyond it
-/// the records are read into memory, so that readers who do not read do not use up the process'
-/// descriptors.
+/// Maximum files held open by unsent Fetch responses, if the open-file limit allows. Beyond it,
+/// records are read into memory, so that stalled consumers cannot exhaust file descriptors.
 pub const FETCH_FILES_MAX: usize = 256;
 
-/// One user (one address, where nobody logs in) has so many-th part of them.
+/// One tenant's share of those files is the total divided by this.
 pub const FETCH_FILES_SHARES: usize = 4;
 
-/// Most bytes that one call sends of a file, so that others get their turn.
+/// Maximum bytes per `sendfile` call, so that other tasks get to run.
 pub const SEND_FILE_BYTES: usize = 1024 * 1024;
 
-/// Bytes of a file that are read at a time when a connection needs to have them in memory.
+/// Bytes read from a file at a time for a connection that cannot use `sendfile`.
 pub const SEND_READ_BYTES: usize = 128 * 1024;
 
-/// Longest wait of a Fetch for records, whatever the client asks for.
+/// Upper bound on a Fetch request's `max_wait_ms`.
 pub const FETCH_WAIT_MAX: Duration = Duration::from_secs(60);
 
-/// A Fetch that waits for more than there is looks again when something has come, but not before so many times as long
-/// as its last look took: the processors are for others.
+/// A Fetch that waits for `min_bytes` scans its partitions again when records arrive. To limit its
+/// CPU use, it first backs off for this multiple of its last scan's duration.
 pub const FETCH_REST: u32 = 8;
 
-/// What it takes at least to wake a Fetch and have it look, however little the look itself took.
+/// The minimum cost assumed for waking a Fetch and scanning, however short the scan.
 pub const FETCH_WAKING: Duration = Duration::from_micros(50);
 
-/// A Fetch whose last look took longer looks again in its user's turn: who has many of them takes one processor with all.
+/// A Fetch whose last scan took longer than this needs a CPU turn for the next. All such Fetches of
+/// one tenant then share one core.
 pub const FETCH_LOOK_ALONE: Duration = Duration::from_micros(100);
 
-/// Unless it has found nothing in no more partitions than this: that was the machine's fault, and a reader who has caught up is not to
-/// stand behind others for it.
+/// An empty scan of at most this many partitions is exempt from [`FETCH_LOOK_ALONE`]. Only the
+/// machine can have made it slow, and a caught-up consumer should not queue for that.
 pub const FETCH_PARTITIONS_FEW: usize = 64;
 
-/// Partitions that all Fetches together may wait for, each counted in each: some 130 bytes of memory. One that finds no room is
-/// answered at once, and its connection not heard for [`FETCH_REST_WITHOUT_ROOM`].
+/// Maximum partitions watched, summed over all waiting Fetches. Each uses about 130 bytes of
+/// memory. A Fetch beyond the limit returns immediately, and its connection is throttled for
+/// [`FETCH_REST_WITHOUT_ROOM`].
 pub const WAITING_PARTITIONS_MAX: usize = 262_144;
 
-/// One user (one address, where nobody logs in) has so many-th part of them.
+/// One tenant's share is [`WAITING_PARTITIONS_MAX`] divided by this.
 pub const WAITING_PARTITIONS_SHARES: usize = 4;
 
 /// See [`WAITING_PARTITIONS_MAX`].
 pub const FETCH_REST_WITHOUT_ROOM: Duration = Duration::from_millis(100);
 
-/// Shorter rests are not worth a timer.
+/// A shorter Fetch backoff is not worth a timer.
 pub const FETCH_REST_MIN: Duration = Duration::from_millis(1);
 
-/// The `request_percentage` that a user has at most whom no rule allows anything, also where no quota is set: all that he can
-/// do with it is to be refused.
+/// Maximum `request_percentage` of an unprivileged user, even if no quota is set. Such a user can
+/// spend it only on denied requests.
 pub const POWERLESS_PERCENTAGE: f64 = 2.0;
 
-/// What each of his requests counts for beside the time that is measured, and each read of his sockets: what never becomes a request
-/// is received all the same.
+/// Time charged to an unprivileged user per request, on top of the measured time. It is also
+/// charged per socket read, because bytes that never form a request still cost time.
 pub const POWERLESS_STEP_TIME: Duration = Duration::from_micros(100);
 
-/// What a user has not taken of his quota for so long he may take at once.
+/// Unused quota accumulates for up to this long, and can be spent in a burst.
 pub const QUOTA_BURST: Duration = Duration::from_secs(1);
 
-/// The longest time that a client whose user exceeds his quota is told to be silent for; what is left counts for his next
-/// request. Clients give a request up after 30 s.
+/// Maximum throttle time. Any remaining debt carries over to the next request. Clients time out a
+/// request after 30 s.
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// How often a request that waits for its user's quota looks whether there is room: the quota may be changed meanwhile.
+/// How often a request that waits for its user's quota rechecks it, since the quota can change.
 pub const QUOTA_LOOK: Duration = Duration::from_secs(1);
 
-/// As [`SILENCE_MAX`], for the time that his requests take, as Kafka has it: it is paid for on every connection, and one on which a member
-/// of a group says that it lives must be heard several times in its session.
+/// Maximum throttle time for the `request_percentage` quota, as in Kafka. This throttle affects
+/// every connection, and a group member must get several heartbeats through per session timeout.
 pub const SILENCE_FOR_WORK_MAX: Duration = Duration::from_secs(1);
 
-/// Characters of a name or a detail in a line of the audit log: names come from outside, and some are made to fill it.
+/// Maximum characters of a name or detail in an audit line. Names are untrusted, and could be
+/// crafted to fill the audit log.
 pub const AUDIT_TEXT_MAX: usize = 300;
 
-/// Lines of the audit log that may wait for its disk; what comes beyond them is counted alone.
+/// Maximum audit lines queued for the disk. Further lines are dropped and counted.
 pub const AUDIT_QUEUE: usize = 8 * 1024;
 
-/// Bytes after which a new file of the audit log is begun. The one before is kept.
+/// The size at which the audit log is rotated, in bytes. One previous file is kept.
 pub const AUDIT_FILE_BYTES: u64 = 64 * 1024 * 1024;
 
-/// The same log-in, or refusal, of the same client is written so often.
+/// A client's identical logins or denials are audited once per this interval.
 pub const AUDIT_REPEATED_EVERY: Duration = Duration::from_secs(60);
 
-/// Different ones that are written of one client in that time.
+/// Maximum distinct logins and denials audited per client in that interval.
 pub const AUDIT_REPEATED_MAX: usize = 100;
 
-/// Changes of one client that have a line in an hour; what he does beyond them stands in a file of its own.
+/// Maximum changes per client and hour in the main audit file. The rest go to a separate file.
 pub const AUDIT_CHANGES_MAX: usize = 10_000;
 
 /// See [`AUDIT_CHANGES_MAX`].
 pub const AUDIT_CHANGES_EVERY: Duration = Duration::from_secs(3600);
 
-/// Of those, and of clients, so many are told apart, 48 bytes for each.
+/// Hash buckets for rate-limiting audit events and clients, at 48 bytes each.
 pub const AUDIT_PLACES: usize = 4_096;
 
-/// Default for the number of connections. An idle one takes a few KiB and a file descriptor. One user, and one
-/// address, has half of them at most.
+/// Default connection limit. An idle connection uses a few KiB and a file descriptor. One user or
+/// address can have at most half of the connections.
 pub const CONNECTIONS_MAX: usize = 4_096;
 
-/// Largest value that may be configured for it; the operating system's own bound on open files is
-/// met long before.
+/// Highest configurable connection limit. The open-file limit is reached long before it.
 pub const CONNECTIONS_LIMIT: usize = 1_000_000;
 
-/// Descriptors that neither clients nor the log take: the listener, the runtime's, health and metrics, and
-/// whatever else the process opens.
+/// File descriptors reserved for everything but clients and the log: the listener, the runtime,
+/// health and metrics endpoints, and whatever else the process opens.
 pub const DESCRIPTORS_RESERVED: usize = 128;
 
-/// Connections that are taken however few files the process may open, and that one may have of however few.
+/// Connections allowed however low the open-file limit is. Also the minimum share of one user or
+/// address.
 pub const CONNECTIONS_LEAST: usize = 16;
 
-/// A request that has begun to arrive must be whole after this, however often something of it comes.
+/// A request must arrive completely within this time of its first byte, even if bytes keep
+/// trickling in.
 pub const RECEIVE_TIME_MAX: Duration = Duration::from_secs(60);
 
-/// A client that takes nothing of its answer for so long is cut off.
+/// A client that reads nothing of its response for this long is disconnected.
 pub const SEND_STALL_MAX: Duration = Duration::from_secs(30);
 
-/// Default time after which a connection without requests is closed: Kafka's.
+/// Default idle timeout of a connection, the same as Kafka's.
 pub const IDLE_TIME: Duration = Duration::from_secs(600);
 
-/// A connection that has never brought a request is closed after this: clients begin at once, and whoever
-/// does not takes somebody's place.
+/// Timeout for a connection's first request. Real clients send one immediately, and an unused
+/// connection wastes a slot.
 pub const FIRST_REQUEST_MAX: Duration = Duration::from_secs(30);
 
-/// Connections of one known address that have begun to speak, and have not yet shown a client with any right; further ones are not read
-/// until one of them has, or its time is over. More let more clients behind one proxy log in at once, and make floods longer.
+/// Admission tokens per known address. A connection holds one from its first byte until its client
+/// proves to have a permission or the cooldown ends. Connections without a token are not read. More
+/// tokens let more clients behind one proxy log in at once, but prolong floods.
 pub const NEWCOMERS_OF_ONE_MAX: usize = 16;
 
-/// The same of all addresses together that are not known: no client with a right has come from there yet. Each of them has one.
+/// Admission tokens shared by all unknown addresses. Each such address can hold one.
 pub const NEWCOMERS_UNKNOWN_MAX: usize = 32;
 
-/// Addresses that are remembered as known, some 36 bytes for each.
+/// Maximum known addresses, at about 36 bytes each.
 pub const KNOWN_ADDRESSES_MAX: usize = 65_536;
 
-/// No more than one connection that never shows such a client is read in this time: some ten times what it costs.
+/// Of the connections that never prove a permission, at most one is read per this interval. It is
+/// about ten times the cost of such a connection.
 pub const NEWCOMER_PACE: Duration = Duration::from_millis(2);
 
-/// The same of one that begins with a handshake of TLS, for which a key of RSA takes up to 2 ms.
+/// Like [`NEWCOMER_PACE`], for a connection that starts a TLS handshake, which takes up to 2 ms
+/// with an RSA key.
 pub const NEWCOMER_PACE_TLS: Duration = Duration::from_millis(16);
 
-/// An address waits no longer for what it has had done in vain, however many others do the same.
+/// Maximum cooldown of an admission token, however many other addresses are failing too.
 pub const TICKET_REST_MAX: Duration = Duration::from_secs(20);
 
-/// Of connections that never show a client with any right one is taken up in this time, some fifteen times what it costs until it has
-/// given way. Where more come there is a flood.
+/// Of the connections that never prove a permission, one is admitted per this interval. It is about
+/// fifteen times the cost of admitting and evicting one. A higher rate is a flood.
 pub const FLOOD_PACE: Duration = Duration::from_millis(1);
 
-/// So many may come at once before that, beyond as many as there are places.
+/// The burst of connections allowed before a flood is assumed, on top of the connection limit.
 pub const FLOOD_BURST: usize = 8_192;
 
-/// In a flood a known address has so many more in a second, and any other has one.
+/// Extra connections per second for a known address during a flood. An unknown address gets one.
 pub const FLOOD_OF_KNOWN_MAX: u32 = 64;
 
-/// Addresses that get this one in a second. A filter names no more, and takes up to 64 bytes of the system for each.
+/// Maximum addresses per second that get this extra connection. Also the maximum addresses in the
+/// socket filter, each of which uses up to 64 bytes of kernel memory.
 pub const FLOOD_ADDRESSES_MAX: usize = 512;
 
-/// When so many connections have been closed as they came, none is accepted for [`CLOSED_REST`]. Some 20,000 are closed in a second
-/// then; of more the system drops some, whoever sends them.
+/// After rejecting this many connections, the accept loop pauses for [`CLOSED_REST`]. That allows
+/// about 20,000 rejections per second. Beyond that, the kernel drops connections from any source.
 pub const CLOSED_WITHOUT_REST: usize = 128;
 
 /// See [`CLOSED_WITHOUT_REST`].
 pub const CLOSED_REST: Duration = Duration::from_millis(3);
 
-/// How often it is looked whether a client is gone that has sent more than it has been answered.
+/// How often to check for a disconnect while a client's socket has unread data.
 pub const CLOSE_LOOK: Duration = Duration::from_secs(1);
 
-/// Silence after which the system probes whether the other side is still there, and how often.
+/// TCP keepalive: both the idle time and the probe interval.
 pub const KEEPALIVE: Duration = Duration::from_secs(60);
 
-/// How long a stop waits for answers that are under way.
+/// How long a shutdown waits for in-flight responses.
 pub const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 
-/// It is said so often that connections are refused, however many are.
+/// Minimum interval between warnings about rejected connections.
 pub const REFUSALS_SAID_EVERY: Duration = Duration::from_secs(60);
 
-/// Connections that the system holds until they are accepted, as far as it allows (`net.core.somaxconn`).
+/// The listen backlog. The kernel caps it at `net.core.somaxconn`.
 pub const ACCEPT_QUEUE: u32 = 4_096;
 
 /// Pause after a failed accept, which would otherwise fail again at once (no file descriptors).
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Largest answer that the project's own client takes, in bytes.
+/// Maximum response size that the project's own client accepts, in bytes.
 pub const CLIENT_ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
-/// Longest name of a client that is kept, in bytes.
+/// Maximum bytes kept of a client id.
 pub const CLIENT_ID_BYTES_MAX: usize = 255;
 
 const _: () = assert!(READ_BYTES <= REQUEST_BYTES_MIN);

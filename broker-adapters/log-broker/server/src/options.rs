@@ -1,4 +1,4 @@
-//! How a broker is started.
+//! The broker's configuration.
 
 use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
@@ -11,34 +11,34 @@ use crate::group::GroupOptions;
 use crate::limits;
 use crate::security::options::SecurityOptions;
 
-/// How a broker is started.
+/// The broker's configuration.
 #[derive(Clone, Debug)]
 pub struct BrokerOptions {
-    /// Where the log is and how it is kept.
+    /// The log's location and storage settings.
     pub log: LogOptions,
     /// Where clients connect. Port 0 takes any free one.
     pub listen: SocketAddr,
-    /// What clients are told to connect to. Default `None`: the address that is listened at, which
-    /// must be a definite one then.
+    /// The address advertised to clients. Default `None`: the listen address, which must then not
+    /// be a wildcard.
     pub advertised: Option<Advertised>,
-    /// Who may connect and what for. Default: nobody is asked anything.
+    /// Authentication, authorization and TLS. Default: all disabled.
     pub security: SecurityOptions,
-    /// Where it is written down who did what. Default `None`: nowhere.
+    /// The audit log. Default `None`: disabled.
     pub audit: Option<AuditOptions>,
-    /// Anybody who reaches the address may read, write and delete everything. Default `false`: an
-    /// address other than a loopback one is refused unless clients must prove who they are.
+    /// Lets any client that reaches the address read, write and delete everything. Default `false`:
+    /// a non-loopback address requires authentication.
     pub allow_anonymous_network: bool,
-    /// The one broker's id, which clients are told. Default 1.
+    /// The broker id reported to clients. Default 1.
     pub node_id: i32,
-    /// A topic that a client asks for comes into being. Default `true`.
+    /// Creates a missing topic when a client requests it. Default `true`.
     pub auto_create_topics: bool,
-    /// What a topic is like unless the client says otherwise.
+    /// The defaults for new topics.
     pub topic: TopicOptions,
     /// How consumer groups behave.
     pub groups: GroupOptions,
     /// Largest request, in bytes. Default [`limits::REQUEST_BYTES_MAX`].
     pub request_bytes_max: usize,
-    /// Connections at a time; further ones are closed at once. Default
+    /// Maximum concurrent connections. Further ones are closed immediately. Default
     /// [`limits::CONNECTIONS_MAX`].
     pub connections_max: usize,
     /// A connection without requests is closed after this. Default [`limits::IDLE_TIME`].
@@ -74,7 +74,8 @@ impl BrokerOptions {
         }
     }
 
-    /// Whether a broker could be started with these options. Reads certificates, and neither opens the log nor listens.
+    /// Whether a broker could be started with these options. Reads certificates, and neither opens
+    /// the log nor listens.
     ///
     /// # Errors
     /// As [`Broker::start`](crate::Broker::start).
@@ -88,7 +89,7 @@ impl BrokerOptions {
         Ok(())
     }
 
-    /// Warns if the certificate is not for where clients are sent.
+    /// Warns if the certificate does not cover the advertised host.
     pub(crate) fn check_name(&self) {
         if let Some(tls) = &self.security.tls {
             let listen = || self.listen.ip().to_string();

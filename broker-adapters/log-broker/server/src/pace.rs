@@ -1,9 +1,11 @@
-//! Work for somebody of whom nothing is known but his address, and that may come to nothing: all of that together gets a part of a
-//! processor, however many addresses it comes from.
+//! Admission tokens for work on behalf of unauthenticated clients. Wasted work is limited to a
+//! fraction of one CPU core, however many addresses cause it.
 //!
-//! Such work needs a ticket of its address. A ticket that was of no use rests before the address has it again, and the longer the
-//! more tickets of all addresses rest: so an address waits for its own failures. That does not hold back whoever has ever new
-//! addresses. So those from which nobody with a right has come yet need one of a few common tickets as well, which rest likewise.
+//! Such work needs a token of the client's IP address. If the work is wasted, the token cools down
+//! before the address can use it again, so an address waits for its own failures. The cooldown
+//! grows with the number of cooling tokens across all addresses. That alone would not slow an
+//! attacker who keeps changing addresses. So unknown addresses also need one of a few common
+//! tokens, which cool down in the same way.
 
 use std::collections::HashSet;
 use std::net::IpAddr;
@@ -19,38 +21,39 @@ use crate::limits::{KNOWN_ADDRESSES_MAX, TICKET_REST_MAX};
 use crate::places::network;
 use crate::tenant::{Held, Room, Tenant};
 
-/// Addresses' own tickets rest so many times as long as the common ones, so that floods leave some of these to others.
+/// Per-address tokens cool down this many times longer than common tokens, so that a flood leaves
+/// some common tokens to other addresses.
 const OWN_REST: u32 = 2;
 
-/// The addresses from which a client with some right has come.
+/// The addresses from which a client with some permission has connected.
 #[derive(Default)]
 pub(crate) struct KnownAddresses(Mutex<HashSet<IpAddr>>);
 
-/// The tickets for one kind of work.
+/// The tokens for one kind of work.
 pub(crate) struct Pace {
     known: Room,
     unknown: Room,
     resting: Arc<Counts>,
 }
 
-/// How many tickets rest.
+/// The number of tokens that are cooling down.
 #[derive(Default)]
 struct Counts {
     own: Arc<AtomicU32>,
     common: Arc<AtomicU32>,
 }
 
-/// Lets one piece of work be done. Dropped, it is there for the next one at once.
+/// Allows one unit of work. Dropping the token returns it without a cooldown.
 pub(crate) struct Ticket {
     held: Option<Held>,
     is_known: bool,
     resting: Arc<Counts>,
 }
 
-/// The rest of a ticket. It goes on when this is dropped.
+/// A handle to a token's cooldown. Dropping the handle does not cancel it.
 pub(crate) struct Rest(AbortHandle);
 
-/// One that is counted among those that rest.
+/// A token that is counted as cooling down until this is dropped.
 struct Resting {
     _ticket: OwnedSemaphorePermit,
     count: Arc<AtomicU32>,
@@ -60,7 +63,7 @@ impl KnownAddresses {
     pub fn add(&self, ip: IpAddr) {
         let mut known = self.lock();
         if known.len() >= KNOWN_ADDRESSES_MAX {
-            // Those that are in use are soon known again.
+            // Active addresses soon become known again.
             known.clear();
         }
         known.insert(network(ip));
@@ -70,7 +73,7 @@ impl KnownAddresses {
         self.lock().contains(&network(ip))
     }
 
-    /// All of them, unless they are more than `max`.
+    /// Returns all addresses, or `None` if there are more than `max`.
     pub fn list(&self, max: usize) -> Option<Vec<IpAddr>> {
         let known = self.lock();
         (known.len() <= max).then(|| known.iter().copied().collect())
@@ -82,7 +85,8 @@ impl KnownAddresses {
 }
 
 impl Pace {
-    /// So many are in use at a time, for known addresses and again for all others. A known one has `of_known`, another has one.
+    /// Creates `in_use_max` tokens for known addresses, and as many for unknown ones. A known
+    /// address can hold `of_known` tokens, and an unknown address one.
     pub fn new(in_use_max: usize, of_known: usize) -> Self {
         Self {
             known: Room::new(in_use_max, of_known),
@@ -91,7 +95,7 @@ impl Pace {
         }
     }
 
-    /// Waits for a ticket.
+    /// Waits for a token.
     pub async fn take(&self, ip: IpAddr, known: &KnownAddresses) -> Ticket {
         let address = || Tenant::Address(network(ip));
         let ticket = |held, is_known| Ticket {
@@ -101,7 +105,8 @@ impl Pace {
         };
         if !known.has(ip) {
             let held = self.unknown.of(address()).take().await;
-            // All clients behind a proxy come at once, and need not go one by one when the first of them is in.
+            // Check again. Clients behind a proxy connect together, and need not go one by one once
+            // the first has made the address known.
             if !known.has(ip) {
                 return ticket(held, false);
             }
@@ -111,7 +116,7 @@ impl Pace {
 }
 
 impl Ticket {
-    /// Lets it rest so long that, of all addresses together, no more than one is back in `each`.
+    /// Starts a cooldown so long that, across all addresses, at most one token returns per `each`.
     pub fn rest(self, each: Duration) -> Rest {
         let (own, common) = self.held.map(Held::into_parts).unzip();
         let common = common.filter(|_| !self.is_known);
@@ -122,7 +127,7 @@ impl Ticket {
     }
 }
 
-/// Keeps a ticket for `each`, and for as long again for each other one that is counted.
+/// Holds a token for `each` times the number of cooling tokens, including this one.
 fn rest(
     ticket: Option<OwnedSemaphorePermit>,
     count: &Arc<AtomicU32>,
@@ -144,7 +149,7 @@ fn rest(
 }
 
 impl Rest {
-    /// The work was of use after all.
+    /// Returns the token now, because the work was not wasted.
     pub fn end(self) {
         self.0.abort();
     }
@@ -167,14 +172,15 @@ mod tests {
 
     const EACH: Duration = Duration::from_millis(50);
     const IN_USE: usize = 8;
-    /// A flood lasts so many times [`EACH`].
+    /// The duration of a flood, in multiples of [`EACH`].
     const LENGTH: u32 = 4_000;
 
     fn ip(number: u32) -> IpAddr {
         IpAddr::V4(number.into())
     }
 
-    /// Addresses from 1 on fail as often as they can. Answers how often that was, and how long address 0 waits in the end.
+    /// Lets addresses 1 to `addresses` fail as fast as they can. Returns the number of failures,
+    /// and how long address 0 then waits for a token.
     async fn flood(addresses: u32, known: &KnownAddresses) -> (u32, Duration) {
         let (pace, failed) = (Pace::new(IN_USE, 4), Cell::new(0));
         let fail = async |number| {

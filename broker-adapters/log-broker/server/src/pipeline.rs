@@ -1,6 +1,6 @@
-//! Produce requests of one connection that wait for their sync.
+//! The Produce requests of one connection that await their disk sync.
 //!
-//! Their appends were started in the order of the requests, and they are answered in that order.
+//! Appends start in request order, and responses are sent in the same order.
 
 use std::collections::VecDeque;
 use std::time::Instant;
@@ -20,10 +20,10 @@ use crate::limits;
 use crate::shared::Shared;
 use crate::tenant::Held;
 
-/// The requests that wait, oldest first.
+/// The in-flight requests, oldest first.
 #[derive(Default)]
 pub(crate) struct Pipeline {
-    /// Each with the room that its partitions have taken.
+    /// Each request, with the permit for its partitions.
     waiting: VecDeque<(InFlight, Option<Held>)>,
     bytes: usize,
     partitions: usize,
@@ -33,28 +33,28 @@ pub(crate) struct Pipeline {
 pub(crate) struct InFlight {
     pub correlation_id: i32,
     pub version: i16,
-    /// Whether the client wants to know.
+    /// Whether the client expects a response (`acks` is not 0).
     pub answered: bool,
-    /// For how long the client is to be silent, in ms.
+    /// The throttle time, in ms.
     pub throttle_ms: i32,
-    /// When it came.
+    /// When the request arrived.
     pub since: Instant,
     /// Bytes of the records.
     pub bytes: usize,
     /// For each partition, in the order of the request.
     pub outcomes: Vec<PartitionOutcome>,
-    /// Indexes into `outcomes`, with what is waited for.
+    /// The pending appends, each with its index into `outcomes`.
     pub submitted: VecDeque<(usize, Submitted)>,
-    /// Of a request with a publication, whose partitions are stored all or none: what is waited for
-    /// instead.
+    /// Replaces `submitted` for a request with a publication, whose partitions are stored
+    /// atomically.
     pub publishing: Option<Publishing>,
 }
 
-/// A publication.
+/// The progress of a publication.
 pub(crate) enum Publishing {
     /// Its append has been started.
     Submitted(Submitted, PublicationVersion),
-    /// It is known what became of it.
+    /// Its outcome is known.
     Done(Published),
 }
 
@@ -69,7 +69,7 @@ impl Pipeline {
             && self.bytes < limits::PIPELINE_BYTES_MAX
     }
 
-    /// Whether a request about so many partitions may be started without room of its user's.
+    /// Whether a request with this many partitions is exempt from the tenant's budget.
     pub fn is_free(&self, partitions: usize) -> bool {
         self.partitions + partitions <= limits::PIPELINE_PARTITIONS_FREE
     }
@@ -82,17 +82,17 @@ impl Pipeline {
 
     /// Waits until the oldest request is done.
     ///
-    /// Cancellation: what is known already is kept.
+    /// Cancel-safe: completed results are kept.
     pub async fn oldest_done(&mut self, shared: &Shared) {
         if let Some((oldest, _)) = self.waiting.front_mut() {
             oldest.done(shared).await;
         }
     }
 
-    /// Writes the answers of the oldest requests that are done, and forgets them.
+    /// Removes the completed requests at the front, and writes their responses to `out`.
     ///
     /// # Errors
-    /// When a request failed that is not answered.
+    /// When a request with `acks=0` failed.
     pub fn answer_done(
         &mut self,
         shared: &Shared,
@@ -112,7 +112,7 @@ impl Pipeline {
 }
 
 impl InFlight {
-    /// One of which nothing is stored.
+    /// A rejected request, of which nothing is stored.
     pub fn refused(skimmed: Skimmed, throttle_ms: i32) -> Self {
         Self {
             correlation_id: skimmed.correlation_id,
@@ -174,13 +174,14 @@ impl InFlight {
     }
 }
 
-/// Writes down what became of an append.
+/// Records the result of an append in `outcome`.
 pub(crate) fn note(
     outcome: &mut PartitionOutcome,
     result: Result<Appended, AppendError>,
     shared: &Shared,
 ) {
-    // Also with a refusal: without it Java's producers send a batch with lost numbers again and again, as it is.
+    // Set on errors too. Without it, Java producers keep resending an unchanged batch whose
+    // sequence state the broker has lost.
     let offsets = shared.log.offsets(&outcome.topic, outcome.partition as u32);
     outcome.log_start_offset = offsets.map_or(-1, |(first, _)| first);
     match result {

@@ -1,8 +1,8 @@
-//! Who has which of the connections. Nobody takes them all, and whoever has not begun gives way.
+//! Connection slots. No user or address can take them all, and pending connections are evictable.
 //!
-//! A connection begins when its client is known: by its log-in, or by its first request where nobody logs in.
-//! Until then it keeps its place only as long as nobody else needs one, so that silent connections lock nobody
-//! out, however many there are.
+//! A connection is *pending* until its client authenticates, or sends its first request if
+//! authentication is disabled. After that it is *established*. A pending connection is evicted when
+//! another client needs its slot, so silent connections cannot lock clients out.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -15,55 +15,56 @@ use tokio_util::sync::CancellationToken;
 
 use crate::limits::{CONNECTIONS_LEAST, NEWCOMERS_OF_ONE_MAX};
 
-/// The places of one broker.
+/// The connection slots of one broker.
 pub(crate) struct Places {
-    /// Connections at a time.
+    /// Maximum concurrent connections.
     pub max: usize,
     taken: Mutex<Taken>,
-    /// A place has become free.
+    /// Notified when a slot is released.
     freed: Notify,
 }
 
 #[derive(Default)]
 struct Taken {
     count: usize,
-    /// Those of them that have not begun, and were not told to go.
+    /// The number of pending connections that have not been evicted.
     newcomers: usize,
     next: u64,
     addresses: HashMap<IpAddr, FromOne>,
     users: HashMap<Arc<str>, usize>,
 }
 
-/// The connections from one address, but for those of users: whoever has many keeps nobody else away who comes from there too.
+/// The connections from one address. Those of authenticated users are excluded, so that a user with
+/// many connections does not lock out other users at that address.
 #[derive(Default)]
 struct FromOne {
     count: usize,
-    /// Those that have not begun, oldest first, and how they are told to go.
+    /// The eviction signals of the pending connections, oldest first.
     newcomers: BTreeMap<u64, CancellationToken>,
-    /// A client with a right has come from there.
+    /// A client with some permission has connected from this address.
     is_known: bool,
 }
 
-/// The place of one connection, free again when this is dropped.
+/// The slot of one connection, released on drop.
 pub(crate) struct Place {
     places: Arc<Places>,
     number: u64,
     address: IpAddr,
-    /// Whose it is, once it has begun and where users are told apart.
+    /// The user, once the client has authenticated as one.
     user: OnceLock<Arc<str>>,
-    /// Somebody else needs it.
+    /// Cancelled when the connection is evicted.
     pub given_up: CancellationToken,
 }
 
-/// Why there is no place.
+/// No slot is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Full {
-    /// The most that there may be: of all, or of one.
+    /// The limit that was reached: the total, or that of one user or address.
     pub limit: usize,
 }
 
 impl Places {
-    /// So many connections at a time.
+    /// Allows `max` concurrent connections.
     pub fn new(max: usize) -> Self {
         Self {
             max,
@@ -72,21 +73,21 @@ impl Places {
         }
     }
 
-    /// A place for a client that has connected from `ip`, if need be that of another one which has not begun:
-    /// the oldest from the same address if that has as many as it may have, and otherwise from the address
-    /// that [has most of them](FromOne::crowd). To be called by one task only.
+    /// Returns a slot for a client at `ip`, evicting a pending connection if necessary. The victim
+    /// is the oldest one from the same address if that address is at its limit, and otherwise from
+    /// the address that [has the most](FromOne::crowd). Only one task may call this.
     ///
     /// # Cancellation
-    /// Whoever was told to go goes.
+    /// An eviction that was already signalled still happens.
     pub async fn take(self: &Arc<Self>, ip: IpAddr, is_known: bool) -> Result<Place, Full> {
         let address = network(ip);
         loop {
             if let Some(place) = self.try_take(address, is_known) {
                 return Ok(place);
             }
-            // More than one, if the address has more than it may have by now.
+            // This can repeat, if the address is above a limit that has since shrunk.
             self.lock().make_way(address, self.max)?;
-            // Soon: whoever gives way is dropped without waiting for anything.
+            // The wait is short, because an evicted connection is dropped immediately.
             self.freed.notified().await;
         }
     }
@@ -119,14 +120,15 @@ impl Places {
 }
 
 impl Taken {
-    /// Most connections of one user, or from one address, that has begun so many: half of what all others left who have begun. So
-    /// however many take all that they can get, there is room for the next.
+    /// Returns the limit for a user or address with `own` established connections: half of what all
+    /// other established connections leave. However many clients take their full share, slots
+    /// remain for the next.
     fn limit(&self, max: usize, own: usize) -> usize {
         let others = self.count.saturating_sub(own + self.newcomers);
         share_of(max, others, 2).max(CONNECTIONS_LEAST).min(max)
     }
 
-    /// Whether one address has as many as it may have.
+    /// Whether an address has reached its limit.
     fn is_full(&self, address: IpAddr, max: usize) -> bool {
         self.addresses.get(&address).is_some_and(|from| {
             let begun = from.count.saturating_sub(from.newcomers.len());
@@ -134,7 +136,7 @@ impl Taken {
         })
     }
 
-    /// Tells somebody to go, so that there is a place for `address`.
+    /// Evicts a pending connection to free a slot for `address`.
     fn make_way(&mut self, address: IpAddr, max: usize) -> Result<(), Full> {
         let held = self.addresses.get(&address).map_or(0, |from| from.count);
         let (limit, from) = match self.is_full(address, max) {
@@ -159,7 +161,7 @@ impl Taken {
         }
     }
 
-    /// It no longer counts for its address.
+    /// Stops counting a slot against its address.
     fn leave(&mut self, place: &Place) {
         self.keep(place);
         if let Some(from) = self.addresses.get_mut(&place.address) {
@@ -172,8 +174,9 @@ impl Taken {
 }
 
 impl FromOne {
-    /// The address with the greatest gives way: its newcomers for each ticket that it has, and among equals the age of its oldest. Without
-    /// the age, a flood from ever new addresses would have each connection give way to the next.
+    /// The address with the highest value loses a connection. Compares pending connections per
+    /// admission token, then the age of the oldest. Without the age, a flood from changing
+    /// addresses would make each new connection evict the previous one.
     fn crowd(&self) -> (usize, Option<Reverse<u64>>) {
         let weight = match self.is_known {
             true => 1,
@@ -185,7 +188,7 @@ impl FromOne {
 }
 
 impl Place {
-    /// The client has begun, and keeps its place.
+    /// Marks the connection as established, so that it cannot be evicted.
     pub fn keep(&self) {
         self.places.lock().keep(self);
     }
@@ -193,7 +196,7 @@ impl Place {
     /// As [`Place::keep`], for a user.
     ///
     /// # Errors
-    /// When the user has as many connections as one may have.
+    /// When the user has reached the per-user connection limit.
     pub fn keep_for(&self, user: &Arc<str>) -> Result<(), Full> {
         let mut taken = self.places.lock();
         let held = taken.users.get(user).copied().unwrap_or_default();
@@ -229,7 +232,8 @@ impl Drop for Place {
     }
 }
 
-/// What counts as one address: of IPv6 the network, for whoever has one has all addresses in it.
+/// Returns the key for per-address limits. For IPv6 that is the /64 network, because one client
+/// controls all addresses in it.
 pub(crate) fn network(ip: IpAddr) -> IpAddr {
     match ip.to_canonical() {
         IpAddr::V4(ip) => IpAddr::V4(ip),
@@ -250,7 +254,7 @@ mod tests {
         IpAddr::from([10, 0, 0, last])
     }
 
-    /// What is known at once.
+    /// Returns `None` if taking a slot would wait.
     fn take(places: &Arc<Places>, from: u8) -> Option<Result<Place, Full>> {
         places.take(ip(from), false).now_or_never()
     }
@@ -266,7 +270,7 @@ mod tests {
             let mut all = Vec::new();
             for (one, limit) in (0..).zip([500, 250, 125, 62]) {
                 let held = all.len();
-                // Whoever logs in may come from the same address as all others.
+                // Authenticated users may all share one address.
                 let from = if users { 9 } else { one };
                 let user: Arc<str> = one.to_string().into();
                 let refused = loop {
@@ -337,7 +341,7 @@ mod tests {
             assert!(silent.len() < before, "nobody was told to go");
             gone += before - silent.len();
         }
-        // A quarter of all is left to the address.
+        // The address keeps a quarter of all slots.
         assert_eq!((gone, silent.len()), (21, 24));
     }
 

@@ -1,5 +1,5 @@
-//! What each user may take in a second, as Kafka has it: whoever takes more is told for how long to be silent, and is not
-//! heard until then.
+//! Per-user rate quotas, as in Kafka. A user who exceeds a quota gets a throttle time, during which
+//! the broker does not read the connection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::pin::pin;
@@ -17,92 +17,93 @@ use crate::limits::{
     SILENCE_MAX,
 };
 
-/// Where the log keeps the quota of all who have none of their own. Behind a `/` follows the user of another one.
+/// The log's key for the default quota. A user's quota is under `quota/USER`.
 const KEY: &str = "quota";
 
-/// What one user may take, by Kafka's names; `None`: no bound.
+/// One user's quotas, under Kafka's names. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Quota {
-    /// Bytes of records that he writes in a second.
+    /// Bytes of records produced per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub producer_byte_rate: Option<f64>,
-    /// Bytes of records that he reads in a second.
+    /// Bytes of records fetched per second.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub consumer_byte_rate: Option<f64>,
-    /// Time that his requests take, in percent of one processor's.
+    /// Request processing time, in percent of one CPU core.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_percentage: Option<f64>,
-    /// Partitions that he makes and deletes in a second, with and without their topics.
+    /// Partitions created or deleted per second, including by creating or deleting topics.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub controller_mutation_rate: Option<f64>,
 }
 
-/// The quotas of users; under `None` that of all who have none.
+/// Quotas by user. The key `None` holds the default.
 type Table = BTreeMap<Option<Arc<str>>, Quota>;
 
-/// All quotas, and who is held to them.
+/// All quotas, and the meters that enforce them.
 pub(crate) struct Quotas {
     table: Mutex<Table>,
-    /// Of the users who are here, or have still to pay for what they took.
+    /// The meters of users who are connected or still in debt.
     meters: Mutex<HashMap<Arc<str>, UserMeters>>,
-    /// Held by whoever changes one.
+    /// Serializes quota changes.
     altering: tokio::sync::Mutex<()>,
 }
 
-/// Places in [`Meter::rates`].
+/// Indexes into [`Meter::rates`].
 const WRITTEN: usize = 0;
 const READ: usize = 1;
 const WORKED: usize = 2;
 
-/// How long one is to be silent at most, for each of [`Meter::rates`].
+/// The maximum throttle time for each of [`Meter::rates`].
 const SILENCES_MAX: [Duration; 3] = [SILENCE_MAX, SILENCE_MAX, SILENCE_FOR_WORK_MAX];
 
-/// The meters of one user. He may have rights from one address and none from another: what he takes there costs him nothing here.
+/// The meters of one user. A user can have permissions from one address and none from another.
+/// Usage from the second address does not throttle the first.
 #[derive(Clone)]
 pub(crate) struct UserMeters {
     pub with_rights: Arc<Meter>,
-    /// Has [`POWERLESS_PERCENTAGE`] at most.
+    /// Limited to [`POWERLESS_PERCENTAGE`].
     pub powerless: Arc<Meter>,
 }
 
-/// What one user takes, on all his connections that have a right, or on all others.
+/// One user's usage across all privileged connections, or across all unprivileged ones.
 #[derive(Default)]
 pub(crate) struct Meter {
-    /// Whether any of it is bounded: otherwise nothing is counted.
+    /// Whether any of `rates` has a limit. If not, nothing is counted.
     is_bounded: AtomicBool,
-    /// Where his requests wait for each other, if he has no rights.
+    /// Serializes the requests of an unprivileged user.
     line: Arc<tokio::sync::Mutex<()>>,
     rates: Mutex<[Rate; 3]>,
     mutations: Mutex<Rate>,
-    /// The part of his requests' time for which others wait.
+    /// The part of the request time that is spent in CPU turns, which delay other users.
     turns: Mutex<Rate>,
 }
 
-/// The first place in a user's line: none of his other requests is begun until this is dropped.
+/// Blocks an unprivileged user's other requests until it is dropped.
 pub(crate) type First = OwnedMutexGuard<()>;
 
-/// What is taken.
+/// Usage that is charged to a quota.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Taken {
     /// Bytes of records that were written.
     Written(usize),
     /// Bytes of records that were read.
     Read(usize),
-    /// Time of a processor.
+    /// CPU time.
     Worked(Duration),
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Rate {
-    /// `None`: no bound.
+    /// `None` means unlimited.
     per_second: Option<f64>,
-    /// When all that was taken would have been taken at this rate.
+    /// When all usage so far is paid off at this rate.
     paid_at: Option<Instant>,
 }
 
 impl Quotas {
-    /// Those that the log keeps.
+    /// Loads the quotas from the log.
     pub fn load(log: &Log) -> Self {
         let notes = log.notes(KEY).into_iter();
         let table = notes.filter_map(|(key, text)| {
@@ -119,23 +120,23 @@ impl Quotas {
         }
     }
 
-    /// All of them.
+    /// Returns all quotas.
     pub fn list(&self) -> Vec<(Option<Arc<str>>, Quota)> {
         lock(&self.table).clone().into_iter().collect()
     }
 
-    /// Changes the quota of a user, or of all who have none, durably; it is in force at once. `change` is given the present
-    /// one.
+    /// Durably changes a user's quota, or the default if `user` is `None`, with immediate effect.
+    /// `change` receives the current quota.
     ///
     /// # Errors
-    /// When the log does not take it.
+    /// When the log rejects the write.
     pub async fn alter(
         &self,
         log: &Log,
         user: Option<Arc<str>>,
         change: impl FnOnce(&mut Quota),
     ) -> Result<(), AppendError> {
-        // Whoever changes another part of it at the same time waits, so that no change is undone.
+        // Prevents lost updates when two clients change different fields concurrently.
         let _one = self.altering.lock().await;
         let held = lock(&self.table).get(&user).copied();
         let mut quota = held.unwrap_or_default();
@@ -145,7 +146,7 @@ impl Quotas {
             None => KEY.to_owned(),
         };
         let bounds = quota != Quota::default();
-        // Of numbers and names: it cannot fail.
+        // Serializing numbers and strings cannot fail.
         let text = bounds.then(|| serde_json::to_string(&quota).unwrap_or_default().into());
         log.note(vec![(key.into(), text)]).await?;
         let mut table = lock(&self.table);
@@ -159,14 +160,14 @@ impl Quotas {
         Ok(())
     }
 
-    /// The meters of a user: the same for all of his connections.
+    /// Returns the meters that all connections of a user share.
     pub fn meters(&self, user: &Arc<str>) -> UserMeters {
         let table = lock(&self.table);
         let mut all = lock(&self.meters);
         if let Some(meters) = all.get(user) {
             return meters.clone();
         }
-        // Whoever is gone leaves nothing behind but his debts.
+        // Prune the meters of disconnected users who have no debt.
         let now = Instant::now();
         let is_needed = |meter: &Arc<Meter>| Arc::strong_count(meter) > 1 || !meter.is_settled(now);
         all.retain(|_, meters| is_needed(&meters.with_rights) || is_needed(&meters.powerless));
@@ -180,7 +181,7 @@ impl Quotas {
     }
 }
 
-/// A user's own quota, and that of all others where he has none.
+/// Returns a user's quota, with unset fields taken from the default.
 fn in_force(table: &Table, user: &Arc<str>) -> Quota {
     let of = |user: Option<Arc<str>>| table.get(&user).copied().unwrap_or_default();
     let (own, others) = (of(Some(user.clone())), of(None));
@@ -206,10 +207,11 @@ impl UserMeters {
 }
 
 impl Meter {
-    /// Holds a request of a user without rights back until all before it are done and paid for, or until he `has_rights`. Silence would
-    /// not do: each of his connections gets a request through when it is over, and he may have thousands.
+    /// Delays an unprivileged user's request until all earlier ones are done and paid for, or until
+    /// `has_rights` returns true. Throttling is not enough: each connection gets one request
+    /// through when its throttle ends, and a user can have thousands.
     ///
-    /// Cancellation: he has left the line.
+    /// Cancellation removes the request from the queue.
     pub async fn stand_in_line(&self, has_rights: impl Fn() -> bool) -> Option<First> {
         let first = self.line.clone().lock_owned().await;
         while !has_rights() {
@@ -239,7 +241,7 @@ impl Meter {
         lock(&self.turns).set(processor);
     }
 
-    /// For how long its user is to be silent for what he has taken so far, on whichever connection.
+    /// Returns the throttle time for the usage so far, across all connections.
     pub fn debt(&self) -> Duration {
         let now = Instant::now();
         let debts = lock(&self.rates).map(|rate| rate.debt(now));
@@ -248,7 +250,7 @@ impl Meter {
         silences.max().unwrap_or_default()
     }
 
-    /// Whether a new one would say the same.
+    /// Whether the meter is equivalent to a new one.
     fn is_settled(&self, now: Instant) -> bool {
         let rates = *lock(&self.rates);
         let mut rates = rates
@@ -257,7 +259,7 @@ impl Meter {
         rates.all(|rate| rate.paid_at.is_none_or(|at| at + QUOTA_BURST <= now))
     }
 
-    /// Something was taken. Answers for how long its user is to be silent.
+    /// Charges usage and returns the throttle time.
     pub fn take(&self, taken: Taken) -> Duration {
         if !self.is_bounded.load(Ordering::Relaxed) {
             return Duration::ZERO;
@@ -271,13 +273,15 @@ impl Meter {
         silence.min(SILENCES_MAX[index])
     }
 
-    /// Whether its user has written more than a silence makes up for. Each of his connections gets a request through when
-    /// its silence is over, and he may have thousands: so nothing more is taken from him meanwhile.
+    /// Whether the produce debt exceeds the maximum throttle time. While it does, the user's writes
+    /// are held back, because each of thousands of connections would otherwise get one request
+    /// through per throttle.
     pub fn has_written_too_much(&self) -> bool {
         self.is_overdrawn(WRITTEN)
     }
 
-    /// The same of reading: he gets no records meanwhile.
+    /// Whether the fetch debt exceeds the maximum throttle time. While it does, the user gets no
+    /// records.
     pub fn has_read_too_much(&self) -> bool {
         self.is_overdrawn(READ)
     }
@@ -287,23 +291,23 @@ impl Meter {
             && lock(&self.rates)[index].debt(Instant::now()) > SILENCES_MAX[index]
     }
 
-    /// Its user had a turn to keep a thread busy for so long.
+    /// Charges a CPU turn that lasted `time`.
     pub fn had_turn(&self, time: Duration) {
         lock(&self.turns).take(time.as_secs_f64(), Instant::now());
     }
 
-    /// How long his next turn has to wait for those that he had. Silence would not do: each of his connections gets a request
-    /// through when it is over, and he may have thousands.
+    /// Returns how long the user's next CPU turn must wait. Throttling is not enough: each
+    /// connection gets one request through when its throttle ends, and a user can have thousands.
     pub fn until_next_turn(&self) -> Duration {
         let debt = lock(&self.turns).debt(Instant::now());
         debt.min(SILENCE_FOR_WORK_MAX)
     }
 
-    /// Its user is to make or delete so many partitions. Answers for how long that has to wait for what he has made and
-    /// deleted before.
+    /// Charges the creation or deletion of `partitions`. Returns how long it must wait for earlier
+    /// mutations to be paid off.
     ///
     /// # Errors
-    /// The time, if it is longer than `patience`. Then nothing was taken.
+    /// The wait, if it exceeds `patience`. Nothing is charged in that case.
     pub fn mutate(&self, partitions: u32, patience: Duration) -> Result<Duration, Duration> {
         let (mut rate, now) = (lock(&self.mutations), Instant::now());
         let debt = rate.debt(now);
@@ -316,7 +320,8 @@ impl Meter {
 }
 
 impl Rate {
-    /// Debts go with the bound under which they were made: one that was too small by mistake is over when it is corrected.
+    /// Changing the rate clears the debt, so that correcting a quota that was too low takes effect
+    /// immediately.
     fn set(&mut self, per_second: Option<f64>) {
         if self.per_second != per_second {
             *self = Self {
@@ -326,7 +331,7 @@ impl Rate {
         }
     }
 
-    /// How long it takes until everything that was taken is paid.
+    /// Returns the time until all usage is paid off.
     fn debt(&self, now: Instant) -> Duration {
         let paid_at = self.paid_at.filter(|_| self.per_second.is_some());
         paid_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now))
@@ -336,10 +341,10 @@ impl Rate {
         let Some(per_second) = self.per_second else {
             return Duration::ZERO;
         };
-        // What was not taken lately may be taken at once.
+        // Recently unused quota can be spent in a burst.
         let earliest = now.checked_sub(QUOTA_BURST).unwrap_or(now);
         let paid_at = self.paid_at.map_or(earliest, |at| at.max(earliest));
-        // However small the rate is, a mistake ends some day.
+        // Cap the cost, so that the debt is paid off eventually even with a tiny rate.
         let cost = (amount / per_second).min(SILENCE_MAX.as_secs_f64() * 60.0);
         let paid_at = paid_at + Duration::from_secs_f64(cost);
         self.paid_at = Some(paid_at);
@@ -347,7 +352,7 @@ impl Rate {
     }
 }
 
-/// Does some work, and answers how long it kept a processor.
+/// Runs `work`, and also returns the time spent polling it.
 pub(crate) async fn timed<T>(work: impl Future<Output = T>) -> (T, Duration) {
     let mut work = pin!(work);
     let mut spent = Duration::ZERO;
@@ -412,7 +417,7 @@ mod tests {
             paid_at: None,
         };
         let second = Duration::from_secs(1);
-        // Later than the burst is long, on a machine that has just started too.
+        // Leaves time for a full burst before `began`, even on a machine that has just booted.
         let began = Instant::now() + 10 * second;
         assert_eq!(rate.take(100.0, began), Duration::ZERO, "what was saved");
         assert_eq!(rate.take(50.0, began), second / 2);

@@ -28,10 +28,10 @@ use crate::security::limits::LOGIN_TIME_MAX;
 use crate::session::Session;
 use crate::shared::Shared;
 
-/// The first byte of a handshake of TLS. Whatever else comes in its place is refused at little cost.
+/// The first byte of a TLS handshake. Any other first byte is cheap to reject.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// Why a connection is closed as it comes.
+/// Why a connection is closed on accept.
 #[derive(Debug, thiserror::Error)]
 enum Closed {
     #[error("too many connections, in total or from one address: the limit is {}", .0.limit)]
@@ -43,7 +43,7 @@ enum Closed {
     Flood,
 }
 
-/// Listens, with room for many who connect at once: whom the system has no room for tries again after a second.
+/// Listens with a large backlog, because a client that overflows it retries only after a second.
 pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let socket = match addr {
         SocketAddr::V4(_) => TcpSocket::new_v4()?,
@@ -58,7 +58,7 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
 pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener, connections: TaskTracker) {
     let flooded = Notify::new();
     tokio::select! {
-        // Dropped while it waits for a place, one connection is closed.
+        // Cancelling this while it waits for a slot closes one new connection.
         () = accept_all(&shared, &listener, &connections, &flooded) => {}
         () = filter_floods(&shared, &listener, &flooded) => {}
         () = shared.stop.cancelled() => {}
@@ -66,7 +66,8 @@ pub(crate) async fn run(shared: Arc<Shared>, listener: TcpListener, connections:
     connections.close();
 }
 
-/// Never returns. `flooded` is told whenever many connections have been closed as they came.
+/// The accept loop, which never returns. Notifies `flooded` after every [`CLOSED_WITHOUT_REST`]
+/// rejected connections.
 async fn accept_all(
     shared: &Arc<Shared>,
     listener: &TcpListener,
@@ -98,7 +99,7 @@ async fn accept_all(
     }
 }
 
-/// Has the system drop what the gate would close, for a round at a time. Never returns.
+/// Makes the kernel drop what the flood guard would reject, one round at a time. Never returns.
 async fn filter_floods(shared: &Shared, listener: &TcpListener, flooded: &Notify) {
     let mut said = None;
     loop {
@@ -124,7 +125,7 @@ async fn filter_floods(shared: &Shared, listener: &TcpListener, flooded: &Notify
     }
 }
 
-/// The next connection and its place, or why it is closed.
+/// Returns the next connection and its slot, or the reason for rejecting it.
 async fn accept(
     shared: &Shared,
     listener: &TcpListener,
@@ -139,7 +140,7 @@ async fn accept(
     Ok((peer, taken.map_err(Closed::Full)))
 }
 
-/// Whether it is time to say again what goes on and on. Then it counts as said.
+/// Rate-limits a recurring warning. Returns whether it is due, and if so records the time.
 fn is_due(said: &mut Option<Instant>) -> bool {
     let is_due = said.is_none_or(|at| at.elapsed() > REFUSALS_SAID_EVERY);
     if is_due {
@@ -162,7 +163,7 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
     shared.meters.accepted.increment(1);
     shared.meters.connections.increment(1.0);
     let counted = Counted(shared.clone());
-    // Before the look at the rules: what is changed behind it is changed for him.
+    // Taken before reading the rules, so that any later change applies to this connection.
     let since = Instant::now();
     let rules = shared.security.rules();
     let (tls, newcomer) = (rules.tls.clone(), rules.newcomer());
@@ -172,7 +173,8 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
         let Some(rest) = Box::pin(admit(&shared, &stream, peer, tls.is_some())).await else {
             return Ok(());
         };
-        // Not before: most connections of a flood give way while they wait, and each call of the system counts there.
+        // Deferred until admission to save system calls: most connections of a flood are evicted
+        // while they wait.
         prepare(&stream)?;
         match tls {
             None => {
@@ -180,13 +182,13 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
                     .run()
                     .await
             }
-            // Boxed, or every connection would have the room of an encrypted one.
+            // Boxed, or every connection would use as much memory as a TLS connection.
             Some(tls) => {
                 Box::pin(serve_encrypted(shared, session.clone(), tls, stream, rest)).await
             }
         }
     };
-    // Dropping a connection that has not logged in, or has asked for nothing, abandons nothing.
+    // Dropping a connection that has not authenticated, or has sent no request, loses no work.
     let served = tokio::select! {
         ended = talk => ended,
         () = session.given_up() => Err(ConnectionError::GaveWay),
@@ -202,7 +204,8 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
     }
 }
 
-/// Waits for a client's first byte, and then for a ticket of his address. `None` when he says nothing, or the broker stops.
+/// Waits for the client's first byte, then for an admission token. Returns `None` if the client
+/// sends nothing or the broker stops.
 async fn admit(
     shared: &Shared,
     stream: &TcpStream,
@@ -215,9 +218,10 @@ async fn admit(
         let Ok(Ok(1..)) = timeout(patience, stream.peek(&mut first)).await else {
             return None;
         };
-        // Also when he has closed by now: what he has sent may be whole requests.
+        // Continue even if the client has disconnected, since it may have sent complete requests.
         let ticket = shared.newcomers.take(peer.ip(), &shared.known).await;
-        // From the beginning: who never ends what he has begun pays, too, and keeps no ticket by it.
+        // The cooldown starts now, so a client that stalls its login is charged too, and cannot
+        // hold the token indefinitely.
         Some(ticket.rest(match is_tls && first == [TLS_HANDSHAKE] {
             true => NEWCOMER_PACE_TLS,
             false => NEWCOMER_PACE,
@@ -259,7 +263,7 @@ async fn serve_encrypted(
     }
 }
 
-/// Writes down that a client's certificate has not let it in.
+/// Counts and audits a failed certificate authentication.
 fn note_refused(shared: &Shared, session: &Session, error: &ConnectionError) {
     shared.meters.failed_logins.increment(1);
     shared.audit.note_repeated(&Event {
@@ -271,7 +275,7 @@ fn note_refused(shared: &Shared, session: &Session, error: &ConnectionError) {
     });
 }
 
-/// Finds out who a client is by its certificate, where that counts.
+/// Authenticates the client by its certificate, if certificates identify users.
 fn identify(
     shared: &Shared,
     session: &Session,
@@ -297,7 +301,7 @@ fn identify(
     Ok(())
 }
 
-/// Returns when a client should have logged in and has not.
+/// Completes if the client has not authenticated by the login timeout.
 async fn overdue(session: &Session) {
     if session.principal().is_none() {
         sleep(LOGIN_TIME_MAX).await;

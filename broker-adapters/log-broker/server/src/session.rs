@@ -1,4 +1,4 @@
-//! What is known of one connection's client.
+//! Per-connection state: identity, quota meters and throttling.
 
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,33 +19,33 @@ pub(crate) struct Session {
     pub peer: SocketAddr,
     /// When it connected.
     pub since: std::time::Instant,
-    /// Whether nobody else can read what it sends: encrypted, or within this machine.
+    /// Whether the connection is safe from eavesdropping: TLS or loopback.
     pub private: bool,
-    /// Who it is, once that is known. It stays the same from then on.
+    /// The client's identity. It never changes once it is set.
     principal: OnceLock<Principal>,
     place: Place,
-    /// Of what its user takes, where users are told apart.
+    /// The user's quota meters. Unset if the client has no user name.
     meters: OnceLock<UserMeters>,
-    /// No rule allowed it anything when that was last looked at.
+    /// The client had no permissions at the last check.
     is_powerless: AtomicBool,
-    /// Its user has taken more than his quota: it is not heard until then.
+    /// The connection is not read until this time.
     silent_until: Mutex<Option<Instant>>,
     login: Mutex<LoginState>,
-    /// It reads what has piled up, and not what comes in.
+    /// The client is fetching a backlog rather than tailing the log.
     reads_much: AtomicBool,
 }
 
 #[derive(Default)]
 struct LoginState {
     login: Login,
-    /// It has failed: the connection is of no more use.
+    /// Authentication failed, so the connection must be closed.
     failed: bool,
-    /// Nor is the answer to be sent.
+    /// The connection is closed without a response.
     unanswered: bool,
 }
 
 impl Session {
-    /// A client of whom `principal` is known.
+    /// Creates a session. `principal` is `None` if the client must authenticate first.
     pub fn new(
         peer: SocketAddr,
         since: std::time::Instant,
@@ -71,12 +71,12 @@ impl Session {
         }
     }
 
-    /// Who it is; `None` until it has logged in.
+    /// The client's identity, or `None` before authentication.
     pub fn principal(&self) -> Option<&Principal> {
         self.principal.get()
     }
 
-    /// Whom what it takes counts for.
+    /// The tenant that is charged for this connection's resources.
     pub fn tenant(&self) -> Tenant {
         match self.principal() {
             Some(Principal::User(name) | Principal::Certified(name)) => Tenant::User(name.clone()),
@@ -84,17 +84,17 @@ impl Session {
         }
     }
 
-    /// It asks for something for the first time. Where nobody logs in, it keeps its connection from now on.
+    /// Called on the first request. Establishes the connection if it needs no authentication.
     pub fn begins(&self) {
         if self.principal().is_some() {
             self.place.keep();
         }
     }
 
-    /// It has logged in as this user, or its certificate says so, and keeps its connection.
+    /// Records a successful SASL or certificate authentication, and establishes the connection.
     ///
     /// # Errors
-    /// When the user has as many connections as one may have.
+    /// When the user has reached the per-user connection limit.
     pub fn is_now(&self, user: Principal) -> Result<(), Full> {
         if let Some(name) = user.owner() {
             self.place.keep_for(&name)?;
@@ -103,14 +103,15 @@ impl Session {
         Ok(())
     }
 
-    /// What its user takes is measured by these. What he took on other connections he pays for on this one, too.
+    /// Attaches the user's quota meters. Debt from the user's other connections throttles this one
+    /// too.
     pub fn measure(&self, meters: UserMeters, security: &Security) {
         self.check_rights(security);
         let _ = self.meters.set(meters);
         self.be_silent(self.meter().map(|meter| meter.debt()).unwrap_or_default());
     }
 
-    /// Looks whether it may do anything by now, and goes on with the meter for that.
+    /// Rechecks whether the client has any permission, and switches to the matching meter.
     pub fn check_rights(&self, security: &Security) -> bool {
         let who = self.principal();
         let has_rights = who.is_some_and(|who| security.lets_anything(who, self.peer.ip()));
@@ -118,36 +119,36 @@ impl Session {
         has_rights
     }
 
-    /// Whether it had no right when that was last looked at.
+    /// Whether the client had no permissions at the last check.
     pub fn is_powerless(&self) -> bool {
         self.is_powerless.load(Ordering::Relaxed)
     }
 
-    /// Whether its last answer had more records than a reader finds who has caught up.
+    /// Whether the last Fetch response was larger than a caught-up consumer would get.
     pub fn reads_much(&self) -> bool {
         self.reads_much.load(Ordering::Relaxed)
     }
 
-    /// Notes that for the next one.
+    /// Records for the next Fetch whether the client is reading a backlog.
     pub fn set_reads_much(&self, much: bool) {
         self.reads_much.store(much, Ordering::Relaxed);
     }
 
-    /// Its user takes something. Answers for how long it is to be silent, in ms.
+    /// Charges usage to the user's quota. Returns the throttle time in ms.
     pub fn takes(&self, taken: Taken) -> i32 {
         let Some(meter) = self.meter() else {
             return 0;
         };
         let silence = meter.take(taken);
         self.be_silent(silence);
-        // Who has no rights is told the same by every broker: not how long his requests took.
+        // Report 0 to unprivileged clients, so as not to reveal how long their requests took.
         match self.is_powerless() {
             true => 0,
             false => silence.as_millis() as i32,
         }
     }
 
-    /// Its socket is read so many times, which counts where its user has no rights.
+    /// Charges `times` socket reads, if the user is unprivileged.
     pub fn is_read(&self, times: usize) {
         if self.is_powerless() {
             self.takes(Taken::Worked(POWERLESS_STEP_TIME * times as u32));
@@ -164,7 +165,7 @@ impl Session {
         self.meter().is_some_and(|m| m.has_read_too_much())
     }
 
-    /// Of what its user takes, where users are told apart.
+    /// The current quota meter, or `None` if the client has no user name.
     pub fn meter(&self) -> Option<&Arc<Meter>> {
         self.meters.get().map(|meters| match self.is_powerless() {
             true => &meters.powerless,
@@ -178,7 +179,7 @@ impl Session {
         meter.map_or(Duration::ZERO, |meter| meter.until_next_turn())
     }
 
-    /// Waits until its user's quota has room for another turn.
+    /// Waits until the user's quota allows another CPU turn.
     pub async fn pay_for_turns(&self) {
         let wait = self.until_next_turn();
         if !wait.is_zero() {
@@ -186,7 +187,7 @@ impl Session {
         }
     }
 
-    /// Its user is to make or delete so many partitions: see [`Meter::mutate`].
+    /// Charges the creation or deletion of partitions. See [`Meter::mutate`].
     pub fn mutates(&self, partitions: u32, patience: Duration) -> Result<Duration, Duration> {
         let meter = self.meter();
         meter.map_or(Ok(Duration::ZERO), |meter| {
@@ -194,7 +195,7 @@ impl Session {
         })
     }
 
-    /// It is not heard for so long.
+    /// Stops reading the connection for at least this long.
     pub fn be_silent(&self, silence: Duration) {
         if !silence.is_zero() {
             let until = Some(Instant::now() + silence);
@@ -203,7 +204,7 @@ impl Session {
         }
     }
 
-    /// Until when it is not to be heard.
+    /// When the current throttle ends, if there is one.
     pub fn silent_until(&self) -> Option<Instant> {
         self.silence().filter(|until| *until > Instant::now())
     }
@@ -213,38 +214,38 @@ impl Session {
         silent_until.unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns when somebody else needs the connection, before the client has begun.
+    /// Completes when the pending connection is evicted.
     pub async fn given_up(&self) {
         self.place.given_up.cancelled().await;
     }
 
-    /// It could not log in.
+    /// Marks authentication as failed.
     pub fn login_failed(&self) {
         self.lock().failed = true;
     }
 
-    /// It could not log in, and is not even told so.
+    /// Marks authentication as failed, and suppresses the response.
     pub fn hang_up(&self) {
         let mut login = self.lock();
         (login.failed, login.unanswered) = (true, true);
     }
 
-    /// Whether it is not told what became of its log-in.
+    /// Whether the authentication response is suppressed.
     pub fn is_unanswered(&self) -> bool {
         self.lock().unanswered
     }
 
-    /// Whether it could not log in.
+    /// Whether authentication failed.
     pub fn has_failed(&self) -> bool {
         self.lock().failed
     }
 
-    /// Takes the log-in out, to go on with it; meanwhile it is over.
+    /// Takes the SASL state in order to advance it, leaving [`Login::Over`] behind.
     pub fn take_login(&self) -> Login {
         std::mem::replace(&mut self.lock().login, Login::Over)
     }
 
-    /// Puts the log-in back.
+    /// Puts the SASL state back.
     pub fn put_login(&self, login: Login) {
         self.lock().login = login;
     }

@@ -22,62 +22,63 @@ use crate::telemetry::Meters;
 use crate::tenant::Room;
 use crate::turns::Turns;
 
-/// One broker.
+/// The state of one broker.
 pub(crate) struct Shared {
     pub log: Arc<Log>,
     pub options: BrokerOptions,
-    /// What clients are told to connect to.
+    /// The address advertised to clients.
     pub advertised: Advertised,
-    /// Connections at a time: those configured, as far as the process may open files.
+    /// Connection slots: the configured number, capped by the open-file limit.
     pub places: Arc<Places>,
-    /// Which connections are given one.
+    /// Rate-limits new connections before they get a slot.
     pub gate: Gate,
-    /// For connections that may come to nothing; see [`limits::NEWCOMERS_OF_ONE_MAX`].
+    /// Admission tokens for new connections; see [`limits::NEWCOMERS_OF_ONE_MAX`].
     pub newcomers: Pace,
-    /// Where clients with some right have come from.
+    /// The addresses from which a client with some permission has connected.
     pub known: KnownAddresses,
-    /// The log's id: what tells clients this cluster from another.
+    /// The log's id, by which clients distinguish this cluster from others.
     pub cluster_id: StrBytes,
-    /// What users may take in a second.
+    /// Per-user rate quotas.
     pub quotas: Quotas,
     /// Consumer groups.
     pub groups: Arc<Coordinator>,
-    /// Who clients are, and what they may do.
+    /// Authentication and authorization.
     pub security: Security,
-    /// Who did what.
+    /// The audit log.
     pub audit: Audit,
     /// Cancelled when the broker is to stop.
     pub stop: CancellationToken,
-    /// Room for requests in reception: [`limits::RECEIVE_SHARES`] times what one may have.
+    /// Bytes of requests being received: [`limits::RECEIVE_SHARES`] times one tenant's share.
     pub receive_room: Room,
-    /// Room for partitions of Produce requests that are not answered yet; see [`limits::PIPELINE_PARTITIONS_OF_ONE_MAX`].
+    /// Partitions of in-flight Produce requests; see [`limits::PIPELINE_PARTITIONS_OF_ONE_MAX`].
     pub pipeline_room: Room,
-    /// Room for records on their way out, in bytes; see [`limits::FETCH_BYTES_MAX`].
+    /// Bytes of records in unsent Fetch responses; see [`limits::FETCH_BYTES_MAX`].
     pub fetch_room: Room,
-    /// Room for partitions that Fetches wait for; see [`limits::WAITING_PARTITIONS_MAX`].
+    /// Partitions that waiting Fetches watch; see [`limits::WAITING_PARTITIONS_MAX`].
     pub waiting: Room,
-    /// Counts the Fetches that were woken for less than they want, and wait on; see [`limits::FETCH_REST`].
+    /// Counts the Fetches that woke up with less than `min_bytes` and are still waiting; see
+    /// [`limits::FETCH_REST`].
     pub woken_in_vain: Room,
-    /// Room for batches that are opened to be looked into; see [`limits::OPENING_MIN`].
+    /// Batches being decompressed for validation; see [`limits::OPENING_MIN`].
     pub opening: Room,
-    /// Room for searches, of a record by its time or of topics by a pattern; see [`limits::SEARCHES_MAX`].
+    /// Timestamp lookups and topic regex matches; see [`limits::SEARCHES_MAX`].
     pub searches: Room,
-    /// Files that may be held open for answers; see [`limits::FETCH_FILES_MAX`].
+    /// Files held open by Fetch responses; see [`limits::FETCH_FILES_MAX`].
     pub fetch_files: Room,
-    /// Room for requests that are answered with what the broker knows; see [`limits::LOOKS_MAX`].
+    /// Describe requests in progress; see [`limits::LOOKS_MAX`].
     pub looks: Room,
-    /// Room for large answers to them that are on their way, in bytes; see [`limits::LOOK_UNREAD_BYTES_MAX`].
+    /// Bytes of large describe responses being sent; see [`limits::LOOK_UNREAD_BYTES_MAX`].
     pub unread_looks: Room,
-    /// And for those of them that are being worked on, which keep a thread busy.
+    /// Grants CPU turns to expensive requests.
     pub looking: Turns,
-    /// Room for answers that are not read yet, in bytes; see [`limits::ANSWER_BYTES_OF_ONE_MAX`].
+    /// Bytes of unread responses; see [`limits::ANSWER_BYTES_OF_ONE_MAX`].
     pub answer_room: Room,
-    /// Room for changes that hold up records; see [`limits::CHANGES_MAX`].
+    /// Metadata changes, which delay appends; see [`limits::CHANGES_MAX`].
     pub changes: Room,
     pub meters: Meters,
 }
 
-/// Threads of the runtime but for one, which is left to everything else.
+/// The runtime's worker threads minus one, which stays free for other work. At least 1.
 fn other_threads() -> usize {
     let threads = tokio::runtime::Handle::try_current();
     let threads = threads.map_or(1, |runtime| runtime.metrics().num_workers());
@@ -123,7 +124,7 @@ impl Shared {
                 limits::WAITING_PARTITIONS_MAX,
                 limits::WAITING_PARTITIONS_MAX / limits::WAITING_PARTITIONS_SHARES,
             ),
-            // Each waits for a partition at least: there is room for all.
+            // Never exhausted, because each waiting Fetch watches at least one partition.
             woken_in_vain: Room::new(
                 limits::WAITING_PARTITIONS_MAX,
                 limits::WAITING_PARTITIONS_MAX,

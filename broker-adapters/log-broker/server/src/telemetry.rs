@@ -1,5 +1,4 @@
-//! Every metric of the broker. `docs/reference/telemetry.md` is the same table for people, and a test keeps
-//! the two together.
+//! Every metric of the broker. A test keeps `docs/reference/telemetry.md` in sync with this table.
 
 use std::time::Instant;
 
@@ -43,7 +42,7 @@ metrics_table! {
     FETCH_ERRORS = "outbox_broker_fetch_errors_total", "counter", &[], "Reads that failed because of corrupt records or a disk error. The broker's log output has the location.";
 }
 
-/// Tells the recorder what each metric means. Harmless to repeat.
+/// Registers each metric's description with the recorder. Idempotent.
 fn describe() {
     for metric in METRICS {
         let unit = match metric.name {
@@ -77,7 +76,7 @@ pub(crate) struct Meters {
 }
 
 impl Meters {
-    /// For requests of these keys and names.
+    /// Registers the metrics, with a request counter for each API key and name.
     pub fn new(apis: impl Iterator<Item = (i16, &'static str)>) -> Self {
         describe();
         let mut requests = Vec::new();
@@ -112,7 +111,7 @@ impl Meters {
         }
     }
 
-    /// Notes that a Produce request which came at `since` is done.
+    /// Records the latency of a Produce request that arrived at `since`.
     pub fn produced(&self, since: Instant) {
         self.produce.record(since.elapsed());
     }

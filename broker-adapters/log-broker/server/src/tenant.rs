@@ -1,4 +1,4 @@
-//! Whom what a client takes counts for, and room of which each has a share.
+//! Resource budgets with a per-tenant limit.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -6,31 +6,31 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-/// A user, or an address where nobody logs in.
+/// The unit of resource accounting: a user, or an IP address if the client has no user name.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Tenant {
     User(Arc<str>),
     Address(IpAddr),
 }
 
-/// Room for all, of which nobody takes more than his share.
+/// A semaphore with a global limit and a limit per tenant.
 pub(crate) struct Room {
     all: Arc<Semaphore>,
     of_one_max: usize,
-    /// The shares of those who are here.
+    /// The semaphores of the active tenants.
     shares: Mutex<HashMap<Tenant, Weak<Semaphore>>>,
 }
 
-/// The room of one tenant, the same for all of its connections.
+/// One tenant's view of a budget, shared by all of its connections.
 #[derive(Clone)]
 pub(crate) struct Share {
-    /// To be taken first: who waits here keeps nobody else waiting.
+    /// Acquire this before `all`, so that a tenant at its own limit does not block others.
     pub own: Arc<Semaphore>,
     pub all: Arc<Semaphore>,
     own_max: usize,
 }
 
-/// What was taken of it, given back when this is dropped.
+/// An amount acquired from a budget, released on drop.
 #[derive(Debug)]
 pub(crate) struct Held {
     own: OwnedSemaphorePermit,
@@ -38,7 +38,7 @@ pub(crate) struct Held {
 }
 
 impl Room {
-    /// For so much in all, and so much of each.
+    /// Allows `all` units in total, and `of_one_max` per tenant.
     pub fn new(all: usize, of_one_max: usize) -> Self {
         Self {
             all: Arc::new(Semaphore::new(all)),
@@ -47,12 +47,12 @@ impl Room {
         }
     }
 
-    /// What a tenant may take.
+    /// Returns a tenant's share.
     pub fn of(&self, tenant: Tenant) -> Share {
         let mut shares = self.shares.lock().unwrap_or_else(PoisonError::into_inner);
         let known = shares.get(&tenant).and_then(Weak::upgrade);
         let own = known.unwrap_or_else(|| {
-            // Whoever is gone leaves nothing behind.
+            // Prune inactive tenants.
             shares.retain(|_, share| share.strong_count() > 0);
             let share = Arc::new(Semaphore::new(self.of_one_max));
             shares.insert(tenant, Arc::downgrade(&share));
@@ -67,22 +67,23 @@ impl Room {
 }
 
 impl Share {
-    /// How much of it is taken.
+    /// The number of units that the tenant holds.
     pub fn taken(&self) -> usize {
         self.own_max - self.own.available_permits()
     }
 
-    /// Waits for a place.
+    /// Waits for one unit.
     pub async fn take(self) -> Option<Held> {
         self.take_after(async {}).await
     }
 
-    /// The same, and for `pause` when it is his own turn: nobody else waits for that.
+    /// Like [`Share::take`], but awaits `pause` between the tenant's permit and the global one, so
+    /// that the pause blocks no other tenant.
     pub async fn take_after(self, pause: impl Future<Output = ()>) -> Option<Held> {
         self.take_much(1, pause).await
     }
 
-    /// The same for so much, which is no more than his share.
+    /// Like [`Share::take_after`], for an `amount` no larger than the tenant's limit.
     pub async fn take_much(self, much: usize, pause: impl Future<Output = ()>) -> Option<Held> {
         let own = self.own.acquire_many_owned(much as u32).await.ok()?;
         pause.await;
@@ -90,15 +91,15 @@ impl Share {
         Some(Held { own, all })
     }
 
-    /// So much, if it is free.
+    /// Acquires `amount` if it is available now.
     pub fn try_take(self, much: usize) -> Option<Held> {
         let own = self.own.try_acquire_many_owned(much as u32).ok()?;
         let all = self.all.try_acquire_many_owned(much as u32).ok()?;
         Some(Held { own, all })
     }
 
-    /// As [`Share::try_take`]; but who holds nothing gets it whatever others hold, and however much it is. So everybody gets on,
-    /// with one thing at a time.
+    /// Like [`Share::try_take`], but always succeeds for a tenant that holds nothing, whatever the
+    /// amount and the global usage. Every tenant can thus make progress, one item at a time.
     pub fn try_take_whole(self, much: usize) -> Option<Held> {
         let own = self.own.clone().try_acquire_many_owned(much as u32);
         let all = self.all.clone().try_acquire_many_owned(much as u32);
@@ -112,17 +113,17 @@ impl Share {
 }
 
 impl Held {
-    /// Keeps it to himself alone: others have what they wait for.
+    /// Releases the global permit and keeps the tenant's, which unblocks other tenants.
     pub fn let_others(&mut self) {
         drop(self.all.split(self.all.num_permits()));
     }
 
-    /// What is held of his own share, and of the room of all.
+    /// Returns the tenant's permit and the global permit.
     pub fn into_parts(self) -> (OwnedSemaphorePermit, OwnedSemaphorePermit) {
         (self.own, self.all)
     }
 
-    /// Gives back all but so much.
+    /// Releases everything above `amount`.
     pub fn keep(&mut self, much: usize) {
         for permit in [&mut self.all, &mut self.own] {
             let unused = permit.num_permits().saturating_sub(much);

@@ -1,8 +1,8 @@
-//! Whose turn it is to keep a thread busy.
+//! Fair scheduling of CPU-heavy requests between tenants.
 //!
-//! Each tenant has one turn at a time. Of those who wait, the one comes next who has lately kept others waiting least: who asks for
-//! little now and then does not stand behind many who ask for much all the time. And where a user has a quota of time,
-//! his turns are held to it.
+//! A *turn* allows a tenant to occupy a runtime thread, and each tenant has at most one. The next
+//! turn goes to the waiting tenant with the least recent usage, so a light user does not queue
+//! behind many heavy ones. Turns also count against the user's `request_percentage` quota.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,39 +13,39 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use crate::quotas::Meter;
 use crate::tenant::{Room, Tenant};
 
-/// Half of what somebody has taken is forgotten after so long.
+/// The half-life of a tenant's recorded usage.
 const HALF_LIFE: Duration = Duration::from_secs(1);
 
-/// So many are remembered before those who have taken next to nothing are looked for.
+/// Once this many tenants are tracked, those with negligible usage are pruned.
 const REMEMBERED: usize = 1_024;
 
-/// The turns of all.
+/// Grants CPU turns to tenants.
 pub(crate) struct Turns {
-    /// One for each tenant.
+    /// One permit per tenant.
     own: Room,
     queue: Arc<Mutex<Queue>>,
 }
 
 struct Queue {
-    /// Turns that nobody has.
+    /// The number of free thread slots.
     free: usize,
     waiting: Vec<(Tenant, oneshot::Sender<Place>)>,
     taken: HashMap<Tenant, Taken>,
 }
 
-/// How much time somebody had, in seconds, as of then.
+/// A tenant's decaying usage in seconds, as of `at`.
 #[derive(Clone, Copy)]
 struct Taken {
     seconds: f64,
     at: Instant,
 }
 
-/// A turn, over when this is dropped.
+/// A CPU turn, which ends on drop.
 pub(crate) struct Turn {
-    /// `None`: it is his own alone.
+    /// `None` if the turn holds only the tenant's permit, and no thread slot.
     place: Option<Place>,
     _own: Option<OwnedSemaphorePermit>,
-    /// Whose quota it counts for.
+    /// The quota meter to charge.
     meter: Option<Arc<Meter>>,
 }
 
@@ -56,7 +56,7 @@ struct Place {
 }
 
 impl Turns {
-    /// So many at a time.
+    /// Allows `count` concurrent turns.
     pub fn new(count: usize) -> Self {
         let queue = Queue {
             free: count,
@@ -69,16 +69,16 @@ impl Turns {
         }
     }
 
-    /// Waits for a turn; for `pause`, too, when none of the same tenant is before it.
+    /// Waits for the tenant's permit, then for `pause`, then for a thread slot.
     ///
     /// # Cancellation
-    /// Whoever waits no longer passes it on.
+    /// A cancelled waiter passes its turn on.
     pub async fn take(&self, tenant: Tenant, pause: impl Future<Output = ()>) -> Turn {
-        // It is never closed.
+        // The semaphore is never closed.
         let own = self.own.of(tenant.clone()).own.acquire_owned().await.ok();
         pause.await;
         let waits = {
-            // In one look: nobody wakes who misses a turn that becomes free in between.
+            // Check and enqueue under one lock, or a slot freed in between would wake no waiter.
             let mut queue = lock(&self.queue);
             match queue.free.checked_sub(1) {
                 Some(left) => {
@@ -99,7 +99,7 @@ impl Turns {
         Turn::new(place, own)
     }
 
-    /// Waits for a turn among those of the same tenant, and has one among all if one is free.
+    /// Waits for the tenant's permit, and takes a thread slot only if one is free.
     pub async fn take_own(&self, tenant: Tenant) -> Turn {
         let own = self.own.of(tenant.clone()).own.acquire_owned().await.ok();
         Turn::new(self.free(&tenant), own)
@@ -121,13 +121,13 @@ impl Turn {
         }
     }
 
-    /// Its time counts for this quota.
+    /// Charges the turn's duration to `meter`.
     pub fn counting_for(mut self, meter: Option<Arc<Meter>>) -> Self {
         self.meter = meter;
         self
     }
 
-    /// Whether it is one among all, too.
+    /// Whether the turn holds a thread slot as well as the tenant's permit.
     pub fn is_whole(&self) -> bool {
         self.place.is_some()
     }
@@ -135,7 +135,7 @@ impl Turn {
 
 impl Drop for Turn {
     fn drop(&mut self) {
-        // Before the tenant's next one begins to pause.
+        // Charged before the tenant's next request computes its pause.
         if let (Some(meter), Some(place)) = (&self.meter, &self.place) {
             meter.had_turn(place.since.elapsed());
         }
@@ -157,12 +157,12 @@ impl Queue {
             .insert(tenant.clone(), Taken { seconds, at: now });
     }
 
-    /// Who comes next.
+    /// Removes and returns the waiter with the least usage. Frees the slot if there is none.
     fn next(&mut self) -> Option<(Tenant, oneshot::Sender<Place>)> {
         self.waiting.retain(|(_, waits)| !waits.is_closed());
         let now = Instant::now();
         let taken = self.waiting.iter().map(|(of, _)| self.has_taken(of, now));
-        // Among equals the first one.
+        // The earliest waiter wins a tie.
         let least = taken.enumerate().min_by(|a, b| a.1.total_cmp(&b.1));
         match least {
             Some((index, _)) => Some(self.waiting.remove(index)),
@@ -199,7 +199,7 @@ impl Drop for Place {
             queue.next()
         };
         if let Some((tenant, waits)) = next {
-            // Who has gone meanwhile drops it, and so passes it on.
+            // If the waiter was cancelled meanwhile, the slot is dropped, which passes it on.
             let _ = waits.send(Self::new(&self.queue, tenant));
         }
     }

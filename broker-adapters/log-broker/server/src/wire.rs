@@ -1,4 +1,4 @@
-//! The stream that a client is connected by.
+//! A client's TCP or TLS stream.
 
 use std::io;
 
@@ -20,28 +20,28 @@ use crate::error::ConnectionError;
 use crate::limits::SEND_FILE_BYTES;
 use crate::limits::{CLOSE_LOOK, SEND_READ_BYTES, SEND_STALL_MAX};
 
-/// A stream whose end is noticed while it is not read from, and that parts of files are sent by.
+/// A stream that can detect a disconnect without being read, and can send file ranges.
 pub(crate) trait Wire: AsyncRead + AsyncWrite + Unpin + Send + Sized {
-    /// Waits until the other side has closed. While there is something to read that is noticed within a second.
+    /// Waits until the peer closes the connection. With unread data, detection takes up to a
+    /// second.
     ///
-    /// Cancellation: harmless.
+    /// Cancel-safe.
     fn closed(&self) -> impl Future<Output = ()> + Send;
 
-    /// Sends from the front of `piece`, which a part of a file follows at once, and answers how many
-    /// bytes.
+    /// Sends a prefix of `piece`, which a file range follows immediately. Returns the bytes sent.
     fn send_ahead(&mut self, piece: &mut Bytes) -> impl Future<Output = io::Result<usize>> + Send {
         async { self.write_buf(piece).await }
     }
 
-    /// Sends from the front of a part of a file, and answers how many bytes. Blocks on the disk when
-    /// they are not in the page cache.
+    /// Sends a prefix of a file range, and returns the bytes sent. Blocks on the disk if they are
+    /// not in the page cache.
     fn send_file(
         &mut self,
         range: &mut FileRange,
     ) -> impl Future<Output = io::Result<usize>> + Send {
         async {
             let mut read = range.read(SEND_READ_BYTES)?;
-            // What the stream takes of them now; the rest is read again.
+            // After a partial write, the next call reads the remainder again.
             let sent = self.write_buf(&mut read).await?;
             range.advance(sent);
             Ok(sent)
@@ -60,7 +60,7 @@ impl Wire for TcpStream {
         }
     }
 
-    /// Without a packet of its own.
+    /// Uses `MSG_MORE` to avoid a separate packet.
     #[cfg(target_os = "linux")]
     async fn send_ahead(&mut self, piece: &mut Bytes) -> io::Result<usize> {
         use rustix::net::{SendFlags, send};
@@ -71,7 +71,7 @@ impl Wire for TcpStream {
         Ok(sent)
     }
 
-    /// From the page cache, without being copied by this process.
+    /// Uses `sendfile`, which copies nothing through this process.
     #[cfg(target_os = "linux")]
     async fn send_file(&mut self, range: &mut FileRange) -> io::Result<usize> {
         let Some(file) = range.descriptor() else {
@@ -82,7 +82,7 @@ impl Wire for TcpStream {
         let sending = || Ok(sendfile(&*self, file, Some(&mut position), most)?);
         let sent = self.async_io(Interest::WRITABLE, sending).await?;
         if sent == 0 {
-            // It is shorter than it was.
+            // The file was truncated.
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
         range.advance(sent);
@@ -96,7 +96,7 @@ impl Wire for TlsStream<TcpStream> {
     }
 }
 
-/// Sends all of it. A client that takes nothing for too long is given up.
+/// Sends the whole response. Fails if the client reads nothing for [`SEND_STALL_MAX`].
 pub(crate) async fn send_reply(
     wire: &mut impl Wire,
     mut reply: Reply,
@@ -116,7 +116,7 @@ pub(crate) async fn send_reply(
             Err(_) => return Err(ConnectionError::SendStalled(SEND_STALL_MAX)),
         }
     }
-    // What is encrypted may still be here, and nothing else would send it.
+    // TLS may still buffer data, and nothing else would flush it.
     match timeout(SEND_STALL_MAX, wire.flush()).await {
         Ok(flushed) => Ok(flushed?),
         Err(_) => Err(ConnectionError::SendStalled(SEND_STALL_MAX)),
@@ -137,7 +137,7 @@ mod tests {
 
     use super::*;
 
-    /// Both ends of an encrypted connection that takes little at a time.
+    /// Returns both ends of a TLS connection with small socket buffers.
     async fn encrypted() -> (
         TlsStream<TcpStream>,
         tokio_rustls::client::TlsStream<TcpStream>,

@@ -1,5 +1,5 @@
-//! Writes `fixture-2.bin` and the first inputs of each target. To be run when what they are made of
-//! changes: `cargo run --bin seeds`, in this folder.
+//! Writes `fixture-2.bin` and each target's seed inputs. When their sources change, run
+//! `cargo run --bin seeds` in the fuzz directory.
 
 use std::fs;
 use std::io::Write;
@@ -90,7 +90,7 @@ async fn fixture() -> Result<Vec<u8>, Failure> {
         last_seq: Some(9),
     });
     log.append(published).await?;
-    // What is there now is what a kill leaves.
+    // The files are now as a kill would leave them.
     let files: Vec<_> = memory
         .files()
         .into_iter()
@@ -121,7 +121,7 @@ fn compressed(folder: &Path) -> Result<(), Failure> {
     let mut lz4 = lz4_flex::frame::FrameEncoder::new(Vec::new());
     lz4.write_all(records)?;
     let snappy = snap::raw::Encoder::new().compress_vec(records)?;
-    // As the Java client packs: a head, and blocks of a stream of its own.
+    // The Java client's framing (xerial): a header, then length-prefixed blocks.
     let block = (snappy.len() as u32).to_be_bytes();
     let xerial = [b"\x82SNAPPY\0\0\0\0\x01\0\0\0\x01", &block[..], &snappy].concat();
     for (name, codec, packed) in [
@@ -147,7 +147,7 @@ fn compressed(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Each request in the oldest and the newest version that is served and can say it.
+/// Writes each request in the oldest and newest supported version that can encode it.
 async fn requests(corpus: &Path) -> Result<(), Failure> {
     let mut served = Served::start(&empty_log(), SecurityOptions::default()).await;
     let apis = served.apis().await;

@@ -6,7 +6,7 @@ use proto_kafka::protocol::StrBytes;
 
 use super::{Body, Tenant, text, versions};
 
-/// Kafka's numbers in rules and settings.
+/// Kafka's codes for ACLs and configs.
 const ANY: i8 = 1;
 const TOPIC: i8 = 2;
 const LITERAL: i8 = 3;

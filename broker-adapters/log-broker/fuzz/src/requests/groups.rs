@@ -5,7 +5,7 @@ use proto_kafka::messages::*;
 
 use super::{Body, Tenant, text, versions};
 
-/// Nobody is given up while a broker is tried.
+/// Long enough that no member expires during fuzzing.
 pub const SESSION_MS: i32 = 1_800_000;
 
 pub fn all(of: Tenant) -> Vec<Body> {

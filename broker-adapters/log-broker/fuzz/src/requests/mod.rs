@@ -1,5 +1,5 @@
-//! One of each request that the broker serves, about the things of one tenant: what fuzzing begins with, and what fills a
-//! broker before it does.
+//! One sample of each supported request, on one tenant's resources. The samples seed the fuzzer and
+//! populate its brokers.
 
 pub mod admin;
 pub mod groups;
@@ -10,17 +10,17 @@ use proto_kafka::messages::*;
 use proto_kafka::protocol::{Request, StrBytes};
 use uuid::Uuid;
 
-/// Somebody who has things on a broker. All their names begin with his, which is one letter: a fuzzer gets from one
-/// tenant's thing to the other's by changing one byte.
+/// An owner of resources. Its one-letter name prefixes all their names, so the fuzzer reaches the
+/// other tenant's resource by changing one byte.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tenant(pub &'static str);
 
-/// Whose things nobody else may touch.
+/// The tenant whose resources must stay untouched.
 pub const OWNER: Tenant = Tenant("a");
-/// May do what he likes to his own.
+/// A tenant with all permissions on its own resources.
 pub const NEIGHBOUR: Tenant = Tenant("b");
 
-/// A request without its head. As an input: its key, its version, and the rest.
+/// A request without its header. As a fuzz input it is the API key, the version and the body.
 #[derive(Clone, Debug)]
 pub struct Body {
     pub key: u8,
@@ -29,7 +29,7 @@ pub struct Body {
 }
 
 impl Body {
-    /// `None` where this version cannot say all of it.
+    /// Returns `None` if this version cannot encode the request.
     pub fn of<R: Request>(request: &R, version: i16) -> Option<Self> {
         let mut bytes = BytesMut::new();
         request.encode(&mut bytes, version).ok()?;
@@ -53,13 +53,13 @@ impl Body {
         [&[self.key, self.version], &self.bytes[..]].concat()
     }
 
-    /// As it is sent. `None` where Kafka has no such request.
+    /// Returns the wire frame, or `None` if Kafka has no such API key.
     pub fn frame(&self) -> Option<Vec<u8>> {
         let (key, version) = (i16::from(self.key), i16::from(self.version));
         let has_tags = ApiKey::try_from(key).ok()?.request_header_version(version) >= 2;
         let tags = &[0][..usize::from(has_tags)];
         let (key, version) = (key.to_be_bytes(), version.to_be_bytes());
-        // Behind them: the request's number, and the client's name.
+        // The correlation id and the client id follow the key and version.
         let all = [
             &key,
             &version,
@@ -72,7 +72,8 @@ impl Body {
     }
 }
 
-/// What the broker chooses has a placeholder of the same length in requests: see [`crate::served::Served::fill_in`].
+/// Requests use same-length placeholders for ids that the broker assigns. See
+/// [`crate::served::Served::fill_in`].
 impl Tenant {
     pub fn name(self, of: &str) -> StrBytes {
         StrBytes::from_string(format!("{}-{of}", self.0))
@@ -82,12 +83,12 @@ impl Tenant {
         TopicName(self.name("orders"))
     }
 
-    /// Of the classic protocol.
+    /// The tenant's classic group.
     pub fn group(self) -> GroupId {
         GroupId(self.name("billing"))
     }
 
-    /// Of the newer one.
+    /// The tenant's KIP-848 group.
     pub fn new_group(self) -> GroupId {
         GroupId(self.name("mailing"))
     }
@@ -109,7 +110,7 @@ impl Tenant {
         self.name("ID-THAT-THE-BROKER-HAS-GIVEN-MY-MEMBER-")
     }
 
-    /// Every request, in each version that can say it.
+    /// Returns every request, in each version that can encode it.
     pub fn requests(self) -> Vec<Body> {
         [records::all(self), groups::all(self), admin::all(self)].concat()
     }
@@ -119,7 +120,7 @@ fn text(text: &'static str) -> StrBytes {
     StrBytes::from_static_str(text)
 }
 
-/// In each version that can say it.
+/// Encodes the request in each version that supports its fields.
 fn versions<R: Request>(request: R) -> Vec<Body> {
     let versions = R::VERSIONS.min..=R::VERSIONS.max;
     versions.filter_map(|v| Body::of(&request, v)).collect()

@@ -6,9 +6,10 @@ use proto_kafka::messages::*;
 use super::{Body, Tenant, text, versions};
 use crate::fixture::batch;
 
-/// Stands where a batch has its leader's epoch, which no client sets: its checksum is made right before it is sent.
+/// Marks a batch whose checksum is recomputed before sending. It occupies the leader epoch field,
+/// which clients do not set.
 pub const SEAL: &[u8; 4] = b"SEAL";
-/// The tagged field of Produce in which a relay says what it publishes.
+/// The tagged field of Produce that carries a relay's publication.
 const PUBLICATION: i32 = 10_000;
 
 pub fn all(of: Tenant) -> Vec<Body> {
@@ -49,13 +50,13 @@ pub fn produce(of: Tenant, sequence: Option<i32>) -> ProduceRequest {
         .with_topic_data(vec![topic])
 }
 
-/// As a relay, with this epoch and number.
+/// A relay's publish, with `number` as both its epoch and its seq.
 pub fn publish(of: Tenant, number: i64) -> ProduceRequest {
     let (mut field, publisher) = (vec![2], of.name("relay"));
     field.put_u16(publisher.len() as u16);
     field.put_slice(publisher.as_bytes());
     field.put_i64(number);
-    // No last number; one record: its number, redelivery and id.
+    // No last seq, then one record: its seq, redelivery and id.
     field.put_u8(0);
     field.put_u32(1);
     field.put_i64(number);

@@ -7,7 +7,7 @@ use crate::codec::ErrorCode;
 use crate::codec::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use crate::security::Operation;
 
-/// The first version that knows [`ErrorCode::ProducerFenced`].
+/// The first version that supports [`ErrorCode::ProducerFenced`].
 const FENCED_FROM: i16 = 2;
 
 pub(super) async fn handle(

@@ -12,7 +12,7 @@ use crate::codec::messages::add_partitions_to_txn_response::{
 use crate::codec::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
 use crate::security::{Operation, Resource};
 
-/// The first version that knows [`ErrorCode::ProducerFenced`].
+/// The first version that supports [`ErrorCode::ProducerFenced`].
 const FENCED_FROM: i16 = 2;
 
 pub(super) async fn handle(
@@ -24,7 +24,7 @@ pub(super) async fn handle(
     let checked: Vec<_> = topics.iter().map(|topic| check(call, topic)).collect();
     let added = match checked.iter().flatten().all(Result::is_ok) {
         true => add(call, &request).await,
-        // The others are left as they were.
+        // The valid partitions are not added either.
         false => Err(ErrorCode::OperationNotAttempted),
     };
     let topics = request.v3_and_below_topics.into_iter().zip(checked);

@@ -1,4 +1,4 @@
-//! AlterClientQuotas: what users may take in a second, durably and from now on.
+//! AlterClientQuotas: changes user quotas durably, with immediate effect.
 
 use std::sync::Arc;
 
@@ -43,7 +43,7 @@ async fn alter(call: &Call<'_>, entry: &EntryData, validate_only: bool) -> Resul
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     let user = user(&entry.entity)?;
-    // Tried on an empty one, so that all of it is changed or nothing.
+    // Validate on an empty quota first, so that the change is all or nothing.
     change(&mut Quota::default(), &entry.ops)?;
     if validate_only {
         return Ok(());
@@ -67,7 +67,7 @@ async fn alter(call: &Call<'_>, entry: &EntryData, validate_only: bool) -> Resul
     Ok(())
 }
 
-/// The user whose quota it is; `None` for that of all who have none.
+/// Returns the quota's user, or `None` for the default quota.
 fn user(entity: &[EntityData]) -> Result<Option<Arc<str>>, Refusal> {
     let refuse = |text: &str| Err((ErrorCode::InvalidRequest, text.to_owned()));
     match entity {

@@ -52,7 +52,7 @@ pub(super) async fn handle(call: &Call<'_>, request: AlterConfigsRequest) -> Alt
     AlterConfigsResponse::default().with_responses(responses)
 }
 
-/// Code and text of an answer.
+/// Returns the error code and message for the response.
 pub(super) fn outcome(altered: Result<(), (ErrorCode, String)>) -> (i16, Option<StrBytes>) {
     match altered {
         Ok(()) => (NO_ERROR, None),
@@ -60,7 +60,7 @@ pub(super) fn outcome(altered: Result<(), (ErrorCode, String)>) -> (i16, Option<
     }
 }
 
-/// Changes the options of one topic, or says why not.
+/// Changes the options of one topic.
 pub(super) async fn alter(
     call: &Call<'_>,
     resource_type: i8,
@@ -98,7 +98,7 @@ pub(super) async fn alter(
             "no such topic".to_owned(),
         )
     };
-    // Checked on a copy first: the log is not asked to change anything that is wrong.
+    // Validate on a copy first, so that an invalid change never reaches the log.
     let mut wanted = log.topic(name).ok_or_else(unknown)?;
     change(&mut wanted).map_err(|text| (ErrorCode::InvalidConfig, text))?;
     let refuse = |e| (topic_error(&e), format!("{e}"));
@@ -106,7 +106,7 @@ pub(super) async fn alter(
     if validate_only {
         return Ok(());
     }
-    // Anew, for somebody else may have changed something meanwhile.
+    // Apply the change again, because another client may have altered the topic meanwhile.
     let (mut refused, mut changes) = (None, String::new());
     let change = |options: &mut TopicOptions| {
         let mut changed = options.clone();
@@ -133,7 +133,7 @@ pub(super) async fn alter(
     Ok(())
 }
 
-/// The settings that are not as they were, with their new values.
+/// Lists the changed settings with their new values.
 pub(super) fn differences(call: &Call<'_>, before: &TopicOptions, now: &TopicOptions) -> String {
     let [before, now] = [before, now].map(|options| describe_configs::topic(call, options));
     let changed = before.iter().zip(&now).filter(|(a, b)| a.value != b.value);

@@ -1,4 +1,4 @@
-//! AlterPartitionReassignments: everything is on this broker already, and can be nowhere else.
+//! AlterPartitionReassignments: a single-node broker has nowhere to move a partition.
 
 use super::Call;
 use super::elect_leaders::is_there;
@@ -41,7 +41,7 @@ pub(super) async fn handle(
     response.with_responses(topics.collect())
 }
 
-/// Why a partition does not become what is asked for. What it is already it may be told to be.
+/// Returns why a reassignment is rejected. Requesting the current assignment succeeds.
 fn refused(
     call: &Call<'_>,
     topic: &str,

@@ -1,4 +1,4 @@
-//! AlterUserScramCredentials: users who log in by SCRAM, made, changed and removed.
+//! AlterUserScramCredentials: creates, changes and deletes SCRAM users.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -13,14 +13,14 @@ use crate::codec::messages::{AlterUserScramCredentialsRequest, AlterUserScramCre
 use crate::codec::{ErrorCode, NO_ERROR, StrBytes};
 use crate::security::{Hash, Operation, Resource, Verifier, made};
 
-/// What is to become of a user's ways to log in.
+/// One user's new verifiers by mechanism. `None` deletes the credential.
 type Changes = Vec<(Hash, Option<Verifier>)>;
 
 pub(super) async fn handle(
     call: &Call<'_>,
     request: AlterUserScramCredentialsRequest,
 ) -> AlterUserScramCredentialsResponse {
-    // Each user is answered once, and changed as a whole or not at all.
+    // Each user gets one result, and is changed atomically.
     let mut users: BTreeMap<StrBytes, Result<Changes, Refusal>> = BTreeMap::new();
     let deletions = request.deletions.into_iter();
     let deletions =
@@ -105,7 +105,7 @@ async fn alter(call: &Call<'_>, name: &str, changes: Changes) -> Result<(), Refu
     Ok(())
 }
 
-/// Whether this client may see, or change, users; and whether there can be any.
+/// Checks that the client may describe or alter users, and that SASL is enabled.
 pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal> {
     if !call.authorize(operation, Resource::Cluster) {
         let text = no_right("access this broker's users", operation, "cluster");
@@ -127,7 +127,7 @@ pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal
     Ok(())
 }
 
-/// Kafka's numbers of the mechanisms.
+/// Kafka's code for a mechanism.
 pub(super) fn mechanism(hash: Hash) -> i8 {
     match hash {
         Hash::Sha256 => 1,
@@ -157,6 +157,6 @@ fn verifier(made: &ScramCredentialUpsertion) -> Result<Verifier, Refusal> {
         ));
     }
     let verifier = Verifier::of_salted(hash, &made.salted_password, &made.salt, iterations);
-    // What could not be read again is not kept either: too few iterations, or no salt.
+    // Reject a verifier that could not be loaded again: one with too few iterations or no salt.
     verifier.to_text().parse().map_err(refuse)
 }

@@ -1,17 +1,17 @@
-//! ApiVersions: what is served. The first thing that a client asks.
+//! ApiVersions: lists the supported APIs. This is a client's first request.
 
 use super::{APIS, Api, Call};
 use crate::codec::messages::api_versions_response::ApiVersion;
 use crate::codec::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use crate::codec::{ApiKey, ErrorCode};
 
-/// Answers the table. Without tagged fields: librdkafka up to 2.1 cannot read them here.
+/// Returns the API table. It has no tagged fields, which librdkafka up to 2.1 cannot parse here.
 pub(super) async fn handle(_: &Call<'_>, _: ApiVersionsRequest) -> ApiVersionsResponse {
     ApiVersionsResponse::default().with_api_keys(APIS.iter().map(served).collect())
 }
 
-/// The answer to a version that is not served, in version 0, which every client can read: it tries
-/// again with one that is.
+/// The response to an unsupported version. It is sent in version 0, which every client can parse,
+/// and the client retries with a supported version.
 pub(super) fn unsupported() -> ApiVersionsResponse {
     let own = APIS.iter().filter(|api| api.key == ApiKey::ApiVersions);
     ApiVersionsResponse::default()

@@ -1,4 +1,4 @@
-//! What a client may do, as the numbers that some answers hold.
+//! The `authorized_operations` bit fields of responses.
 
 use super::Call;
 use crate::security::{Operation, Resource};
@@ -23,7 +23,7 @@ pub(super) fn allowed_on_topic(call: &Call<'_>, topic: &str) -> i32 {
     allowed(call, Resource::Topic(topic), &BITS)
 }
 
-/// What this client may do with the cluster, of which there are no records to read or write.
+/// The client's operations on the cluster, to which Read and Write do not apply.
 pub(super) fn allowed_on_cluster(call: &Call<'_>) -> i32 {
     allowed(call, Resource::Cluster, &BITS[2..])
 }

@@ -1,4 +1,4 @@
-//! ConsumerGroupDescribe: groups of the newer protocol, looked at closely.
+//! ConsumerGroupDescribe: describes groups that use the consumer protocol (KIP-848).
 
 use std::collections::BTreeSet;
 
@@ -15,10 +15,10 @@ use crate::group::consumer::{DescribedReader, Partitions, by_topic};
 use crate::limits::GROUPS_ANSWER_BYTES_MAX;
 use crate::security::{Operation, Resource};
 
-/// The first version that tells by which protocol a member works.
+/// The first version with `member_type`.
 const TYPES: i16 = 1;
 const CONSUMER: i8 = 1;
-/// A topic of a member, but for its name and partitions.
+/// Response bytes per topic of a member, excluding its name and partitions.
 const TOPIC_BYTES: usize = 24;
 const PARTITION_BYTES: usize = size_of::<i32>();
 
@@ -76,7 +76,7 @@ fn member(
         .with_member_type(if call.version >= TYPES { CONSUMER } else { -1 }))
 }
 
-/// Who may not see a topic does not see who reads it either.
+/// Fails if the client may not describe a topic, so that it cannot see that topic's consumers.
 fn assignment(
     call: &Call<'_>,
     partitions: &Partitions,

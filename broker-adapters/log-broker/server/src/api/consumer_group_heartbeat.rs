@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat: a member of the newer protocol says that it lives, and is told what to read.
+//! ConsumerGroupHeartbeat: keeps a KIP-848 member alive, and returns its assignment.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use crate::group::limits::NAME_BYTES_MAX;
 use crate::limits::PATTERN_TIME_MAX;
 use crate::security::{Operation, Resource};
 
-/// The first version in which members make their ids themselves.
+/// The first version in which members generate their own ids.
 const OWN_ID: i16 = 1;
-/// What a pattern may take when it is made ready.
+/// Maximum size of a compiled subscription regex.
 const PATTERN_BYTES_MAX: usize = 64 * 1024;
-/// Names that a pattern is tried on between two looks at the time.
+/// Topic names matched between two checks of the time limit.
 const NAMES_AT_ONCE: usize = 16;
 
 pub(super) async fn handle(
@@ -50,7 +50,7 @@ async fn tell(
     group: &Arc<str>,
     request: ConsumerGroupHeartbeatRequest,
 ) -> Result<(Arc<str>, Told), Refusal> {
-    // Before anything is looked up: how long it takes would tell what there is.
+    // Authorize before any lookup, so that timing does not reveal what exists.
     let names = subscribed(call, group, &request)?;
     check(call, &request)?;
     let (log, groups) = (&call.shared.log, &call.shared.groups);
@@ -72,7 +72,7 @@ async fn tell(
     };
     let more = matched.iter().flatten().filter_map(|name| topic(name));
     let shared = shared + more.map(|topic| topic.partitions as usize).sum::<usize>();
-    // One that is large has had a turn so far.
+    // A large request already holds a CPU turn, which it must release first.
     call.end_turn();
     let turn = call.turn(shared).await;
     let beat = beat(call, names, matched, request)?;
@@ -98,7 +98,7 @@ fn answer(member: &Arc<str>, told: &Told) -> ConsumerGroupHeartbeatResponse {
         .with_assignment(assignment)
 }
 
-/// The topics that a request names, if this client may be in the group and see them.
+/// Returns the subscribed topics, if the client may read the group and describe them.
 fn subscribed(
     call: &Call<'_>,
     group: &str,
@@ -116,7 +116,7 @@ fn subscribed(
     Ok(names)
 }
 
-/// What a request says, if it makes sense.
+/// Converts the request into the coordinator's form, if it is valid.
 fn beat(
     call: &Call<'_>,
     names: Option<BTreeSet<Arc<str>>>,
@@ -189,12 +189,12 @@ fn assignor(wanted: &str) -> Result<Assignor, Refusal> {
     })
 }
 
-/// The topics that this client may see whose whole name matches.
+/// Returns the topics that match `pattern` in full and that the client may describe.
 fn matching(call: &Call<'_>, pattern: &str) -> Result<BTreeSet<Arc<str>>, Refusal> {
     if pattern.is_empty() {
         return Ok(BTreeSet::new());
     }
-    // Names of topics have no other letters.
+    // Topic names are ASCII.
     let whole = RegexBuilder::new(&format!("^(?:{pattern})$"))
         .unicode(false)
         .size_limit(PATTERN_BYTES_MAX)
@@ -205,8 +205,8 @@ fn matching(call: &Call<'_>, pattern: &str) -> Result<BTreeSet<Arc<str>>, Refusa
     matched(&whole, topics, may_see, PATTERN_TIME_MAX)
 }
 
-/// A pattern is tried on what the client may see and on nothing else: how long it takes would tell other names, letter by
-/// letter.
+/// Runs the regex only on topics that the client may describe. Otherwise timing would leak other
+/// topics' names, letter by letter.
 fn matched(
     whole: &Regex,
     topics: impl Iterator<Item = Arc<str>>,
@@ -261,7 +261,7 @@ mod tests {
             PATTERN_TIME_MAX,
         );
         assert_eq!(found, Ok(BTreeSet::from(["payments".into()])));
-        // Before it is known whether they match.
+        // Authorization is checked before matching.
         assert_eq!(*asked.borrow(), topics);
     }
 

@@ -1,4 +1,4 @@
-//! CreateAcls: rules, in force at once and kept in the log.
+//! CreateAcls: stores ACLs in the log, with immediate effect.
 
 use std::sync::Arc;
 
@@ -11,17 +11,17 @@ use crate::codec::{ErrorCode, NO_ERROR, StrBytes};
 use crate::security::acls::{Acl, CLUSTER_NAME, EVERY, TOPIC, TRANSACTIONAL_ID};
 use crate::security::{Operation, Resource};
 
-/// Kafka's numbers.
+/// Kafka's codes for resource, pattern and permission types.
 const CLUSTER: i8 = 4;
 pub(super) const LITERAL: i8 = 3;
 pub(super) const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 const ALLOW: i8 = 3;
-/// Of operations: all of them, to the last one that Kafka knows.
+/// The valid operation codes are `ALL..=LAST`.
 const ALL: i8 = 2;
 const LAST: i8 = 15;
 
-/// How Kafka writes a user.
+/// The prefix of a Kafka user principal.
 const USER: &str = "User:";
 
 pub(super) async fn handle(call: &Call<'_>, request: CreateAclsRequest) -> CreateAclsResponse {
@@ -38,7 +38,7 @@ pub(super) async fn handle(call: &Call<'_>, request: CreateAclsRequest) -> Creat
     CreateAclsResponse::default().with_results(results.collect())
 }
 
-/// Makes those that can be.
+/// Creates the valid ACLs and skips the others.
 async fn create(call: &Call<'_>, wanted: &[AclCreation]) -> Result<(), Refusal> {
     check(call, Operation::Alter)?;
     let acls: Vec<Acl> = wanted
@@ -54,7 +54,7 @@ async fn create(call: &Call<'_>, wanted: &[AclCreation]) -> Result<(), Refusal> 
     Ok(())
 }
 
-/// Whether this client may see, or change, the rules; and whether there can be any.
+/// Checks that the client may describe or alter ACLs, and that authorization is enabled.
 pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal> {
     if !call.authorize(operation, Resource::Cluster) {
         let text = no_right("access this broker's ACLs", operation, "cluster");
@@ -69,7 +69,7 @@ pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal
     Ok(())
 }
 
-/// Has the log keep rules or users, or no longer keep them, and puts them into force.
+/// Stores or deletes ACLs or users in the log, and applies the result.
 pub(super) async fn note(
     call: &Call<'_>,
     notes: Vec<(Arc<str>, Option<Arc<str>>)>,
@@ -85,7 +85,7 @@ pub(super) async fn note(
     Ok(())
 }
 
-/// What Kafka's numbers of operations stand for.
+/// Descriptions of operations, indexed by Kafka's code.
 const OPERATIONS: [&str; 13] = [
     "unknown",
     "any",
@@ -101,7 +101,7 @@ const OPERATIONS: [&str; 13] = [
     "alter the configuration of",
     "write idempotently to",
 ];
-/// The same of resources.
+/// Names of resource types, indexed by Kafka's code.
 const RESOURCES: [&str; 6] = [
     "unknown",
     "any",
@@ -111,7 +111,7 @@ const RESOURCES: [&str; 6] = [
     "transactional id",
 ];
 
-/// A rule as people read it.
+/// Returns a human-readable form of an ACL.
 pub(super) fn describe(acl: &Acl) -> String {
     let (word, star) = (
         if acl.allows { "allow" } else { "deny" },
@@ -140,7 +140,7 @@ fn read(wanted: &AclCreation) -> Result<Acl, Refusal> {
     if name.is_empty() || (kind == CLUSTER && ![CLUSTER_NAME, EVERY].contains(&name)) {
         return refuse("the resource name is empty, or names a cluster other than kafka-cluster");
     }
-    // It would be about no topic, and deny nothing.
+    // Such an ACL would match no topic, so it would silently deny nothing.
     if kind == TOPIC && name != EVERY && name.contains('*') {
         return refuse(
             "a topic name cannot contain *. Hint: to match a prefix, omit the * and use the \
@@ -176,12 +176,12 @@ fn read(wanted: &AclCreation) -> Result<Acl, Refusal> {
     })
 }
 
-/// The user of a rule as Kafka writes it.
+/// Returns an ACL's user as a Kafka principal.
 pub(super) fn principal(acl: &Acl) -> StrBytes {
     StrBytes::from_string(format!("{USER}{}", acl.user))
 }
 
-/// Kafka's numbers of how a rule names its resource, and of whether it allows.
+/// Returns Kafka's codes for an ACL's pattern type and permission type.
 pub(super) fn numbers(acl: &Acl) -> (i8, i8) {
     let pattern = if acl.prefixed { PREFIXED } else { LITERAL };
     (pattern, if acl.allows { ALLOW } else { DENY })

@@ -1,4 +1,4 @@
-//! CreatePartitions: more of them for topics that exist.
+//! CreatePartitions: adds partitions to existing topics.
 
 use outbox_log_broker::{TopicError, TopicOptions};
 

@@ -24,7 +24,7 @@ pub(super) async fn handle(call: &Call<'_>, request: CreateTopicsRequest) -> Cre
     };
     let mut results = Vec::with_capacity(named.len());
     for topic in &request.topics {
-        // One that is named twice is answered once, with an error.
+        // A topic that is listed twice gets one result, which is an error.
         let result = match named.remove(&topic.name) {
             None => continue,
             Some(1) => create(call, topic, made_for.clone(), request.validate_only).await,
@@ -83,7 +83,7 @@ async fn create(
     Ok(result)
 }
 
-/// What is asked for, over the broker's defaults.
+/// Applies the requested settings on top of the broker's defaults.
 fn options(call: &Call<'_>, topic: &CreatableTopic) -> Result<TopicOptions, Refusal> {
     let defaults = &call.shared.options.topic;
     let mut options = defaults.clone();
@@ -96,7 +96,8 @@ fn options(call: &Call<'_>, topic: &CreatableTopic) -> Result<TopicOptions, Refu
     Ok(options)
 }
 
-/// The number of partitions; `None` for the default. Everything has its one replica here.
+/// Returns the number of partitions, or `None` for the default. Each must have one replica, on this
+/// broker.
 fn partitions(call: &Call<'_>, topic: &CreatableTopic) -> Result<Option<u32>, Refusal> {
     let refuse = |code, text: &str| Err((code, text.to_owned()));
     if topic.assignments.is_empty() {

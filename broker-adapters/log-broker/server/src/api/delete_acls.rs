@@ -1,4 +1,4 @@
-//! DeleteAcls: removes the rules that fit a filter.
+//! DeleteAcls: deletes the ACLs that match a filter.
 
 use super::Call;
 use super::create_acls::{check, describe, note, numbers, principal};

@@ -1,4 +1,4 @@
-//! DeleteGroups: groups without members, with all that they committed.
+//! DeleteGroups: deletes empty groups and their committed offsets.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! DeleteRecords: gives up what stands before an offset.
+//! DeleteRecords: deletes the records before an offset.
 
 use outbox_log_broker::Cleanup;
 
@@ -13,7 +13,7 @@ use crate::codec::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use crate::codec::{ErrorCode, NO_ERROR};
 use crate::security::{Operation, Resource};
 
-/// Stands for everything that is there.
+/// The offset that means the high watermark.
 const EVERYTHING: i64 = -1;
 
 pub(super) async fn handle(
@@ -49,7 +49,7 @@ pub(super) async fn handle(
     DeleteRecordsResponse::default().with_topics(topics)
 }
 
-/// Answers the first offset that is held now.
+/// Returns the new log start offset.
 async fn delete(
     call: &Call<'_>,
     topic: &str,
@@ -59,7 +59,7 @@ async fn delete(
     let unknown = ErrorCode::UnknownTopicOrPartition;
     let options = log.topic(topic).ok_or(unknown)?;
     if options.cleanup == Cleanup::Compact {
-        // The newest record of each key is kept: that is what such a topic is for.
+        // A compacted topic must keep the latest record of each key.
         return Err(ErrorCode::PolicyViolation);
     }
     let index = u32::try_from(partition.partition_index).map_err(|_| unknown)?;

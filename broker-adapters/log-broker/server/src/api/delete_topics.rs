@@ -38,7 +38,7 @@ async fn delete(call: &Call<'_>, topic: DeleteTopicState) -> DeletableTopicResul
     }
     let name = topic.name.or_else(|| {
         let name = log.topic_name(topic.topic_id)?;
-        // Who may not see it does not learn its name, nor that it is there.
+        // A client that may not describe the topic learns neither its name nor that it exists.
         let seen = call.authorize(Operation::Describe, Resource::Topic(&name));
         seen.then(|| TopicName(StrBytes::from_string(name.to_string())))
     });
@@ -69,7 +69,7 @@ async fn delete_named(call: &Call<'_>, name: &TopicName, id: Uuid) -> Result<(),
     let turn = call.turn_to_mutate(held).await?;
     let deleted = match id.is_nil() {
         true => log.delete_topic(name).await,
-        // While this waited for its turn, another topic may have got the name.
+        // Another topic may have taken the name while this request waited.
         false => log.delete_topic_with_id(name, id).await,
     };
     drop(turn);

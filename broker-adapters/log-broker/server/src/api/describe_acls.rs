@@ -1,5 +1,5 @@
-//! DescribeAcls: the rules that were made through the protocol. Those of the configuration are not told: like Kafka's super
-//! users, they cannot be changed here.
+//! DescribeAcls: lists the ACLs created through the protocol. Configured rules are omitted because,
+//! like Kafka's super users, they cannot be changed this way.
 
 use super::Call;
 use super::create_acls::{LITERAL, PREFIXED, check, numbers, principal};
@@ -9,12 +9,12 @@ use crate::codec::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use crate::security::Operation;
 use crate::security::acls::{Acl, EVERY};
 
-/// Stands for every number in a filter.
+/// The filter code that matches any value.
 const ANY: i8 = 1;
-/// Of patterns: all those that are about a name.
+/// The pattern type that selects every ACL that applies to a name.
 const MATCH: i8 = 2;
 
-/// Which rules are meant.
+/// Selects ACLs.
 pub(super) struct Filter<'a> {
     pub kind: i8,
     pub name: Option<&'a str>,
@@ -71,7 +71,7 @@ pub(super) async fn handle(call: &Call<'_>, request: DescribeAclsRequest) -> Des
         .iter()
         .filter(|acl| filter.matches(acl))
         .collect();
-    // They are in order of what they are about.
+    // The ACLs are sorted by resource.
     let about = |acl: &&Acl| (acl.kind, acl.name.clone(), acl.prefixed);
     let resources = found.chunk_by(|a, b| about(a) == about(b));
     response.with_resources(resources.map(resource).collect())

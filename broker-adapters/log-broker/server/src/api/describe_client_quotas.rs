@@ -1,4 +1,4 @@
-//! DescribeClientQuotas: what users may take in a second.
+//! DescribeClientQuotas: lists user quotas.
 
 use std::sync::Arc;
 
@@ -11,18 +11,18 @@ use crate::codec::{ErrorCode, StrBytes};
 use crate::quotas::Quota;
 use crate::security::{Operation, Resource};
 
-/// The only kind of client that has quotas here.
+/// The only supported quota entity type.
 pub(super) const USER: &str = "user";
 
-/// How a request names whom it asks about.
+/// The values of `match_type`.
 const EXACTLY: i8 = 0;
 const ALL_OTHERS: i8 = 1;
 const ANY: i8 = 2;
 
-/// One part of a quota: a field of it.
+/// An accessor for one field of a quota.
 type Part = fn(&mut Quota) -> &mut Option<f64>;
 
-/// Each with Kafka's name.
+/// The quota fields with their Kafka names.
 pub(super) const PARTS: [(&str, Part); 4] = [
     ("producer_byte_rate", |q| &mut q.producer_byte_rate),
     ("consumer_byte_rate", |q| &mut q.consumer_byte_rate),
@@ -57,7 +57,7 @@ pub(super) async fn handle(
     response.with_entries(Some(entries.collect()))
 }
 
-/// Whether a quota fits all that is asked for. Of those that are asked for by other things than users there are none.
+/// Whether a quota matches every filter component. Entity types other than user never match.
 fn is_wanted(components: &[ComponentData], user: Option<&Arc<str>>) -> bool {
     components.iter().all(|component| {
         let name = component._match.as_deref();

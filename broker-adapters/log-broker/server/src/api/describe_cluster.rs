@@ -1,4 +1,4 @@
-//! DescribeCluster: this broker, alone; and what an operator asks about publishers.
+//! DescribeCluster: describes this broker. Also carries admin requests about publishers.
 
 use super::authorized::{NOT_ASKED, allowed_on_cluster};
 use super::{Call, publishers};

@@ -20,7 +20,7 @@ use crate::topic_config::{KEPT, Kind, TopicConfig};
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 
-/// Where a value comes from: it was set for this topic, when the broker was started, or never.
+/// Config sources: set on the topic, set at broker start, or the default.
 const OF_TOPIC: i8 = 1;
 const OF_BROKER: i8 = 4;
 const DEFAULT: i8 = 5;
@@ -115,7 +115,7 @@ fn describe(
     }
 }
 
-/// A broker's name is its id; an empty one stands for what all of them share.
+/// Checks a broker resource name: this broker's id, or empty for the cluster-wide defaults.
 pub(super) fn check_node(call: &Call<'_>, name: &str) -> Result<(), Refusal> {
     let node = call.shared.options.node_id.to_string();
     match name.is_empty() || name == node {
@@ -253,7 +253,7 @@ impl Described {
     }
 }
 
-/// What Kafka calls the way by which clients talk to this broker.
+/// Returns Kafka's name for the listener's security protocol.
 fn protocol(call: &Call<'_>) -> &'static str {
     let rules = call.shared.security.rules();
     match (rules.tls.is_some(), rules.users.is_empty()) {

@@ -1,4 +1,4 @@
-//! DescribeGroups: groups, looked at closely.
+//! DescribeGroups: returns the state and members of groups.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +10,14 @@ use crate::codec::messages::{DescribeGroupsRequest, DescribeGroupsResponse, Grou
 use crate::group::{Described, DescribedMember, GroupState};
 use crate::security::Operation;
 
-/// The first version with lasting names.
+/// The first version with group instance ids (static membership).
 const INSTANCES: i16 = 4;
 
 pub(super) async fn handle(
     call: &Call<'_>,
     request: DescribeGroupsRequest,
 ) -> DescribeGroupsResponse {
-    // Each of them once, so that an answer is not many times its request.
+    // Deduplicate, so that a small request cannot cause a much larger response.
     let mut seen = BTreeSet::new();
     let groups = request.groups.into_iter();
     let groups = groups

@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the one folder, and what each partition takes of it.
+//! DescribeLogDirs: the single log directory, and the size of each partition.
 
 use super::Call;
 use super::once::Once;

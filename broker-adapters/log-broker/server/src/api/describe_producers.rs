@@ -1,4 +1,4 @@
-//! DescribeProducers: who appends to a partition, and whose transaction is open there.
+//! DescribeProducers: a partition's producers and their open transactions.
 
 use outbox_log_broker::ProducerDescription;
 
@@ -46,7 +46,7 @@ fn producer(found: &ProducerDescription) -> ProducerState {
         .with_producer_epoch(i32::from(found.producer.epoch))
         .with_last_sequence(found.last_sequence.unwrap_or(-1))
         .with_last_timestamp(found.appended_ms)
-        // There is one coordinator, and never another.
+        // The coordinator never changes.
         .with_coordinator_epoch(0)
         .with_current_txn_start_offset(found.transaction_first_offset.unwrap_or(-1))
 }

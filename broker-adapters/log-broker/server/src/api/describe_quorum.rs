@@ -1,4 +1,4 @@
-//! DescribeQuorum: who decides about the cluster. This broker does, alone.
+//! DescribeQuorum: reports this broker as the only controller.
 
 use super::Call;
 use crate::codec::messages::describe_quorum_request::TopicData as Asked;
@@ -9,9 +9,9 @@ use crate::codec::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResp
 use crate::codec::{ErrorCode, StrBytes};
 use crate::security::{Operation, Resource};
 
-/// Where Kafka keeps what its controllers have decided, in one partition.
+/// Kafka's single-partition metadata topic.
 const DECISIONS: &str = "__cluster_metadata";
-/// The first version that tells where the deciders are.
+/// The first version with the controllers' endpoints.
 const NODES: i16 = 2;
 
 pub(super) async fn handle(
@@ -51,7 +51,7 @@ pub(super) async fn handle(
 
 fn quorum(call: &Call<'_>) -> PartitionData {
     let node = BrokerId(call.shared.options.node_id);
-    // Everything that was decided is in force when it is answered.
+    // A metadata change is applied before it is acknowledged, so there is never any lag.
     let decided = *call.shared.log.version().borrow() as i64;
     let now = std::time::SystemTime::UNIX_EPOCH.elapsed();
     let now = now.map_or(-1, |since| since.as_millis() as i64);

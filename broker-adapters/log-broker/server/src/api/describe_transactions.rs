@@ -1,4 +1,4 @@
-//! DescribeTransactions: where transactional ids stand.
+//! DescribeTransactions: the state of transactional ids.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -19,7 +19,7 @@ pub(super) async fn handle(
     call: &Call<'_>,
     request: DescribeTransactionsRequest,
 ) -> DescribeTransactionsResponse {
-    // Each of them once, so that an answer is not many times its request.
+    // Deduplicate, so that a small request cannot cause a much larger response.
     let ids: BTreeSet<TransactionalId> = request.transactional_ids.into_iter().collect();
     let states = ids.into_iter().map(|id| match find(call, &id) {
         Ok(found) => described(call, id, &found),

@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials: who logs in by SCRAM, and how often his password is hashed.
+//! DescribeUserScramCredentials: lists SCRAM users and their iteration counts.
 
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub(super) async fn handle(
     let response = DescribeUserScramCredentialsResponse::default();
     if let Err((error, text)) = check(call, Operation::Describe) {
         let text = StrBytes::from_string(text);
-        // Clients look for each user that they have named.
+        // Clients expect a result for each user that they requested.
         let mut named = HashSet::new();
         let users = request.users.into_iter().flatten();
         let users = users.filter(|user| named.insert(user.name.clone()));

@@ -1,4 +1,4 @@
-//! ElectLeaders: every partition has its leader, and it stays this broker.
+//! ElectLeaders: does nothing, because this broker always leads every partition.
 
 use super::Call;
 use super::once::Once;
@@ -10,17 +10,18 @@ use crate::security::{Operation, Resource};
 pub(super) async fn handle(call: &Call<'_>, request: ElectLeadersRequest) -> ElectLeadersResponse {
     let response = ElectLeadersResponse::default();
     let allowed = call.authorize(Operation::Alter, Resource::Cluster);
-    // Version 0 has no place for an error but with each partition.
+    // Version 0 has only per-partition error codes.
     if !allowed && call.version > 0 {
         return response.with_error_code(ErrorCode::ClusterAuthorizationFailed.code());
     }
-    // Asked for all, Kafka names only those for which there was something to be done.
+    // For a request that covers all partitions, Kafka lists only those that needed an election.
     let mut once = Once::default();
     let named = request.topic_partitions.unwrap_or_default().into_iter();
     let results = named.filter_map(|mut named| {
         let is_new = once.keep(&named.topic, &mut named.partitions, |p| *p);
         let partitions = named.partitions.iter().map(|&partition| {
-            // Nothing is looked up for who may not: how long it takes would tell what there is.
+            // Skip the lookup for an unauthorized client, so that timing does not reveal what
+            // exists.
             let error = match allowed {
                 false => ErrorCode::ClusterAuthorizationFailed,
                 true if is_there(call, &named.topic, partition) => ErrorCode::ElectionNotNeeded,

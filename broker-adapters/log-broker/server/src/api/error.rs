@@ -6,10 +6,11 @@ use outbox_log_broker::{AppendError, FetchError, TopicError};
 use crate::codec::ErrorCode;
 use crate::security::Operation;
 
-/// Why something is not done for a client.
+/// The error code and message of a rejected operation.
 pub(crate) type Refusal = (ErrorCode, String);
 
-/// What a client is told who may not do `what`, for which he needs an operation `on` something.
+/// The error message for a client that may not do `what`, because it lacks the operation `needs` on
+/// the resource type `on`.
 pub(crate) fn no_right(what: &str, needs: Operation, on: &str) -> String {
     let needs = needs.name();
     format!(
@@ -17,7 +18,7 @@ pub(crate) fn no_right(what: &str, needs: Operation, on: &str) -> String {
     )
 }
 
-/// Why records were not stored, or a change not made.
+/// The error code for a failed append or metadata change.
 pub(crate) fn append_error(error: &AppendError) -> ErrorCode {
     match error {
         AppendError::Batch { source, .. } => batch_error(source),
@@ -31,16 +32,16 @@ pub(crate) fn append_error(error: &AppendError) -> ErrorCode {
         AppendError::NotOwner { .. } => ErrorCode::ClusterAuthorizationFailed,
         AppendError::TooManyPublishers { .. } => ErrorCode::PolicyViolation,
         AppendError::OutOfOrder { .. } => ErrorCode::OutOfOrderSequenceNumber,
-        // Clients take this for success.
+        // Clients treat this as success.
         AppendError::OldDuplicate { .. } => ErrorCode::DuplicateSequenceNumber,
         AppendError::StaleProducer { .. } => ErrorCode::InvalidProducerEpoch,
-        // Clients abort their transaction then, and go on with a new epoch.
+        // Clients abort their transaction, and continue with a new epoch.
         AppendError::UnknownProducer { .. } | AppendError::Reused { .. } => {
             ErrorCode::UnknownProducerId
         }
         AppendError::NotInTransaction { .. } => ErrorCode::InvalidTxnState,
         AppendError::NoTransactionalId { .. } => ErrorCode::InvalidProducerIdMapping,
-        // Clients try these again: there may be room then, or another process.
+        // Clients retry these, since space may be freed or the broker restarted.
         AppendError::Full(_)
         | AppendError::OutOfFiles(_)
         | AppendError::Checkpoint(_)
@@ -52,8 +53,8 @@ pub(crate) fn append_error(error: &AppendError) -> ErrorCode {
     }
 }
 
-/// The same in words for a client. Where the disk is at fault, the broker's own log says more: files are named after topics,
-/// and these may be others'.
+/// The error message for a client. Details of disk errors appear only in the broker's log output,
+/// because file names can reveal other users' topics.
 pub(crate) fn append_text(error: &AppendError) -> String {
     let text = match error {
         AppendError::Full(_) => "its disk is full. Hint: free disk space, or shorten the retention",
@@ -71,7 +72,7 @@ pub(crate) fn append_text(error: &AppendError) -> String {
     format!("append: the broker is rejecting writes: {text}")
 }
 
-/// Why bytes are no record batch.
+/// The error code for an invalid record batch.
 pub(crate) fn batch_error(error: &BatchError) -> ErrorCode {
     match error {
         BatchError::Short { .. } | BatchError::Checksum { .. } => ErrorCode::CorruptMessage,
@@ -84,7 +85,7 @@ pub(crate) fn batch_error(error: &BatchError) -> ErrorCode {
     }
 }
 
-/// Why nothing was read.
+/// The error code for a failed read.
 pub(crate) fn fetch_error(error: &FetchError) -> ErrorCode {
     match error {
         FetchError::Unknown { .. } => ErrorCode::UnknownTopicOrPartition,
@@ -95,7 +96,7 @@ pub(crate) fn fetch_error(error: &FetchError) -> ErrorCode {
     }
 }
 
-/// Why a topic was not created or changed.
+/// The error code for a failed topic creation or change.
 pub(crate) fn topic_error(error: &TopicError) -> ErrorCode {
     match error {
         TopicError::Name { .. } => ErrorCode::InvalidTopicException,

@@ -1,4 +1,4 @@
-//! Fetch: records from an offset on, now or when there are some.
+//! Fetch: returns records from an offset, long-polling until there are enough.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +28,7 @@ use crate::turns::Turn;
 /// The isolation level that leaves out open and aborted transactions.
 pub(super) const READ_COMMITTED: i8 = 1;
 
-/// What is asked for. There may be very many that wait, so that it is small.
+/// A compact copy of the request, since very many Fetches can be waiting.
 struct Wanted {
     min_bytes: i32,
     max_bytes: i32,
@@ -56,13 +56,13 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
     let count = request.topics.iter().map(|t| t.partitions.len()).sum();
     let mut watch: Option<(Watch, Held)> = None;
     let (mut was_woken, mut in_vain) = (false, None::<Held>);
-    // A little is read at once; what keeps a thread busy, in its user's turn.
+    // Small reads run immediately. Expensive ones need a CPU turn.
     let mut slow = count > PARTITIONS_WITHOUT_TURN;
     let mut much = call.session.reads_much();
     loop {
         let turn = match (slow, much) {
             (true, _) => call.turn(usize::MAX).await,
-            // Who has nobody to wait for but other users gets a little at once.
+            // If other tenants hold all thread slots, return a small response rather than wait.
             (false, true) => Some(call.turn_or_own().await),
             (false, false) => None,
         };
@@ -85,12 +85,13 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
         let is_much = look.bytes > FETCH_LEAN_BYTES / 2;
         call.session.set_reads_much(is_much);
         if is_much && !much && request.max_bytes > FETCH_LEAN_BYTES as i32 {
-            // Something may have been left out. He has only fallen behind: that is no reason to wait for other users.
+            // The response may be truncated, so scan again with the full limit. The consumer is
+            // only lagging, which is no reason to queue behind other tenants.
             (much, slow) = (true, count > PARTITIONS_WITHOUT_TURN);
             continue;
         }
-        // Batches are whole, so that an answer from which something was left out is more than half full. Nobody gets
-        // more, whatever is waited for.
+        // Batches are never split, so a truncated response is only known to be over half full. Cap
+        // `min_bytes` there, since waiting could not yield more.
         let wanted = (request.min_bytes.max(0) as usize).min(look.most / 2);
         let enough = look.bytes >= wanted || look.failed || look.full || look.is_behind;
         if look.full {
@@ -112,16 +113,17 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
                         false => sleep_until(deadline.min(Instant::now() + rest)).await,
                     }
                 }
-                // What was read is read again: it holds no room while more is waited for.
+                // Scan again. The previous result was dropped so that it held no memory during the
+                // wait.
                 continue;
             }
             let room = call.shared.waiting.of(call.session.tenant());
             if let Some(room) = room.try_take(count) {
-                // Another look, for something may have come before the watch.
+                // Scan again, because records may have arrived before the watch was registered.
                 watch = Some((call.shared.log.watch(request.partitions()), room));
                 continue;
             }
-            // It gets what there is, and may ask again after a while.
+            // The watch budget is exhausted. Return what is available, and delay the next request.
             call.session.be_silent(FETCH_REST_WITHOUT_ROOM);
         }
         let fetched = &call.shared.meters.fetched_bytes;
@@ -133,17 +135,17 @@ pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswe
     }
 }
 
-/// How long a Fetch that was woken rests behind a look that `took` so long, when so many of its user's have been woken for less
-/// than they want. Under load something has changed whenever it is asked, and a look takes its time: most of it is left to others,
-/// by all of his together.
+/// Returns the backoff of a woken Fetch whose last scan `took` this long, when `in_vain` Fetches of
+/// the tenant have woken with less than `min_bytes`. Under load there are always new records, so
+/// the backoff limits all their scans together to a fraction of one CPU core.
 fn rest(took: Duration, in_vain: usize) -> Duration {
     let of_all = took.max(FETCH_WAKING) * in_vain as u32;
     took.max(of_all) * FETCH_REST
 }
 
 impl Wanted {
-    /// Copies what counts, for a slice of the request would keep all of it in memory while more is waited for. Topics that
-    /// are asked for by id get their names.
+    /// Copies the needed fields, because a slice would pin the whole request buffer during the
+    /// wait. Resolves topic ids to names.
     fn of(call: &Call<'_>, request: FetchRequest) -> Self {
         let (mut once, mut topics) = (Once::default(), Vec::new());
         for mut topic in request.topics {
@@ -174,7 +176,7 @@ impl Wanted {
         }
     }
 
-    /// The partitions that are asked for.
+    /// The requested partitions.
     fn partitions(&self) -> Vec<(Arc<str>, u32)> {
         let mut wanted = Vec::new();
         for topic in &self.topics {
@@ -187,27 +189,27 @@ impl Wanted {
     }
 }
 
-/// One look at everything that is asked for.
+/// One pass over all requested partitions.
 struct Look<'a> {
     call: &'a Call<'a>,
     request: &'a Wanted,
-    /// What the answer may take.
+    /// The byte limit of the response.
     most: usize,
-    /// What of that is left.
+    /// Bytes left within that limit.
     left: usize,
-    /// What it has taken.
+    /// Bytes of records in the response.
     bytes: usize,
-    /// What of that is in memory.
+    /// How many of those bytes are in memory.
     held: usize,
-    /// Some partition cannot be read: the client is to know at once.
+    /// A partition has an error, so the response is sent immediately.
     failed: bool,
-    /// There is room for no batch, for its user's answers are not read, or he is far beyond his quota.
+    /// No batch can be added, because the user has too many unread responses or is far over quota.
     full: bool,
     /// See [`outbox_log_broker::Fetched::is_behind`].
     is_behind: bool,
-    /// It is done in its user's turn, and may keep a thread busy.
+    /// The scan holds a CPU turn, so it may do expensive work.
     has_turn: bool,
-    /// It is not, and would have to.
+    /// The scan must be repeated with a CPU turn.
     needs_turn: bool,
     room: Option<Held>,
     files: Vec<Held>,
@@ -266,7 +268,8 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// Why nothing of a topic is read: also because it is no longer the one that was asked for by its id.
+    /// Returns a topic-level error: access is denied, or the name no longer has the requested topic
+    /// id.
     fn refusal(&self, topic: &WantedTopic) -> Option<ErrorCode> {
         let (name, log) = (&topic.name, &self.call.shared.log);
         if self.call.version >= TOPIC_IDS && log.topic_id(name) != Some(topic.id) {
@@ -276,7 +279,7 @@ impl<'a> Look<'a> {
         if self.call.authorize(Operation::Read, topic) {
             return None;
         }
-        // Who may not see a topic does not learn by its id that it is there.
+        // A client that may not describe the topic must not learn from its id that it exists.
         let hidden = self.call.version >= TOPIC_IDS && !self.call.may(Operation::Describe, topic);
         Some(match hidden {
             true => ErrorCode::UnknownTopicId,
@@ -327,8 +330,8 @@ impl<'a> Look<'a> {
                 (self.needs_turn, self.left) = (self.bytes == 0, 0);
                 answer
             }
-            // A batch is whole. One that is too large for what is left waits for the next request,
-            // unless it would be the only one: the reader would never get beyond it.
+            // Batches are never split. One that does not fit waits for the next request, unless it
+            // is the first in the response: the consumer could otherwise never get past it.
             Ok(fetched) if fetched.batches.len() <= self.left || self.bytes == 0 => {
                 let bytes = fetched.batches.len();
                 let records = match self.hold(fetched.batches) {
@@ -355,7 +358,7 @@ impl<'a> Look<'a> {
                 answer
             }
             Ok(_) => {
-                // Nor are further ones read in vain.
+                // Skip reading the remaining partitions too.
                 self.left = 0;
                 answer
             }
@@ -368,7 +371,8 @@ impl<'a> Look<'a> {
         }
     }
 
-    /// What may be taken now: less when many answers wait for readers that do not read.
+    /// Reserves memory and returns the bytes that may be read. That is less when unread responses
+    /// have exhausted the budget.
     fn room(&mut self) -> usize {
         if self.room.is_none() {
             let room = self.call.shared.fetch_room.of(self.call.session.tenant());
@@ -381,8 +385,8 @@ impl<'a> Look<'a> {
         self.left
     }
 
-    /// Holds records until they are sent: in their file, if there is room for one more, or in memory; `None` if there is none
-    /// either.
+    /// Holds records until they are sent: as a file range if the file budget allows, or else in
+    /// memory. Returns `None` if neither budget allows it.
     fn hold(&mut self, batches: Batches) -> std::io::Result<Option<Batches>> {
         let (shared, tenant) = (self.call.shared, self.call.session.tenant());
         if matches!(batches, Batches::InFile(_))
@@ -392,7 +396,7 @@ impl<'a> Look<'a> {
             return Ok(Some(batches));
         }
         if batches.len() > self.left {
-            // The first one, which is larger than what was asked for.
+            // This is the first batch, and it exceeds the requested size.
             self.room = None;
             self.room = shared.fetch_room.of(tenant).try_take_whole(batches.len());
             if self.room.is_none() {
@@ -409,7 +413,7 @@ impl<'a> Look<'a> {
         Ok(Some(Batches::Read(batches)))
     }
 
-    /// Gives back the room that was not needed, and answers what is.
+    /// Releases the unused reservation, and returns the permits that the response needs.
     fn settle(&mut self) -> Vec<Held> {
         let mut held = std::mem::take(&mut self.files);
         if let Some(mut room) = self.room.take() {

@@ -13,7 +13,7 @@ use crate::security::{Operation, Resource};
 const GROUP: i8 = 0;
 /// The key is a transactional id.
 const TRANSACTION: i8 = 1;
-/// The first version that asks for several at once.
+/// The first version with batched keys.
 const SEVERAL: i16 = 4;
 
 pub(super) async fn handle(
@@ -31,7 +31,7 @@ pub(super) async fn handle(
             .with_host(host)
             .with_port(port);
     }
-    // Each of them once, so that an answer is not many times its request.
+    // Deduplicate, so that a small request cannot cause a much larger response.
     let keys: BTreeSet<StrBytes> = request.coordinator_keys.into_iter().collect();
     let coordinators = keys.into_iter().map(|key| {
         let found = check(call, kind, &key);
@@ -72,6 +72,6 @@ fn place(call: &Call<'_>, found: Result<(), ErrorCode>) -> (BrokerId, StrBytes, 
 
 fn message(version: i16, found: Result<(), ErrorCode>) -> Option<StrBytes> {
     let text = found.err().map(|error| error.to_string());
-    // Version 0 has no text.
+    // Version 0 has no error message.
     text.filter(|_| version >= 1).map(StrBytes::from_string)
 }

@@ -1,4 +1,4 @@
-//! What the requests about groups share: names, and the one mapping from the coordinator's errors.
+//! Conversions and error mapping shared by the group APIs.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::codec::{ErrorCode, StrBytes};
 use crate::group::{Client, GroupError, MemberRef};
 use crate::security::{Operation, Resource};
 
-/// Why the coordinator says no.
+/// The error code for a coordinator error.
 pub(super) fn group_error(error: GroupError) -> ErrorCode {
     match error {
         GroupError::InvalidGroupId => ErrorCode::InvalidGroupId,
@@ -25,10 +25,10 @@ pub(super) fn group_error(error: GroupError) -> ErrorCode {
         GroupError::FencedEpoch => ErrorCode::FencedMemberEpoch,
         GroupError::StaleEpoch => ErrorCode::StaleMemberEpoch,
         GroupError::UnreleasedInstance => ErrorCode::UnreleasedInstanceId,
-        // As Kafka: for this protocol there is no such group.
+        // Like Kafka, report a group of the other protocol as not found.
         GroupError::OtherProtocol => ErrorCode::GroupIdNotFound,
         GroupError::GroupFull => ErrorCode::GroupMaxSizeReached,
-        // Clients try this again.
+        // Clients retry this error.
         GroupError::NoRoom => ErrorCode::CoordinatorNotAvailable,
         GroupError::AssignmentTooLarge => ErrorCode::UnknownServerError,
         GroupError::NonEmpty => ErrorCode::NonEmptyGroup,
@@ -36,7 +36,7 @@ pub(super) fn group_error(error: GroupError) -> ErrorCode {
     }
 }
 
-/// Why the log did not take a group's offsets, in the words that clients expect of a coordinator.
+/// Maps a failed offset write to the error codes that clients expect from a coordinator.
 pub(super) fn offsets_error(error: &AppendError) -> ErrorCode {
     match append_error(error) {
         ErrorCode::KafkaStorageError => ErrorCode::CoordinatorNotAvailable,
@@ -45,7 +45,7 @@ pub(super) fn offsets_error(error: &AppendError) -> ErrorCode {
     }
 }
 
-/// Whether this client may.
+/// Authorizes `operation` on a group.
 pub(super) fn check_access(
     call: &Call<'_>,
     operation: Operation,
@@ -57,27 +57,27 @@ pub(super) fn check_access(
     }
 }
 
-/// A copy, for a slice of a request would keep all of it in memory.
+/// Copies the string, because a slice would pin the whole request buffer.
 pub(super) fn name(text: &StrBytes) -> Arc<str> {
     Arc::from(&**text)
 }
 
-/// As it goes onto the wire.
+/// Converts a name to the wire type.
 pub(super) fn text(name: &Arc<str>) -> StrBytes {
     StrBytes::from_string(name.to_string())
 }
 
-/// Who a member says it is.
+/// Returns a member's client id and host.
 pub(super) fn client(call: &Call<'_>) -> Client {
     let id = call.head.client_id.as_deref().unwrap_or_default();
     Client {
         id: id.into(),
-        // As Kafka writes it: an address without a name.
+        // Kafka's format for an address without a host name.
         host: format!("/{}", call.session.peer.ip()).into(),
     }
 }
 
-/// How a request names a member.
+/// Identifies a member by its member id and instance id.
 pub(super) fn member(id: &StrBytes, instance: Option<&StrBytes>) -> MemberRef {
     MemberRef {
         id: name(id),
@@ -85,7 +85,7 @@ pub(super) fn member(id: &StrBytes, instance: Option<&StrBytes>) -> MemberRef {
     }
 }
 
-/// The error of an outcome, on the wire.
+/// Returns the wire error code of an outcome.
 pub(super) fn code(outcome: Result<(), ErrorCode>) -> i16 {
     outcome.err().map_or(crate::codec::NO_ERROR, |e| e.code())
 }

@@ -1,4 +1,4 @@
-//! Heartbeat: a member says that it lives, and is told when to join again.
+//! Heartbeat: keeps a classic member alive, and signals when it must rejoin.
 
 use super::Call;
 use super::group::{check_access, code, group_error, member, name};

@@ -11,7 +11,7 @@ use crate::codec::messages::{IncrementalAlterConfigsRequest, IncrementalAlterCon
 use crate::codec::{ErrorCode, StrBytes};
 use crate::topic_config::{self, Invalid};
 
-/// What is to be done with a setting.
+/// The values of `config_operation`.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;

@@ -8,9 +8,9 @@ use crate::codec::ErrorCode;
 use crate::codec::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use crate::security::{Operation, Resource};
 
-/// The first version that knows [`ErrorCode::ProducerFenced`].
+/// The first version that supports [`ErrorCode::ProducerFenced`].
 const FENCED_FROM: i16 = 4;
-/// Stands for no producer.
+/// The id that means no producer.
 const NONE: i64 = -1;
 
 pub(super) async fn handle(
@@ -38,7 +38,7 @@ async fn init(call: &Call<'_>, request: &InitProducerIdRequest) -> Result<Produc
     let current = current(request)?;
     let timeout_ms = match (u32::try_from(request.transaction_timeout_ms), id) {
         (Ok(timeout_ms), _) => timeout_ms,
-        // Of no meaning then.
+        // The timeout is unused without a transactional id.
         (Err(_), None) => 0,
         (Err(_), Some(_)) => return Err(ErrorCode::InvalidTransactionTimeout),
     };
@@ -51,7 +51,8 @@ async fn init(call: &Call<'_>, request: &InitProducerIdRequest) -> Result<Produc
         })
 }
 
-/// As with Kafka, who may write nowhere gets no id: each is a frame of the log, and tells how many others have got.
+/// As in Kafka, a client that may not write to any topic gets no producer id. Each id costs a log
+/// frame, and reveals how many ids have been assigned.
 fn check_writes(call: &Call<'_>) -> Result<(), ErrorCode> {
     let (who, ip) = (call.session.principal(), call.session.peer.ip());
     if who.is_some_and(|who| call.shared.security.lets_write(who, ip)) {
@@ -61,7 +62,7 @@ fn check_writes(call: &Call<'_>) -> Result<(), ErrorCode> {
     Err(ErrorCode::ClusterAuthorizationFailed)
 }
 
-/// Who the client is, if it says so.
+/// Returns the client's current producer id and epoch, if it sent them.
 fn current(request: &InitProducerIdRequest) -> Result<Option<Producer>, ErrorCode> {
     match (request.producer_id.0, request.producer_epoch) {
         (NONE, -1) => Ok(None),

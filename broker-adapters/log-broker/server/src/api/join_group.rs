@@ -1,4 +1,4 @@
-//! JoinGroup: a member wants to be part of a group's next generation.
+//! JoinGroup: adds a member to a group's next generation.
 
 use bytes::Bytes;
 
@@ -12,13 +12,13 @@ use crate::group::{Join, JoinedMember, Protocol, Ticket};
 use crate::limits::BYTES_AT_ONCE_MAX;
 use crate::security::Operation;
 
-/// The first version whose members must come again with the id that they are given.
+/// The first version in which a new member must rejoin with its assigned member id.
 const ID_REQUIRED: i16 = 4;
-/// The first version with lasting names.
+/// The first version with group instance ids (static membership).
 const INSTANCES: i16 = 5;
 /// The first version that may leave the protocol out.
 const NO_PROTOCOL: i16 = 7;
-/// The first version that tells a leader not to share out.
+/// The first version with `skip_assignment`.
 const SKIPS: i16 = 9;
 
 pub(super) async fn handle(call: &Call<'_>, request: JoinGroupRequest) -> JoinGroupResponse {
@@ -27,7 +27,7 @@ pub(super) async fn handle(call: &Call<'_>, request: JoinGroupRequest) -> JoinGr
     }
     let group = name(&request.group_id);
     let join = join(call, &request);
-    // Nothing of the request is kept while its member waits.
+    // Free the request buffer while the member waits for the rebalance.
     drop(request);
     let joined = match call.shared.groups.join(&group, join).await {
         Ok(joined) => joined,
@@ -52,7 +52,7 @@ fn join(call: &Call<'_>, request: &JoinGroupRequest) -> Join {
     let bytes: usize = request.protocols.iter().map(|p| p.metadata.len()).sum();
     let protocols = request.protocols.iter().map(|protocol| Protocol {
         name: name(&protocol.name),
-        // A copy, for a slice of the request would keep all of it in memory.
+        // Copied, because a slice would pin the whole request buffer.
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     });
     let protocols = aside_if(bytes > BYTES_AT_ONCE_MAX, || protocols.collect());
@@ -63,7 +63,7 @@ fn join(call: &Call<'_>, request: &JoinGroupRequest) -> Join {
         id_required: call.version >= ID_REQUIRED,
         may_skip: call.version >= SKIPS,
         session_timeout_ms: u64::try_from(request.session_timeout_ms).unwrap_or(0),
-        // Version 0 has none: then the session's counts.
+        // Version 0 has no rebalance timeout, so the session timeout applies.
         rebalance_timeout_ms: u64::try_from(request.rebalance_timeout_ms)
             .or(u64::try_from(request.session_timeout_ms))
             .unwrap_or(0),

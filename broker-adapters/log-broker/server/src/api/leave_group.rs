@@ -1,4 +1,4 @@
-//! LeaveGroup: members leave, or are sent away.
+//! LeaveGroup: members leave, or an administrator removes them.
 
 use super::Call;
 use super::group::{check_access, code, group_error, member, name};
@@ -9,7 +9,7 @@ use crate::group::Leaver;
 use crate::group::limits::GROUP_MEMBERS_MAX;
 use crate::security::Operation;
 
-/// The first version that names several members, each with an answer of its own.
+/// The first version with a list of members, each with its own result.
 const SEVERAL: i16 = 3;
 
 pub(super) async fn handle(call: &Call<'_>, request: LeaveGroupRequest) -> LeaveGroupResponse {

@@ -1,4 +1,4 @@
-//! ListConfigResources: what has a configuration, topics and this broker.
+//! ListConfigResources: lists the topics and this broker.
 
 use super::Call;
 use super::describe_configs::{BROKER, TOPIC};
@@ -7,9 +7,9 @@ use crate::codec::messages::{ListConfigResourcesRequest, ListConfigResourcesResp
 use crate::codec::{ErrorCode, StrBytes};
 use crate::security::{Operation, Resource};
 
-/// Resources of which there are none here: loggers of a broker, metrics that clients are asked for, and groups.
+/// Resource types that have no configuration here: broker loggers, client metrics and groups.
 const NONE_OF_THESE: [i8; 3] = [8, 16, 32];
-/// The first version that is asked about more than the metrics of clients.
+/// The first version that covers more than client metrics.
 const ALL_TYPES: i16 = 1;
 
 pub(super) async fn handle(

@@ -12,11 +12,11 @@ use crate::group::{GroupState, Listed};
 use crate::limits::GROUPS_ANSWER_BYTES_MAX;
 use crate::security::{Operation, Resource};
 
-/// A group in the answer, but for its name.
+/// Response bytes per group, excluding its name.
 const GROUP_BYTES: usize = 32;
-/// The first version that tells where a group stands.
+/// The first version with `group_state`.
 const STATES: i16 = 4;
-/// The first version that tells by which protocol a group works.
+/// The first version with `group_type`.
 const TYPES: i16 = 5;
 
 pub(super) async fn handle(call: &Call<'_>, request: ListGroupsRequest) -> ListGroupsResponse {
@@ -29,7 +29,7 @@ pub(super) async fn handle(call: &Call<'_>, request: ListGroupsRequest) -> ListG
         let mut types = types.iter();
         types.len() == 0 || types.any(|name| name.eq_ignore_ascii_case(protocol(group)))
     };
-    // What he is not shown does not count: others could make his answer too large.
+    // Count only visible groups, or other users could push this response over the size limit.
     let groups = every_group(call).into_values();
     let groups: Vec<_> = groups
         .filter(|group| is_one(group.state.name()) && is_of(group))
@@ -51,7 +51,7 @@ fn every_group(call: &Call<'_>) -> BTreeMap<Arc<str>, Listed> {
         shared_out: false,
         state: GroupState::Empty,
     });
-    // The coordinator's word counts for those that both know.
+    // The coordinator's entry wins if a group appears in both.
     let both = only_offsets.chain(call.shared.groups.list());
     both.map(|listed| (listed.group.clone(), listed)).collect()
 }

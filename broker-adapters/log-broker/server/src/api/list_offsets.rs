@@ -1,4 +1,4 @@
-//! ListOffsets: the first, the last, or the one at a time.
+//! ListOffsets: finds the earliest offset, the latest, or the one at a timestamp.
 
 use outbox_log_broker::OffsetAtTime;
 
@@ -14,11 +14,11 @@ use crate::codec::messages::list_offsets_response::{
 use crate::codec::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use crate::security::{Operation, Resource};
 
-/// Stands for the offset behind the last record.
+/// Requests the offset after the last record.
 const LATEST: i64 = -1;
-/// Stands for the first record held.
+/// Requests the log start offset.
 const EARLIEST: i64 = -2;
-/// Stands for the record with the latest time, from version 7 on.
+/// Requests the record with the highest timestamp, from version 7.
 const MAX_TIMESTAMP: i64 = -3;
 /// No such record.
 const NOTHING: (i64, i64) = (-1, -1);
@@ -37,10 +37,10 @@ pub(super) async fn handle(call: &Call<'_>, request: ListOffsetsRequest) -> List
             partitions.push(match wanted.timestamp {
                 _ if !allowed => failed(wanted, ErrorCode::TopicAuthorizationFailed),
                 LATEST | EARLIEST => find(),
-                // It reads batches, and opens them.
+                // A timestamp lookup reads and decompresses batches.
                 _ => call.search(find).await,
             });
-            // Behind a search it has no turn any more.
+            // Yield regularly, because the request holds no CPU turn after a search.
             tokio::task::coop::consume_budget().await;
         }
         topics.push(
@@ -64,7 +64,7 @@ fn partition(
     let log = &call.shared.log;
     let index = wanted.partition_index as u32;
     let found = log.offsets(topic, index).and_then(|(first, end)| {
-        // A reader of committed records sees none behind the last stable offset.
+        // A `read_committed` consumer sees nothing beyond the last stable offset.
         let end = match committed {
             true => log.last_stable_offset(topic, index)?,
             false => end,

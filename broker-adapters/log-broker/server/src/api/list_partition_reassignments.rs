@@ -1,4 +1,4 @@
-//! ListPartitionReassignments: there are none, for there is one broker.
+//! ListPartitionReassignments: always empty, because there is only one broker.
 
 use super::Call;
 use crate::codec::ErrorCode;

@@ -1,4 +1,4 @@
-//! ListTransactions: the transactional ids, or some of them.
+//! ListTransactions: lists the transactional ids that match the filters.
 
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -44,7 +44,7 @@ pub(super) async fn handle(
         .with_unknown_state_filters(unknown.collect())
 }
 
-/// What is wanted of all transactional ids.
+/// The request's filters.
 struct Filters {
     states: BTreeSet<StrBytes>,
     producers: BTreeSet<ProducerId>,

@@ -1,4 +1,5 @@
-//! Whom a topic counts for that was made because somebody named it. Nobody may fill the log with those.
+//! Determines the owner that a new topic counts against, so that no client can fill the log with
+//! topics.
 
 use std::sync::Arc;
 
@@ -8,7 +9,7 @@ use outbox_log_broker::limits::OWNER_BYTES_MAX;
 use super::Call;
 use crate::security::{Operation, Resource};
 
-/// Of a topic that nobody ordered: a client or a relay has named it. A relay says for which `destination`.
+/// Returns the owner of an auto-created topic. A relay passes its `destination`.
 pub(super) fn whoever_named_it(call: &Call<'_>, destination: Option<&Bytes>) -> Arc<str> {
     if let Some(user) = call.user() {
         return format!("user {user:?}").into();
@@ -21,7 +22,7 @@ pub(super) fn whoever_named_it(call: &Call<'_>, destination: Option<&Bytes>) -> 
     }
 }
 
-/// Of a topic that was ordered: `None` when whoever did may order any.
+/// Returns the owner of an explicitly created topic, or `None` if the client may create any topic.
 pub(super) fn whoever_ordered_it(call: &Call<'_>) -> Option<Arc<str>> {
     let is_his = call.may(Operation::Create, Resource::Cluster);
     (!is_his).then(|| whoever_named_it(call, None))

@@ -1,4 +1,4 @@
-//! Metadata: which topics there are, and where. On this broker everything is here.
+//! Metadata: lists topics and their leader, which is always this broker.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -22,20 +22,20 @@ use crate::security::{Operation, Resource};
 
 /// The first version that can ask for no topic at all: before, an empty list meant all of them.
 const EMPTY_MEANS_NONE: i16 = 1;
-/// The first version that can say that topics are not to be created.
+/// The first version with `allow_auto_topic_creation`.
 const SAYS_WHETHER_TO_CREATE: i16 = 4;
 /// The first version that can ask for a topic by its id.
 const TOPIC_IDS: i16 = 12;
 
-/// Topics that one request creates; clients ask again for the others.
+/// Maximum topics auto-created per request. Clients retry for the rest.
 const TOPICS_MADE_AT_ONCE: usize = 100;
 
-/// What is to be done about each topic.
+/// Options that apply to each requested topic.
 #[derive(Clone, Copy)]
 struct How {
-    /// It is created if it is not there.
+    /// Create the topic if it is missing.
     create: bool,
-    /// What the client may do with it is told.
+    /// Include the client's authorized operations.
     authorized: bool,
 }
 
@@ -78,7 +78,7 @@ pub(super) async fn handle(call: &Call<'_>, request: MetadataRequest) -> Metadat
         .with_topics(topics)
 }
 
-/// The topics that are asked for, each once; with its id where it is asked for by that.
+/// Deduplicates the requested topics. Includes the id of those requested by id.
 fn named_once(
     call: &Call<'_>,
     topics: Vec<MetadataRequestTopic>,
@@ -88,14 +88,15 @@ fn named_once(
         if named.len() == PARTITIONS_MAX as usize {
             break;
         }
-        // Apache's Java client gives an empty name beside the id.
+        // Apache's Java client sends an empty name along with the id.
         let unnamed = topic.name.as_ref().is_none_or(|name| name.is_empty());
         let by_id = unnamed && !topic.topic_id.is_nil() && call.version >= TOPIC_IDS;
         let name = match by_id {
             true => name_of(call, topic.topic_id),
             false => topic.name.unwrap_or_default(),
         };
-        // By name and by id it is answered twice, or who may not see it would learn which name belongs to an id.
+        // A topic requested by both name and id gets two results. Merging them would reveal to an
+        // unauthorized client which name belongs to an id.
         let asked = (name, by_id.then_some(topic.topic_id));
         if once.insert(asked.clone()) {
             named.push(asked);
@@ -123,7 +124,7 @@ fn every_topic(call: &Call<'_>, authorized: bool) -> Vec<MetadataResponseTopic> 
         .collect()
 }
 
-/// Who may not see a topic does not learn its name, nor that it is there.
+/// A client that may not describe the topic learns neither its name nor that it exists.
 fn topic_by_id(call: &Call<'_>, name: TopicName, id: Uuid, how: How) -> MetadataResponseTopic {
     let seen = call.authorize(Operation::Describe, Resource::Topic(&name));
     match call.shared.log.topic(&name).filter(|_| seen) {
@@ -147,13 +148,13 @@ fn one_topic(
     match (call.shared.log.topic(&name), refused.get(&name)) {
         (Some(options), _) => describe(call, name, &options, how.authorized),
         (None, Some(error)) => failed(name, *error),
-        // For a topic that is not there yet clients ask again.
+        // Clients retry for a topic that does not exist yet.
         (None, None) => failed(name, ErrorCode::UnknownTopicOrPartition),
     }
 }
 
-/// Creates what is not there of the topics that are asked for by name, and that this client may see and create: some
-/// at a time, for it asks again. Answers why others were not.
+/// Auto-creates missing topics that were requested by name, if the client may describe and create
+/// them. Creates a limited number, since the client retries. Returns the errors by topic.
 async fn create_missing(
     call: &Call<'_>,
     named: &[(TopicName, Option<Uuid>)],
@@ -176,7 +177,7 @@ async fn create_missing(
     if wanted.is_empty() {
         return refused;
     }
-    // Others may look meanwhile.
+    // Release the CPU turn while waiting for the disk.
     call.end_turn();
     for name in wanted {
         if let Err(error) = create(call, name).await {
@@ -199,7 +200,7 @@ async fn create(call: &Call<'_>, name: &TopicName) -> Result<(), ErrorCode> {
         made_for: Some(whoever_named_it(call, None)),
         ..call.shared.options.topic.clone()
     };
-    // Others wait for their answers meanwhile: the client asks again.
+    // Waiting for the quota would block other describe requests, so let the client retry.
     let Ok(Duration::ZERO) = call.session.mutates(wanted.partitions, Duration::ZERO) else {
         return Err(ErrorCode::UnknownTopicOrPartition);
     };
@@ -214,7 +215,8 @@ async fn create(call: &Call<'_>, name: &TopicName) -> Result<(), ErrorCode> {
     Ok(())
 }
 
-/// Clients wait for a topic, a producer for a minute, after any error but those that say that it cannot be.
+/// Maps the topic limit to a fatal error. After any other error clients keep waiting for the topic,
+/// producers for a minute.
 fn hopeless(error: &TopicError) -> ErrorCode {
     match error {
         TopicError::Full { .. } | TopicError::FullFor { .. } => ErrorCode::InvalidTopicException,

@@ -1,10 +1,10 @@
-//! The requests that are served, one file for each, and the one table that says so.
+//! The request handlers, one file per API, and the table of supported versions.
 //!
-//! To add one: a line in the table, and a module with
-//! `pub async fn handle(call: &Call<'_>, request: XRequest) -> XResponse`. Its first act is to ask
-//! [`Call::authorize`]; its errors are fields of the answer. It runs alone on its connection, may
-//! be dropped at any `await` when the broker stops, and runs to its end when the client goes away,
-//! unless [`Api::ends_with_its_client`].
+//! To add an API, add a line to the table, and a module with
+//! `pub async fn handle(call: &Call<'_>, request: XRequest) -> XResponse`. A handler calls
+//! [`Call::authorize`] first, and reports errors in the response's fields. It runs alone on its
+//! connection, and may be dropped at any `await` when the broker stops. If the client disconnects,
+//! it runs to completion unless [`Api::ends_with_its_client`].
 
 pub(crate) mod error;
 pub(crate) mod produce;
@@ -85,25 +85,25 @@ use crate::tenant::Held;
 use crate::turns::Turn;
 use error::Refusal;
 
-/// One kind of request, and the versions of it that are served.
+/// A Kafka API and its supported versions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Api {
     pub key: ApiKey,
     pub name: &'static str,
     pub min: i16,
     pub max: i16,
-    /// How the head of a request of this version is laid out.
+    /// Maps an API version to its request header version.
     header_version: fn(i16) -> i16,
 }
 
 impl Api {
-    /// Whether a client may ask before it has logged in.
+    /// Whether the API is allowed before authentication.
     fn is_for_everybody(self) -> bool {
         use ApiKey::{ApiVersions, SaslAuthenticate, SaslHandshake};
         matches!(self.key, ApiVersions | SaslHandshake | SaslAuthenticate)
     }
 
-    /// Whether it is answered with what the broker knows, which may be much.
+    /// Whether this is a describe request: it returns broker state, which can be large.
     pub fn looks(self) -> bool {
         use ApiKey::{
             ConsumerGroupDescribe, DescribeConfigs, DescribeGroups, DescribeLogDirs,
@@ -126,12 +126,13 @@ impl Api {
         )
     }
 
-    /// Whether it may wait for others, for minutes. It keeps nothing of its frame then.
+    /// Whether the request can wait minutes for other clients. It holds no part of its frame
+    /// meanwhile.
     pub fn waits(self) -> bool {
         self.ends_with_its_client()
     }
 
-    /// Whether a request is given up when its client is gone.
+    /// Whether the request is cancelled when its client disconnects.
     pub fn ends_with_its_client(self) -> bool {
         matches!(
             self.key,
@@ -140,15 +141,15 @@ impl Api {
     }
 }
 
-/// What a handler is told beside the request.
+/// The context of one request, passed to its handler.
 pub(crate) struct Call<'a> {
     pub shared: &'a Shared,
     pub session: &'a Session,
     pub head: &'a RequestHead,
-    /// Of the request, and so of the answer.
+    /// The API version of the request and its response.
     pub version: i16,
     began: Instant,
-    /// To keep a thread busy with all of it.
+    /// The CPU turn held for the request as a whole.
     own_turn: Mutex<Option<Turn>>,
 }
 
@@ -173,13 +174,14 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Waits for its user's quota, and his turn, to keep a thread busy with all of the request.
+    /// Waits for the user's quota, then takes a CPU turn for the request as a whole.
     pub async fn begin_turn(&self) {
         let turn = self.take_turn(self.session.pay_for_turns()).await;
         *self.own_turn() = Some(turn);
     }
 
-    /// The same of a request that has waited for the quota before it took its place among [`Shared::looks`].
+    /// Like [`Call::begin_turn`], for a request that already waited for the quota when it took its
+    /// permit from [`Shared::looks`].
     pub async fn resume_turn(&self) {
         let turn = self.take_turn(async {}).await;
         *self.own_turn() = Some(turn);
@@ -190,7 +192,7 @@ impl<'a> Call<'a> {
         turn.counting_for(self.session.meter().cloned())
     }
 
-    /// Gives that turn back before the request is done: nobody waits with it for a disk.
+    /// Releases the CPU turn early. A turn must not be held while waiting for the disk.
     pub fn end_turn(&self) {
         let turn = self.own_turn().take();
         drop(turn);
@@ -200,13 +202,12 @@ impl<'a> Call<'a> {
         self.own_turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whom what it makes belongs to; `None` where users are not told apart.
+    /// The owner of resources that this client creates, or `None` if it has no user name.
     pub fn user(&self) -> Option<Arc<str>> {
         self.session.principal().and_then(Principal::owner)
     }
 
-    /// Waits for its user's turn where a request is about so many partitions that it may keep a thread busy: one at a
-    /// time, while others get theirs.
+    /// Waits for a CPU turn if the request covers enough partitions to be expensive.
     pub async fn turn(&self, partitions: usize) -> Option<Turn> {
         if partitions <= PARTITIONS_WITHOUT_TURN {
             return None;
@@ -214,14 +215,15 @@ impl<'a> Call<'a> {
         Some(self.take_turn(self.session.pay_for_turns()).await)
     }
 
-    /// Waits for its user's turn among his own requests, and has it among those of others if that has come.
+    /// Waits for the tenant's other turns, and takes a thread slot only if one is free.
     pub async fn turn_or_own(&self) -> Turn {
         let turns = &self.shared.looking;
         turns.take_own(self.session.tenant()).await
     }
 
-    /// Does a search, which may take long, and of which a request may ask for thousands. So it has no turn, and nobody waits for it
-    /// but who searches too: for one of each user. It counts for its user's quota as a turn does.
+    /// Runs a search. A search can be slow, and one request can contain thousands, so it holds no
+    /// CPU turn. It delays only other searches, and each tenant runs one at a time. Its time is
+    /// charged to the quota like a turn.
     pub async fn search<T>(&self, find: impl FnOnce() -> T) -> T {
         self.end_turn();
         let searches = self.shared.searches.of(self.session.tenant());
@@ -234,12 +236,13 @@ impl<'a> Call<'a> {
         found
     }
 
-    /// Waits for its user's turn to change what is synced for itself.
+    /// Waits for a permit to make a change that needs its own disk sync.
     pub async fn turn_to_change(&self) -> Option<Held> {
         self.shared.changes.of(self.session.tenant()).take().await
     }
 
-    /// Waits until its user may make or delete so many partitions, by his quota, and for his turn to do it.
+    /// Waits until the user's quota allows creating or deleting `partitions`, then for a change
+    /// permit.
     ///
     /// # Errors
     /// When the request would take too long.
@@ -250,17 +253,17 @@ impl<'a> Call<'a> {
         Ok(self.turn_to_change().await)
     }
 
-    /// Writes down what this client has done.
+    /// Records an action of this client in the audit log.
     pub fn note(&self, event: &'static str, on: &str, detail: &str) {
         self.shared.audit.note(&self.event(event, on, detail));
     }
 
-    /// The same of what it does often: once a minute.
+    /// Audits a frequent action, at most once a minute.
     pub fn note_repeated(&self, event: &'static str, on: &str) {
         self.shared.audit.note_repeated(&self.event(event, on, ""));
     }
 
-    /// What is written down of this client.
+    /// Builds an audit event for this client.
     fn event<'b>(&'b self, event: &'static str, on: &'b str, detail: &'b str) -> Event<'b> {
         Event {
             user: self.session.principal().map_or("", Principal::name),
@@ -271,7 +274,7 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Whether this client may do what it has asked for. If it may not, that is written down.
+    /// Returns whether the client may perform the operation, and audits a denial.
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let allowed = self.may(operation, resource);
         if !allowed {
@@ -280,14 +283,15 @@ impl<'a> Call<'a> {
         allowed
     }
 
-    /// Writes down that this client asked for what it may not do.
+    /// Audits a denied operation.
     pub fn note_refused(&self, operation: Operation, resource: Resource<'_>) {
         let (on, detail) = (resource.to_string(), operation.name());
         let refused = self.event("refused", &on, detail);
         self.shared.audit.note_repeated(&refused);
     }
 
-    /// Whether this client may, where it has not asked for it by name: to see this one among others, say.
+    /// Like [`Call::authorize`] without auditing, for resources that the client did not name, such
+    /// as the entries of a listing.
     pub fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let who = self.session.principal();
         let ip = self.session.peer.ip();
@@ -296,7 +300,7 @@ impl<'a> Call<'a> {
     }
 }
 
-/// Its user has to wait for so long before he makes or deletes more partitions.
+/// The error for a user who must `wait` before creating or deleting more partitions.
 fn too_many_mutations(wait: Duration) -> Refusal {
     let wait = wait.as_secs() + 1;
     let text = format!(
@@ -306,20 +310,21 @@ fn too_many_mutations(wait: Duration) -> Refusal {
     (ErrorCode::ThrottlingQuotaExceeded, text)
 }
 
-/// What is to be done with a request.
+/// How a request is dispatched.
 pub(crate) enum Opened {
-    /// Starts, and is answered later.
+    /// Starts now, and gets its response later.
     Produce(RequestHead, Bytes),
-    /// Runs to its end.
+    /// Runs to completion.
     Other(Api, RequestHead, Bytes),
-    /// Has been answered already.
+    /// Is rejected with this response.
     Refused(Reply),
 }
 
-/// Finds out what a frame asks for.
+/// Parses a frame's header, and decides how to dispatch it.
 ///
 /// # Errors
-/// When it asks for nothing that is served.
+/// When the header is malformed, the API or version is unsupported, or the client must log in
+/// first.
 pub(crate) fn open(frame: Bytes, session: &Session) -> Result<Opened, ConnectionError> {
     let opened = RequestHead::open(frame)?;
     let (key, version) = (opened.api_key, opened.version);
@@ -349,7 +354,7 @@ pub(crate) fn open(frame: Bytes, session: &Session) -> Result<Opened, Connection
 
 macro_rules! apis {
     ($($key:ident $request:ident $min:literal ..= $max:literal $(=> $module:ident)?;)*) => {
-        /// Everything that is served.
+        /// All supported APIs.
         pub(crate) const APIS: &[Api] = &[$(Api {
             key: ApiKey::$key,
             name: stringify!($key),
@@ -358,7 +363,7 @@ macro_rules! apis {
             header_version: <messages::$request as codec::HeaderVersion>::header_version,
         },)*];
 
-        /// Runs a request to its end.
+        /// Decodes a request, runs its handler, and encodes the response.
         pub(crate) async fn answer(
             call: &Call<'_>,
             api: Api,
@@ -390,8 +395,8 @@ macro_rules! apis {
 }
 
 apis! {
-    // Versions 0 to 2 are answered with error 35. They are advertised nevertheless: without them
-    // many versions of librdkafka silently stop compressing.
+    // Versions 0 to 2 get error 35 (UNSUPPORTED_VERSION). They are advertised because many
+    // librdkafka versions otherwise silently disable compression.
     Produce ProduceRequest 0..=9;
     Fetch FetchRequest 4..=13 => fetch;
     ListOffsets ListOffsetsRequest 1..=7 => list_offsets;
@@ -405,7 +410,7 @@ apis! {
     SyncGroup SyncGroupRequest 0..=5 => sync_group;
     DescribeGroups DescribeGroupsRequest 0..=5 => describe_groups;
     ListGroups ListGroupsRequest 0..=5 => list_groups;
-    // Version 0 is refused, but looked for by librdkafka.
+    // Version 0 is rejected, but librdkafka requires it to be advertised.
     SaslHandshake SaslHandshakeRequest 0..=1 => sasl_handshake;
     ApiVersions ApiVersionsRequest 0..=4 => api_versions;
     InitProducerId InitProducerIdRequest 0..=4 => init_producer_id;

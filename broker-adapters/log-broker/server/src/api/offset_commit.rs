@@ -1,4 +1,4 @@
-//! OffsetCommit: a group's next offsets to read, durably.
+//! OffsetCommit: durably stores a group's offsets.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ use crate::codec::{ErrorCode, READ_TOPIC};
 use crate::group::{Commit, GroupError};
 use crate::security::{Operation, Resource};
 
-/// The first version in which members of the newer protocol commit.
+/// The first version that KIP-848 members use.
 const EPOCHS: i16 = 9;
 
 pub(super) async fn handle(call: &Call<'_>, request: OffsetCommitRequest) -> OffsetCommitResponse {
@@ -26,7 +26,7 @@ pub(super) async fn handle(call: &Call<'_>, request: OffsetCommitRequest) -> Off
         .map(|topic| 1 + topic.partitions.len());
     let turn = call.turn(partitions.sum()).await;
     let mut commits = Vec::new();
-    // For each partition of each topic: why not, so far.
+    // The validation result of each partition of each topic.
     let mut outcomes = Vec::new();
     for topic in &request.topics {
         let read = topic.unknown_tagged_fields.get(&READ_TOPIC);
@@ -64,7 +64,7 @@ pub(super) async fn handle(call: &Call<'_>, request: OffsetCommitRequest) -> Off
                 .collect::<Vec<Result<(), ErrorCode>>>(),
         );
     }
-    // Nobody waits for the disk with him.
+    // Release the CPU turn before waiting for the disk.
     drop(turn);
     let stored = match access {
         Ok(()) => store(call, &request, &commits).await,
@@ -91,7 +91,8 @@ pub(super) async fn handle(call: &Call<'_>, request: OffsetCommitRequest) -> Off
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-/// Stores what may be committed, if the member may commit at all. Its group goes on to no other generation meanwhile.
+/// Stores the valid offsets, if the member may commit. The group's next generation waits until they
+/// are stored.
 async fn store(
     call: &Call<'_>,
     request: &OffsetCommitRequest,
@@ -99,7 +100,8 @@ async fn store(
 ) -> Result<(), ErrorCode> {
     let log = &call.shared.log;
     let turn = log.commit_turn(call.user(), commits.len()).await;
-    // The group waits for the disk from here on, and not for what else its member's user has under way.
+    // Registered only now, so that the group waits for this write but not for the user's other
+    // commits.
     let _under_way = call.shared.groups.begin_commit(&request.group_id).await;
     check_member(call, request)?;
     if commits.is_empty() {
@@ -111,7 +113,7 @@ async fn store(
         offsets_error(&error)
     })?;
     if request.member_id.is_empty() {
-        // Who reads by himself, or somebody who sets a group back.
+        // A standalone consumer, or an administrator resetting the group's offsets.
         call.note_repeated("group_offsets_set", &request.group_id);
     }
     Ok(())
@@ -126,7 +128,8 @@ fn check_member(call: &Call<'_>, request: &OffsetCommitRequest) -> Result<(), Er
     let groups = &call.shared.groups;
     let checked = groups.check_commit(&name(&request.group_id), &commit);
     checked.map_err(|error| match error {
-        // After a restart of the broker nobody knows by which protocol the member works. This word is in both.
+        // After a broker restart the member's protocol is unknown. Both protocols handle this
+        // error.
         GroupError::IllegalGeneration
             if call.version >= EPOCHS && groups.state(&request.group_id).is_none() =>
         {
@@ -136,7 +139,7 @@ fn check_member(call: &Call<'_>, request: &OffsetCommitRequest) -> Result<(), Er
     })
 }
 
-/// A commit that a request asks for, if it makes sense.
+/// Validates one partition's offset and builds its commit.
 pub(super) fn wanted_commit(
     call: &Call<'_>,
     topic: &Arc<str>,
@@ -150,7 +153,7 @@ pub(super) fn wanted_commit(
     };
     let partition = partition as u32;
     let next_offset = match next_offset {
-        // KafkaJS resets a group by committing ListOffsets' words for the start and the end.
+        // KafkaJS resets a group by committing the ListOffsets sentinels for earliest and latest.
         -2 => standing.first,
         -1 => standing.stable,
         ..0 => return Err(ErrorCode::InvalidRequest),

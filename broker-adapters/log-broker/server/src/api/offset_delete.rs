@@ -1,4 +1,4 @@
-//! OffsetDelete: offsets that a group has committed, unless its members read the topic.
+//! OffsetDelete: deletes a group's committed offsets, unless it subscribes to the topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

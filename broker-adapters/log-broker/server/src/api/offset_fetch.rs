@@ -1,4 +1,4 @@
-//! OffsetFetch: what groups have committed.
+//! OffsetFetch: returns groups' committed offsets.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,22 +17,23 @@ use crate::codec::{ErrorCode, StrBytes};
 use crate::limits::GROUPS_ANSWER_BYTES_MAX;
 use crate::security::{Operation, Resource};
 
-/// The first version whose answer has an error of its own.
+/// The first version with a top-level error code.
 const OWN_ERROR: i16 = 2;
-/// The first version that tells the leader's epoch.
+/// The first version with the leader epoch.
 const LEADER_EPOCH: i16 = 5;
 /// The first version that asks for several groups.
 const SEVERAL: i16 = 8;
 
-/// The offset beside an error, which says nothing. By librdkafka -1 is taken for "nothing committed" when partitions change hands
-/// meanwhile, and its readers begin anew; this is its own word for "as committed".
+/// The placeholder offset sent with an error. During a rebalance, librdkafka would read -1 as
+/// "nothing committed" and reset its position. -1000 is its sentinel for "use the committed
+/// offset".
 const UNKNOWN: i64 = -1000;
 
-/// An offset in an answer, but for its text.
+/// Response bytes per offset, excluding its metadata.
 const OFFSET_BYTES: usize = 32;
 
-/// The partitions asked for, each once, so that an answer is not many times its request; none for
-/// all that the group has committed.
+/// The requested partitions, deduplicated to bound the response size. `None` requests all of the
+/// group's offsets.
 type Wanted = Option<BTreeMap<Arc<str>, BTreeSet<i32>>>;
 /// Group, topic and partition.
 type Pending = BTreeSet<(Arc<str>, Arc<str>, u32)>;
@@ -127,7 +128,7 @@ pub(super) async fn handle(call: &Call<'_>, request: OffsetFetchRequest) -> Offs
     OffsetFetchResponse::default().with_groups(groups.collect())
 }
 
-/// What the answer takes, before it is made.
+/// Estimates the size of the response before it is built.
 fn bytes_of(found: &Found) -> usize {
     let each = found.iter().flat_map(|(topic, offsets)| {
         let offsets = offsets.iter().map(|offset| match &offset.result {
@@ -148,7 +149,8 @@ fn wanted(topics: Option<impl Iterator<Item = (TopicName, Vec<i32>)>>) -> Wanted
     Some(wanted)
 }
 
-/// Offsets of these groups that wait for open transactions to end, for whoever wants to wait with them.
+/// Returns these groups' offsets that are pending in open transactions, if the client requires
+/// stable offsets.
 fn pending(call: &Call<'_>, stable: bool, groups: &BTreeSet<Arc<str>>) -> Pending {
     match stable && !groups.is_empty() {
         true => call.shared.log.pending_offsets(groups),
@@ -156,8 +158,8 @@ fn pending(call: &Call<'_>, stable: bool, groups: &BTreeSet<Arc<str>>) -> Pendin
     }
 }
 
-/// Looks up what is wanted. When the group may not be looked at, that is every partition's answer
-/// too, for the first version has no other place to say so.
+/// Looks up the requested offsets. A group authorization error is repeated for every partition,
+/// because the oldest version has no top-level error code.
 fn fetch(
     call: &Call<'_>,
     group: &Arc<str>,

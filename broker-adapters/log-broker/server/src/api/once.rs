@@ -1,5 +1,5 @@
-//! What a request names counts once, however often it is named: an answer, and the work for it, is then bounded
-//! by what there is and not many times its request.
+//! Deduplicates the topics and partitions of a request. The response and the work are then bounded
+//! by what exists, and repeating a name cannot amplify them.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::Hash;
@@ -10,15 +10,15 @@ use super::Call;
 use crate::codec::StrBytes;
 use crate::codec::messages::TopicName;
 
-/// What has been named so far.
+/// The topics and partitions seen so far.
 #[derive(Default)]
 pub(super) struct Once {
     topics: HashMap<TopicName, HashSet<i32>>,
 }
 
 impl Once {
-    /// Leaves those of a topic's partitions that are named for the first time. Answers whether the topic is to be
-    /// answered here: it is new, or one of these is.
+    /// Removes the partitions that were seen before. Returns whether this entry needs a result,
+    /// because the topic or one of its partitions is new.
     pub fn keep<P>(
         &mut self,
         topic: &TopicName,
@@ -36,15 +36,15 @@ impl Once {
     }
 }
 
-/// The name of a topic that is asked for by its id; one that no topic can have if there is none.
+/// Resolves a topic id to its name. An unknown id yields a name that no topic can have.
 pub(super) fn name_of(call: &Call<'_>, id: Uuid) -> TopicName {
     let name = call.shared.log.topic_name(id);
     let name = name.map_or_else(|| format!("?{id}"), |name| name.to_string());
     TopicName(StrBytes::from_string(name))
 }
 
-/// How often each of these is named. What changes something and is named twice is refused, for only one of the
-/// changes could count.
+/// Counts how often each key occurs. A request that changes a resource twice is rejected for that
+/// resource, because only one change could apply.
 pub(super) fn counted<K: Eq + Hash>(named: impl Iterator<Item = K>) -> HashMap<K, usize> {
     let mut counts = HashMap::new();
     named.for_each(|key| *counts.entry(key).or_default() += 1);

@@ -1,4 +1,4 @@
-//! Produce: the only request that is started before the ones before it are answered.
+//! Produce: the only request that starts before earlier requests have their responses.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -17,16 +17,16 @@ use crate::limits::BYTES_AT_ONCE_MAX;
 use crate::pipeline::InFlight;
 use crate::security::{Operation, Resource};
 
-/// The first version that is served; those before it carry formats of records that are not.
+/// The first supported version. Earlier ones use unsupported record formats.
 const SERVED_FROM: i16 = 3;
-/// The first version whose readers know zstd.
+/// The first version that allows zstd.
 const ZSTD_FROM: i16 = 7;
 
 const COMPRESSION_MASK: i16 = 0x07;
 const ZSTD: i16 = 4;
 
-/// Checks a request and starts its appends, each partition on its own so that each fails on its
-/// own. Waits only while the log has no room for more.
+/// Validates a request and starts one append per partition, so that partitions fail independently.
+/// Waits for capacity in the log, but not for the disk sync.
 pub(crate) async fn start(call: &Call<'_>, request: ProduceRequest) -> InFlight {
     let (head, version) = (call.head, call.version);
     if let Some((publication, layout)) = request.publication {
@@ -47,7 +47,7 @@ pub(crate) async fn start(call: &Call<'_>, request: ProduceRequest) -> InFlight 
     let refusal = refused(version, request.acks);
     let (mut topics, mut records) = (Topics::default(), RequestRecords::default());
     for partition in request.partitions {
-        // What is refused waits for nothing: without it others would wait for thousands.
+        // Rejected partitions never await, so thousands of them would starve other tasks.
         tokio::task::coop::consume_budget().await;
         let mut outcome = outcome(&partition);
         let checked = match &refusal {
@@ -89,7 +89,7 @@ async fn submit(
 ) -> Result<outbox_log_broker::Submitted, Refusal> {
     let records = &partition.records;
     let buffer = aside_if(records.len() > BYTES_AT_ONCE_MAX, || {
-        // The one copy of the records.
+        // This is the only time that the records are copied.
         let mut buffer = records.to_vec();
         if let Some(max_timestamp) = max_timestamp {
             BatchHeader::correct_max_timestamp(&mut buffer, max_timestamp);
@@ -113,7 +113,7 @@ pub(super) fn outcome(partition: &PartitionRecords) -> PartitionOutcome {
     PartitionOutcome::unstored(partition.topic.clone(), partition.partition)
 }
 
-/// What is wrong with the whole request.
+/// Returns an error that applies to the whole request.
 fn refused(version: i16, acks: i16) -> Option<Refusal> {
     if version < SERVED_FROM {
         let text = format!(
@@ -128,14 +128,14 @@ fn refused(version: i16, acks: i16) -> Option<Refusal> {
     None
 }
 
-/// What a client may do with the topic that it wrote to last: its partitions follow one another.
+/// Caches the authorization of the last topic, since a topic's partitions are consecutive.
 #[derive(Default)]
 pub(super) struct Topics {
     last: Option<(Arc<str>, Result<(), Refusal>)>,
 }
 
 impl Topics {
-    /// Whether a client may write there, as far as that can be told without the records.
+    /// Runs the checks on a partition that do not need its records.
     pub fn check(&mut self, call: &Call<'_>, partition: &PartitionRecords) -> Result<(), Refusal> {
         let topic = &partition.topic;
         match &self.last {
@@ -155,7 +155,7 @@ impl Topics {
 }
 
 fn may_write(call: &Call<'_>, topic: &str) -> Result<(), Refusal> {
-    // It would be in the answer for each partition.
+    // An overlong name would be repeated in each partition's error message.
     if topic.len() > TOPIC_BYTES_MAX {
         let text = format!("a topic name can have at most {TOPIC_BYTES_MAX} bytes");
         return Err((ErrorCode::InvalidTopicException, text));
@@ -167,7 +167,7 @@ fn may_write(call: &Call<'_>, topic: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks what the log does not: what a client may not send.
+/// Enforces the restrictions on clients that the log itself does not check.
 fn check(
     call: &Call<'_>,
     topics: &mut Topics,
@@ -207,7 +207,8 @@ fn check(
     }
 }
 
-/// Nobody writes in another one's place: what that one sends next would be taken for stored already.
+/// Rejects another user's producer id. That producer's next batch would otherwise be dropped as a
+/// duplicate.
 fn check_producer(call: &Call<'_>, id: i64) -> Result<(), Refusal> {
     let Some(user) = call.user().filter(|_| id >= 0) else {
         return Ok(());
@@ -217,13 +218,14 @@ fn check_producer(call: &Call<'_>, id: i64) -> Result<(), Refusal> {
         |held: Arc<str>| call.authorize(Operation::Write, Resource::TransactionalId(&held));
     let has_right = log.transactional_id_of(id).map(may_use);
     match (has_right, log.may_produce_as(&user, id)) {
-        // Who may use the transactional id may take it over, and with it the producer's.
+        // Permission on the transactional id allows taking it over, along with its producer id.
         (Some(true), _) | (None, true) => Ok(()),
         (Some(false), true) => Err((
             ErrorCode::TransactionalIdAuthorizationFailed,
             format!("no permission to write as producer {id}, which has a transactional id"),
         )),
-        // The same of both: ids are easy to guess, and nobody is to learn which of them have transactions.
+        // Both cases get the same error. Ids are easy to guess, and clients must not learn which
+        // are transactional.
         (Some(false) | None, false) => Err((
             ErrorCode::InvalidProducerIdMapping,
             format!("producer id {id} belongs to another user. Hint: request a new producer id"),

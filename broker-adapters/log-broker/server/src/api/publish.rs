@@ -1,6 +1,6 @@
-//! Duplicate-proof publish: a Produce request with a publication beside the records. Its partitions
-//! are stored all or none, in one append, and not at all when the publication names anything that is
-//! stored already or is of a stale epoch.
+//! Deduplicated publish: a Produce request that carries a publication. Its partitions are stored
+//! atomically, in one append. Nothing is stored if the publication has a stale epoch or lists a
+//! record that is already stored.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -29,7 +29,8 @@ pub(crate) async fn start(
     let since = Instant::now();
     let mut outcomes: Vec<PartitionOutcome> = partitions.iter().map(outcome).collect();
     let publishing = match check(call, acks, &partitions, &publication.publisher) {
-        // A relay of version 1 ends a batch with an empty publication when no message is left to store.
+        // A relay of version 1 ends a batch with an empty publication when no message is left to
+        // store.
         Ok(())
             if version == PublicationVersion::V1
                 && partitions.is_empty()
@@ -48,7 +49,8 @@ pub(crate) async fn start(
                     topic: forbidden(call, &partitions).to_owned(),
                 },
                 -1 => Published::Refused(text),
-                // To whoever only asks: a right can be given.
+                // This was only a probe. Report a temporary failure, since the permission can be
+                // granted.
                 _ if code == ErrorCode::ClusterAuthorizationFailed => Published::Unavailable(text),
                 _ => Published::Refused(text),
             }))
@@ -77,7 +79,7 @@ async fn submit(
     let mut buffer = Vec::with_capacity(bytes);
     let mut slices = Vec::with_capacity(partitions.len());
     for partition in partitions {
-        // The one copy of the records.
+        // This is the only time that the records are copied.
         buffer.extend_from_slice(&partition.records);
         slices.push(Slice {
             topic: partition.topic.clone(),
@@ -114,7 +116,7 @@ fn fill_ids(sequences: &mut [Sequence], mut batches: &[u8]) {
     }
 }
 
-/// Writes down what became of a publication, in each of its partitions and as a whole.
+/// Records a publication's result in each partition's outcome, and returns the overall result.
 pub(crate) fn note(
     outcomes: &mut [PartitionOutcome],
     result: Result<Appended, AppendError>,
@@ -170,7 +172,7 @@ fn check(
     publisher: &str,
 ) -> Result<(), Refusal> {
     if acks != -1 {
-        // So a relay asks whether it could publish.
+        // A relay uses this to probe whether it could publish.
         let who = call.session.principal();
         if !who.is_some_and(|who| call.shared.security.lets_publish(who)) {
             call.note_refused(Operation::Write, Resource::Publisher("*"));
@@ -180,7 +182,8 @@ fn check(
         let text = format!("acks is {acks}, but a relay's publication requires -1");
         return Err((ErrorCode::InvalidRequiredAcks, text));
     }
-    // Also when nothing is written: a publication alone says what is done, and fences.
+    // Required even without records, because a publication alone records progress and fences older
+    // epochs.
     if !call.authorize(Operation::Write, Resource::Publisher(publisher)) {
         let text = no_right(&format!("{publisher:?}"));
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
@@ -208,7 +211,8 @@ fn no_right(publisher: &str) -> String {
     )
 }
 
-/// What the log does not look at: a publication takes the place of a producer's own numbers.
+/// Rejects control batches and producer ids, which the log does not check. A publication replaces
+/// producer sequence numbers.
 fn check_batches(mut records: &[u8]) -> Result<(), Refusal> {
     while let Ok(header) = BatchHeader::parse(records) {
         if header.is_control() || header.producer_id >= 0 {

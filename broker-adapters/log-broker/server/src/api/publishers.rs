@@ -1,4 +1,4 @@
-//! What an operator asks about publishers, in a tagged field of DescribeCluster.
+//! Admin requests about publishers, carried in a tagged field of DescribeCluster.
 
 use outbox_log_broker::{AppendError, PublisherDescription};
 
@@ -28,7 +28,7 @@ pub(super) async fn answer(call: &Call<'_>, question: bytes::Bytes) -> bytes::By
     answer.write()
 }
 
-/// Those that this client may see.
+/// Lists the publishers that the client may describe.
 fn list(call: &Call<'_>) -> Vec<PublisherListed> {
     let seen = |found: &PublisherDescription| {
         call.may(Operation::Describe, Resource::Publisher(&found.publisher))
@@ -43,7 +43,7 @@ fn list(call: &Call<'_>) -> Vec<PublisherListed> {
         .collect()
 }
 
-/// Does nothing until this client is known to have the right.
+/// Runs `done` only after the client is authorized.
 async fn change(
     call: &Call<'_>,
     operation: Operation,

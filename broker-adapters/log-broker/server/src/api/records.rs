@@ -1,8 +1,10 @@
-//! Records that nobody could read: whoever reads the partition would not get past them, and they would stay there. Neither
-//! are records taken without a key where the topic is compacted, for there a record is known by its key.
+//! Validates produced records. An undecodable record would stay in the partition and block every
+//! consumer. A compacted topic also rejects records without a key, because compaction identifies
+//! records by key.
 //!
-//! To find them a batch is unpacked, and a small one may come to much. What is not small is unpacked beside the runtime, few
-//! batches at a time and fewer of one user, and what one request may open to is bounded.
+//! Validation decompresses each batch, and a small batch can expand greatly. Large batches are
+//! decompressed on blocking threads, under a global and a per-tenant concurrency limit. The
+//! decompressed size of a request is bounded too.
 
 use std::time::Instant;
 
@@ -21,7 +23,7 @@ use crate::limits::{
 
 /// The records of one request.
 pub(super) struct RequestRecords {
-    /// What its further batches may open to, in bytes.
+    /// The decompressed bytes still allowed for the remaining batches.
     left: usize,
 }
 
@@ -34,8 +36,8 @@ impl Default for RequestRecords {
 }
 
 impl RequestRecords {
-    /// Refuses a batch with records that cannot be read, or that have no key where each must have one, and says which. Answers the
-    /// latest timestamp in it, if it was looked through.
+    /// Rejects a batch with undecodable records or with missing required keys, and reports which
+    /// records. Returns the batch's highest timestamp if the batch was scanned.
     pub async fn check(
         &mut self,
         call: &Call<'_>,
@@ -44,7 +46,7 @@ impl RequestRecords {
     ) -> Result<Option<i64>, Refusal> {
         let (topic, records) = (&partition.topic, &partition.records);
         let options = call.shared.log.topic(topic);
-        // What is too large is refused for that, by the log: as Kafka does, and unread.
+        // The log rejects an oversized batch for its size without reading it, as Kafka does.
         let Some(options) = options.filter(|o| records.len() <= o.max_message_bytes as usize)
         else {
             return Ok(None);
@@ -71,7 +73,7 @@ impl RequestRecords {
         let header = BatchHeader::parse(records).map_err(|e| refusal(e.into()))?;
         if !header.is_compressed() {
             if header.records > RECORDS_WITHOUT_TURN {
-                // Others get their turn in between.
+                // Let other tasks run between large batches.
                 tokio::task::yield_now().await;
             }
             return Contents::of(records).map_err(refusal);
@@ -91,7 +93,7 @@ impl RequestRecords {
             Some(found) => found,
             None => unpack_aside(call, records).await,
         };
-        // What could not be read may have been as large as any.
+        // Charge an undecodable batch the maximum size, since it may have expanded that far.
         let opened = found.as_ref().map_or(OPENED_BATCH_BYTES_MAX, |f| f.opened);
         self.left = self.left.saturating_sub(opened);
         found.map_err(refusal)
@@ -105,13 +107,13 @@ fn refusal(error: DecodeError) -> Refusal {
     }
 }
 
-/// Looks through a compressed batch on a thread where it may take its time, which counts for its user's quota.
+/// Scans a compressed batch on a blocking thread, and charges the time to the user's quota.
 async fn unpack_aside(call: &Call<'_>, records: &Bytes) -> Result<Contents, DecodeError> {
     let opening = call.shared.opening.of(call.session.tenant());
     let turn = opening.take_after(call.session.pay_for_turns()).await;
     let (records, meter) = (records.clone(), call.session.meter().cloned());
     let work = tokio::task::spawn_blocking(move || {
-        // Kept until it is done: who hangs up meanwhile does not get another thread.
+        // The closure owns the permit, so a client cannot get another thread by disconnecting.
         let _turn = turn;
         let began = Instant::now();
         let found = Contents::of(&records);

@@ -1,4 +1,4 @@
-//! SaslAuthenticate: one message of a log-in.
+//! SaslAuthenticate: one message of the SASL exchange.
 
 use super::Call;
 use crate::audit::Event;
@@ -39,7 +39,7 @@ fn refused(call: &Call<'_>, error: &LoginError) -> SaslAuthenticateResponse {
         _ => call.session.login_failed(),
     }
     let detail = match error {
-        // Clients go on with another one.
+        // Not counted as a failure, because clients fall back to another mechanism.
         LoginError::OtherMechanism(_) => {
             "the user has no password for this mechanism, but for another one".to_owned()
         }
@@ -49,7 +49,7 @@ fn refused(call: &Call<'_>, error: &LoginError) -> SaslAuthenticateResponse {
         }
     };
     let rules = call.shared.security.rules();
-    // No other name is logged, and no message: people type passwords into the wrong field.
+    // Never log unknown user names or SASL messages: people type passwords into the wrong field.
     let known = match error {
         LoginError::Wrong(user)
         | LoginError::OtherMechanism(user)

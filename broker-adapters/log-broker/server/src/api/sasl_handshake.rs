@@ -1,12 +1,12 @@
-//! SaslHandshake: how a client wants to log in.
+//! SaslHandshake: selects the SASL mechanism.
 
 use super::Call;
 use crate::codec::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use crate::codec::{ErrorCode, NO_ERROR, StrBytes};
 use crate::security::Mechanism;
 
-/// The first version that is followed by SaslAuthenticate. The one before is followed by bytes
-/// without a head, as clients of 2017 sent them.
+/// The first version that is followed by SaslAuthenticate. Version 0, used by clients from 2017, is
+/// followed by raw SASL bytes without a request header.
 const WITH_AUTHENTICATE: i16 = 1;
 
 pub(super) async fn handle(

@@ -1,4 +1,4 @@
-//! SyncGroup: a member asks for its share; the leader brings everybody's.
+//! SyncGroup: the leader submits all assignments, and each member receives its own.
 
 use bytes::Bytes;
 
@@ -21,7 +21,7 @@ pub(super) async fn handle(call: &Call<'_>, request: SyncGroupRequest) -> SyncGr
     let group = name(&request.group_id);
     let bytes: usize = request.assignments.iter().map(|s| s.assignment.len()).sum();
     let shares = request.assignments.iter().map(|share| {
-        // A copy, for a slice of the request would keep all of it in memory.
+        // Copied, because a slice would pin the whole request buffer.
         let bytes = Bytes::copy_from_slice(&share.assignment);
         (name(&share.member_id), bytes)
     });
@@ -34,7 +34,7 @@ pub(super) async fn handle(call: &Call<'_>, request: SyncGroupRequest) -> SyncGr
         protocol: request.protocol_name.as_ref().map(name),
         assignments,
     };
-    // Nothing of the request is kept while its member waits.
+    // Free the request buffer while the member waits for the leader.
     drop(request);
     match call.shared.groups.sync(&group, sync).await {
         Ok(share) => {

@@ -1,5 +1,4 @@
-//! What the requests about producers and transactions share: who may, and the one mapping from the
-//! log's errors.
+//! Authorization and error mapping shared by the producer and transaction APIs.
 
 use outbox_log_broker::{Producer, TransactionDescription, TransactionError, TransactionState};
 
@@ -9,8 +8,8 @@ use crate::codec::ErrorCode;
 use crate::codec::messages::ProducerId;
 use crate::security::{Operation, Resource};
 
-/// Why a step was not done. A producer that is shut out is told so by `fenced`, for older versions
-/// know only that its epoch is of no use.
+/// The error code for a failed transaction step. `fenced` is the code for a fenced producer, which
+/// depends on the API version.
 pub(super) fn transaction_error(error: &TransactionError, fenced: ErrorCode) -> ErrorCode {
     match error {
         TransactionError::Fenced { .. } => fenced,
@@ -30,7 +29,7 @@ pub(super) fn transaction_error(error: &TransactionError, fenced: ErrorCode) -> 
     }
 }
 
-/// How a producer is told that it is shut out, from the version on that has a word for it.
+/// The error code for a fenced producer. Versions before `known_from` lack PRODUCER_FENCED.
 pub(super) fn fenced(version: i16, known_from: i16) -> ErrorCode {
     if version < known_from {
         ErrorCode::InvalidProducerEpoch
@@ -47,12 +46,12 @@ pub(super) fn check_id(call: &Call<'_>, operation: Operation, id: &str) -> Resul
     }
 }
 
-/// A producer as requests name it.
+/// Builds a producer from a request's id and epoch.
 pub(super) fn producer(id: ProducerId, epoch: i16) -> Producer {
     Producer { id: id.0, epoch }
 }
 
-/// Where a transactional id stands, in Apache Kafka's words.
+/// Returns Kafka's name for the transaction state.
 pub(super) fn state(transaction: &TransactionDescription) -> &'static str {
     match transaction.state {
         TransactionState::Empty => "Empty",
@@ -62,7 +61,7 @@ pub(super) fn state(transaction: &TransactionDescription) -> &'static str {
     }
 }
 
-/// The states that Apache Kafka has. The log is never in those between.
+/// All of Kafka's transaction states. The log never uses the intermediate ones.
 pub(super) const STATES: [&str; 8] = [
     "Empty",
     "Ongoing",

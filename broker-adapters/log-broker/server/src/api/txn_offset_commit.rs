@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: the offsets that a group has from the transaction's commit on.
+//! TxnOffsetCommit: stores group offsets that take effect when the transaction commits.
 
 use super::Call;
 use super::group::{check_access, code, group_error, member, name};
@@ -57,13 +57,14 @@ fn check_member(call: &Call<'_>, request: &TxnOffsetCommitRequest) -> Result<(),
     let groups = &call.shared.groups;
     let checked = groups.check_commit(&name(&request.group_id), &commit);
     checked.map_err(|error| match error {
-        // No version of this request knows of epochs.
+        // No version of this API supports member epochs.
         GroupError::StaleEpoch => ErrorCode::IllegalGeneration,
         error => group_error(error),
     })
 }
 
-/// Stores what may be committed, if the member may commit at all. Its group goes on to no other generation meanwhile.
+/// Stores the valid offsets, if the member may commit. The group's next generation waits until they
+/// are stored.
 async fn store(
     call: &Call<'_>,
     request: &TxnOffsetCommitRequest,
@@ -72,7 +73,8 @@ async fn store(
     let (id, group) = (&*request.transactional_id, &*request.group_id);
     let log = &call.shared.log;
     let turn = log.transaction_commit_turn(id, commits.len()).await;
-    // The group waits for the disk from here on, and not for what else this transaction has under way.
+    // Registered only now, so that the group waits for this write but not for the transaction's
+    // other writes.
     let _under_way = call.shared.groups.begin_commit(&request.group_id).await;
     check_member(call, request)?;
     if commits.is_empty() {
@@ -82,11 +84,11 @@ async fn store(
     let stored = log.transaction_commit_offsets_as(turn, id, producer, group, commits);
     stored.await.map_err(|error| {
         tracing::warn!(%error, "failed to add offsets to a transaction");
-        // No version of this request has another word for a producer that is shut out.
+        // No version of this API supports PRODUCER_FENCED.
         transaction_error(&error, ErrorCode::InvalidProducerEpoch)
     })?;
     if request.member_id.is_empty() {
-        // Whether the transaction is committed or not: who ends it does not say for which groups.
+        // Audited even if the transaction later aborts, because EndTxn does not name the groups.
         call.note_repeated("group_offsets_set", group);
     }
     Ok(())

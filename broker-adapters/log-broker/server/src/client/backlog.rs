@@ -1,4 +1,4 @@
-//! Who has not read all of a topic.
+//! Consumer lag by topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,12 +8,12 @@ use super::groups::GroupDetail;
 use super::topics::{EARLIEST, LATEST};
 use super::{Admin, ClientError};
 
-/// A group that is behind in a topic.
+/// A group's lag on a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Backlog {
     /// Its id.
     pub group: String,
-    /// How many offsets it is behind, in all partitions together.
+    /// The lag in offsets, summed over all partitions.
     pub lag: i64,
 }
 
@@ -24,18 +24,18 @@ pub struct Unread {
     pub topic: String,
     /// The partition.
     pub partition: i32,
-    /// The offset behind the last record.
+    /// The offset after the last record.
     pub end: i64,
     /// How many offsets it holds.
     pub lag: i64,
 }
 
 impl Admin {
-    /// The groups that have not read all of `topic`: those that ever committed an offset there, and those
-    /// with a member that wants to read it.
+    /// Returns the groups that lag on `topic`. Considers groups with a committed offset there, or
+    /// with a member subscribed to it.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn backlog(&mut self, topic: &str) -> Result<Vec<Backlog>, ClientError> {
         let partitions = self.partitions(topic).await?;
         let mut readers = Vec::new();
@@ -54,10 +54,10 @@ impl Admin {
         Ok(backlogs.filter(|backlog| backlog.lag > 0).collect())
     }
 
-    /// How many offsets `group` is behind in `topic`, in all partitions together.
+    /// Returns the lag of `group` on `topic`, summed over all partitions.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn lag(&mut self, group: &str, topic: &str) -> Result<i64, ClientError> {
         let partitions = self.partitions(topic).await?;
         let held = self.held(topic, &partitions).await?;
@@ -65,10 +65,11 @@ impl Admin {
         Ok(held.unread_by(&reader, topic))
     }
 
-    /// Partitions of topics for which `reader` has committed something, where it has not: what they hold is unread.
+    /// Returns the partitions that lack a committed offset, in topics where `reader` has committed
+    /// others. All their records are unread.
     ///
     /// # Errors
-    /// As all requests.
+    /// [`ClientError`] if the request fails.
     pub async fn unread(&mut self, reader: &GroupDetail) -> Result<Vec<Unread>, ClientError> {
         let topics: BTreeSet<&String> = reader.offsets.iter().map(|o| &o.topic).collect();
         let mut unread = Vec::new();

@@ -1,4 +1,4 @@
-//! Requests and answers, one at a time.
+//! A client connection with one request in flight at a time.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -26,10 +26,11 @@ use crate::limits::CLIENT_ANSWER_BYTES_MAX;
 use crate::security::Hash;
 use crate::security::tls_told;
 
-/// What this client calls itself.
+/// The `client.id` that this client sends.
 const CLIENT_ID: &str = "outbox";
 
-/// What a broker does to whoever does not log in, or does not encrypt, where that is asked for.
+/// Explains a connection closed without a response, which is how a broker rejects a client that
+/// lacks SASL or TLS.
 const HUNG_UP: &str = "the broker closed the connection without a response. It may require a user \
                        and password (--user, or in the destination's URL), or TLS. Hint: check \
                        the broker's log output";
@@ -47,18 +48,19 @@ pub(super) struct Connection {
     /// Key → versions that the broker serves.
     versions: HashMap<i16, (i16, i16)>,
     next_id: i32,
-    /// The broker has shown that it knows what a publication is.
+    /// A probe has confirmed that the broker supports publications.
     pub knows_publications: bool,
 }
 
 impl Connection {
-    /// Connects, and logs in if `options` say as whom.
+    /// Connects, and authenticates if `options` has credentials.
     pub async fn open(options: &ClientOptions) -> Result<Self, ClientError> {
         let mut connection = Self::connect(options).await?;
         let Some(credentials) = &options.login else {
             return Ok(connection);
         };
-        // A user may have been made with one of the two hashes alone, and a connection is of no use after a refusal.
+        // The user may have a credential for only one mechanism. The second attempt needs a new
+        // connection, because a failed login closes the first.
         match login::log_in(&mut connection, credentials, Hash::Sha256).await {
             Err(ClientError::Login { .. }) => {}
             other => return other.map(|()| connection),
@@ -108,8 +110,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Sends a request in this version, and waits for its answer. After an error the connection is
-    /// of no more use.
+    /// Sends a request and waits for its response. After an error the connection is unusable.
     pub async fn call<R: Request>(
         &mut self,
         version: i16,
@@ -118,7 +119,7 @@ impl Connection {
         self.call_for(version, request, Duration::ZERO).await
     }
 
-    /// The same for a request that the broker may hold back for `wait`.
+    /// Like [`Connection::call`], for a request that the broker may delay by up to `wait`.
     pub async fn call_for<R: Request>(
         &mut self,
         version: i16,
@@ -161,7 +162,7 @@ impl Connection {
                 return Err("the response's correlation id does not match the request".to_owned());
             }
             if R::Response::header_version(version) >= 1 {
-                // Tagged fields of the head: none are known.
+                // The header must have no tagged fields.
                 if !answer.has_remaining() || answer.get_u8() != 0 {
                     return Err("the response header is malformed".to_owned());
                 }
@@ -177,7 +178,8 @@ impl Connection {
     }
 }
 
-/// Why no answer came. That the broker refuses a client's certificate is heard only in the place of the first one.
+/// Classifies an I/O error. A rejected client certificate surfaces only when the first response is
+/// read.
 fn broken(address: String, source: io::Error) -> ClientError {
     let cause = source.get_ref().and_then(|cause| cause.downcast_ref());
     if let Some(alert @ rustls::Error::AlertReceived(_)) = cause {
@@ -191,7 +193,7 @@ fn broken(address: String, source: io::Error) -> ClientError {
     ClientError::Unreachable { address, source }
 }
 
-/// What a server says to whoever does not begin with TLS where it is spoken.
+/// The start of the alert that a TLS server sends to a plaintext client.
 const TLS_ALERT: &[u8] = &[0x15, 0x03];
 
 fn frame<R: Request>(version: i16, id: i32, request: &R) -> EncodeResult<BytesMut> {
@@ -261,7 +263,7 @@ async fn encrypt(
         .trim_end_matches(']')
         .to_owned();
     let name = ServerName::try_from(host).map_err(|error| failed(error.to_string()))?;
-    // Named, for rustls has no default when two providers are in one program.
+    // Chosen explicitly, because rustls has no default when a program links two providers.
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let config = ClientConfig::builder_with_provider(provider);
     let config = config.with_safe_default_protocol_versions();
@@ -277,7 +279,7 @@ async fn encrypt(
     Ok(Box::new(stream.map_err(|error| failed(tls_told(error)))?))
 }
 
-/// Has the broker shown a certificate of our own.
+/// Adds the client certificate to the TLS configuration.
 fn show(
     config: ConfigBuilder<ClientConfig, WantsClientCert>,
     own: &ClientCertificate,

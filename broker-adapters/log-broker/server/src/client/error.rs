@@ -1,77 +1,77 @@
-//! What a client is told. Texts complete "failed to …".
+//! Client errors. Texts complete "failed to …".
 
 use std::io;
 use std::time::Duration;
 
 use crate::codec::ErrorCode;
 
-/// Why a client's request was not done.
+/// Why a client's request failed.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// Nobody answers there, or no longer.
+    /// The connection failed or was dropped.
     #[error("reach the broker at {address}: {source}")]
     Unreachable {
-        /// Where.
+        /// The broker's address.
         address: String,
-        /// What the system said.
+        /// The I/O error.
         #[source]
         source: io::Error,
     },
-    /// No answer in time: it is not known whether the request was done.
+    /// The request timed out. The broker may or may not have executed it.
     #[error("get a response from the broker at {address}: timed out after {time:?}")]
     Silent {
-        /// Where.
+        /// The broker's address.
         address: String,
-        /// How long it was waited for.
+        /// The timeout.
         time: Duration,
     },
-    /// A certificate, a key or the host's name is of no use.
+    /// TLS failed, because of a certificate, a key or the host name.
     #[error("encrypt the connection to {address}: {reason}")]
     Tls {
-        /// Where.
+        /// The broker's address.
         address: String,
-        /// Why not.
+        /// The reason.
         reason: String,
     },
-    /// The broker does not let this user in.
+    /// Authentication failed.
     #[error("log in at {address} as {user:?}: {reason}")]
     Login {
-        /// Where.
+        /// The broker's address.
         address: String,
-        /// As whom.
+        /// The user name.
         user: String,
-        /// Why not.
+        /// The reason.
         reason: String,
     },
-    /// What answers is no broker that this client knows how to talk to.
+    /// The response is malformed, or the server is incompatible.
     #[error("talk to the broker at {address}: {reason}")]
     Protocol {
-        /// Where.
+        /// The broker's address.
         address: String,
         /// What is wrong.
         reason: String,
     },
-    /// The broker says no.
+    /// The broker returned an error.
     #[error("{what}: {reason}")]
     Refused {
-        /// What was asked for.
+        /// The attempted operation.
         what: String,
-        /// Kafka's number of the error.
+        /// Kafka's error code.
         code: i16,
-        /// In words.
+        /// The error message.
         reason: String,
     },
     /// There is no such topic, partition or group.
     #[error("{what}: it does not exist")]
     NotFound {
-        /// What was asked for.
+        /// The attempted operation.
         what: String,
     },
 }
 
 impl ClientError {
-    /// What the broker refused with this number of Kafka's. `what` completes "failed to …".
+    /// Builds an error from a Kafka error code. `what` completes "failed to …".
     pub fn refused(what: &str, code: i16) -> Self {
         let refused = Self::check(what, code, None).err();
         refused.unwrap_or_else(|| Self::Refused {
@@ -81,7 +81,7 @@ impl ClientError {
         })
     }
 
-    /// The broker's error, in words; `Ok` when there is none.
+    /// Converts a response's error code and message into a result.
     pub(super) fn check(what: &str, code: i16, message: Option<&str>) -> Result<(), Self> {
         if code == crate::codec::NO_ERROR {
             return Ok(());
@@ -92,7 +92,7 @@ impl ClientError {
                 Err(Self::NotFound { what })
             }
             known => {
-                // Some begin with what was asked for, too.
+                // Some messages already start with `what`.
                 let said = message.map(|text| {
                     let rest = text.strip_prefix(what.as_str());
                     rest.and_then(|rest| rest.strip_prefix(": "))

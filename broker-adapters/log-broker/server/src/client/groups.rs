@@ -1,4 +1,4 @@
-//! Consumer groups, as an operator sees them.
+//! Consumer group administration.
 
 use std::collections::BTreeMap;
 
@@ -21,20 +21,20 @@ use crate::codec::messages::{
 pub struct GroupSummary {
     /// Its id.
     pub group: String,
-    /// Where it stands: Empty, PreparingRebalance, CompletingRebalance, Stable.
+    /// The group's state, such as Empty, PreparingRebalance, CompletingRebalance or Stable.
     pub state: String,
-    /// What kind of group it is; empty when it only has offsets.
+    /// The protocol type. Empty if the group only has offsets.
     pub protocol_type: String,
 }
 
-/// One group, looked at closely.
+/// The details of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupDetail {
     /// Its id.
     pub group: String,
-    /// Where it stands.
+    /// The group's state.
     pub state: String,
-    /// How its members share out, when it is stable.
+    /// The assignor, if the group is stable.
     pub protocol: String,
     /// Its members.
     pub members: Vec<GroupMember>,
@@ -47,13 +47,13 @@ pub struct GroupDetail {
 pub struct GroupMember {
     /// Its id.
     pub id: String,
-    /// Its lasting name, if it has one.
+    /// The group instance id of a static member.
     pub instance: Option<String>,
-    /// What its client calls itself.
+    /// Its client id.
     pub client: String,
     /// Where it connected from.
     pub host: String,
-    /// The topics that it wants to read, as far as it says so in the usual way.
+    /// The subscribed topics, if its metadata has the standard consumer format.
     #[serde(skip)]
     pub topics: Vec<String>,
 }
@@ -67,32 +67,31 @@ pub struct GroupOffset {
     pub partition: i32,
     /// The next offset to read.
     pub committed: i64,
-    /// The offset behind the last record; `None` when the partition is gone.
+    /// The offset after the last record, or `None` if the partition no longer exists.
     pub end: Option<i64>,
-    /// The consumer's own words.
+    /// The metadata that the consumer committed with the offset.
     pub metadata: String,
 }
 
-/// Where a group's offsets are to be put.
+/// The target of an offset reset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResetTo {
-    /// At the first record held.
+    /// The log start offset.
     Earliest,
-    /// Behind the last record.
+    /// After the last record.
     Latest,
     /// At an offset, or at the nearest one that the partition has.
     Offset(i64),
-    /// At the first record of this time or later, in ms since 1970; behind the last one if all are
-    /// older.
+    /// The first record at or after this Unix time in ms, or the end if all records are older.
     Time(i64),
 }
 
 /// The offsets that a partition has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PartitionOffsets {
-    /// The first one held.
+    /// The log start offset.
     pub first: i64,
-    /// The one behind the last record.
+    /// The offset after the last record.
     pub end: i64,
 }
 
@@ -103,12 +102,13 @@ pub struct OffsetReset {
     pub partition: i32,
     /// What was committed before.
     pub before: Option<i64>,
-    /// What is from now on.
+    /// The new offset.
     pub after: i64,
 }
 
 impl ResetTo {
-    /// The offset, in a partition with these; `at_time` is what was found for a time.
+    /// Resolves the target within a partition's offsets. `at_time` is the result of the timestamp
+    /// lookup.
     pub fn offset(self, has: PartitionOffsets, at_time: Option<i64>) -> i64 {
         match self {
             Self::Earliest => has.first,
@@ -130,7 +130,7 @@ impl Admin {
     /// Every group, by id.
     ///
     /// # Errors
-    /// As all requests: [`ClientError`].
+    /// [`ClientError`] if the request fails.
     pub async fn groups(&mut self) -> Result<Vec<GroupSummary>, ClientError> {
         let answer = self
             .connection
@@ -150,7 +150,7 @@ impl Admin {
     /// One group, with its members and how far behind it is.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn describe_group(&mut self, group: &str) -> Result<GroupDetail, ClientError> {
         let what = format!("find group {group:?}");
         let request = DescribeGroupsRequest::default().with_groups(vec![GroupId(text(group))]);
@@ -211,12 +211,12 @@ impl Admin {
         Ok(offsets)
     }
 
-    /// Puts a group's offsets of a topic somewhere else, in all its partitions or one. Nothing is
-    /// changed when `commit` is false.
+    /// Resets a group's offsets on one partition of a topic, or on all. A dry run if `commit` is
+    /// false.
     ///
     /// # Errors
-    /// When the group has members, for they would go on as they were; [`ClientError::NotFound`];
-    /// and as all requests.
+    /// When the group has members, which would ignore the new offsets. Also
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn reset_offsets(
         &mut self,
         group: &str,
@@ -237,7 +237,7 @@ impl Admin {
                 let code = crate::codec::ErrorCode::NonEmptyGroup.code();
                 return Err(ClientError::Refused { what, code, reason });
             }
-            // A group that is put somewhere before it begins.
+            // Offsets can be set before the group exists.
             Err(ClientError::NotFound { .. }) => Vec::new(),
             Err(error) => return Err(error),
         };
@@ -311,7 +311,8 @@ impl Admin {
     /// Deletes a group with all that it has committed.
     ///
     /// # Errors
-    /// When it has members; [`ClientError::NotFound`]; and as all requests.
+    /// When the group has members. Also [`ClientError::NotFound`], or another [`ClientError`] if
+    /// the request fails.
     pub async fn delete_group(&mut self, group: &str) -> Result<(), ClientError> {
         let groups_names = vec![GroupId(text(group))];
         let request = DeleteGroupsRequest::default().with_groups_names(groups_names);

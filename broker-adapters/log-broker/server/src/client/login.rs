@@ -66,7 +66,7 @@ async fn send(
         .map_err(|_| refused("the broker's SASL message is not valid UTF-8".to_owned()))
 }
 
-/// The final message, and what the broker must answer to it.
+/// Returns the client-final message and the expected server-final message.
 fn prove(
     hash: Hash,
     password: &str,
@@ -83,8 +83,8 @@ fn prove(
     }
     let salt = STANDARD.decode(salt).map_err(|_| ODD)?;
     let iterations: NonZeroU32 = iterations.parse().map_err(|_| ODD)?;
-    // Whoever answers in the broker's place could otherwise guess the password from a proof that is cheap to check,
-    // or keep this client busy.
+    // A fake broker could otherwise get a proof that is cheap to brute-force, or keep this client
+    // busy hashing.
     if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
         return Err("the broker requires fewer than 4096 or more than 1000000 hash iterations");
     }

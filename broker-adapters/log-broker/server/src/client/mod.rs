@@ -1,12 +1,11 @@
-//! A small client for the rest of the project: it looks at a broker over the network, changes what an
-//! operator wants changed, and publishes to and consumes from it. It works against a broker that is
-//! one node.
+//! A small Kafka client for the rest of the project. It administers a single-node broker, publishes
+//! to it and consumes from it.
 //!
-//! - [`Admin`]: topics ([`topics`]), consumer groups ([`groups`]) and which of them are behind (`backlog`),
-//!   publishers ([`publishers`]).
-//! - [`Client`]: what relays and consumers ask of a broker ([`data`]).
-//! - [`ClientOptions`]: where to connect, and as whom.
-//! - `connection`: requests and answers, one at a time.
+//! - [`Admin`]: manages [`topics`], consumer [`groups`] and [`publishers`], and reports lag
+//!   (`backlog`).
+//! - [`Client`]: the requests of relays and consumers ([`data`]).
+//! - [`ClientOptions`]: the address, TLS and credentials.
+//! - `connection`: sends one request at a time.
 //! - `login`: the client's side of SASL.
 
 pub mod data;
@@ -41,17 +40,17 @@ pub struct Admin {
 }
 
 impl Admin {
-    /// Connects, and logs in if the options say as whom.
+    /// Connects, and authenticates if `options` has credentials.
     ///
     /// # Errors
-    /// When nobody answers at the address, or it does not let this client in.
+    /// When the broker is unreachable or rejects the client.
     pub async fn connect(options: &ClientOptions) -> Result<Self, ClientError> {
         let connection = Connection::open(options).await?;
         Ok(Self { connection })
     }
 
-    /// What the broker says of the one thing that it was asked for. That it says nothing does not mean
-    /// that it was done.
+    /// Returns the result of a single-item request. An empty response is an error, because it does
+    /// not prove success.
     fn said<T>(&self, what: &str, answers: Vec<T>) -> Result<T, ClientError> {
         let nothing = || {
             self.connection

@@ -1,41 +1,41 @@
-//! Where a client connects, and as whom.
+//! A client's broker address, TLS settings and credentials.
 
 use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Where a client connects, and as whom.
+/// A client's broker address, TLS settings and credentials.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
     /// Host and port, as `127.0.0.1:9092`.
     pub address: String,
-    /// Encrypts the connection. Default `None`: it is not.
+    /// The TLS settings. Default `None`: plaintext.
     pub tls: Option<ClientTls>,
-    /// Who to log in as. Default `None`: nobody.
+    /// The SASL credentials. Default `None`: no login.
     pub login: Option<ClientLogin>,
-    /// How long one answer may take. Default 30 s.
+    /// The request timeout. Default 30 s.
     pub timeout: Duration,
 }
 
-/// How the broker's certificate is checked, and which one it is shown.
+/// The trusted CAs and the client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClientTls {
-    /// File with the authorities that are trusted, in PEM. `None`: those that the system trusts.
+    /// PEM file with the trusted CAs. `None`: the system's trust store.
     pub ca: Option<PathBuf>,
-    /// What to show to a broker that asks for a certificate. `None`: nothing.
+    /// The client certificate, for a broker that requires one.
     pub own: Option<ClientCertificate>,
 }
 
-/// A certificate of our own, in PEM.
+/// A client certificate, in PEM.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificate {
-    /// File with the certificate, and those between it and its authority.
+    /// File with the certificate and its intermediates.
     pub certificate: PathBuf,
     /// File with its key.
     pub private_key: PathBuf,
 }
 
-/// Who to log in as, by SCRAM. `Debug` does not print the password.
+/// SCRAM credentials. `Debug` does not print the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ClientLogin {
     /// The user.

@@ -1,4 +1,4 @@
-//! Publishers, as an operator sees them.
+//! Publisher administration.
 
 use serde::Serialize;
 
@@ -11,7 +11,7 @@ use crate::codec::{ErrorCode, PUBLISHERS, PublishersAnswer, PublishersQuestion};
 pub struct PublisherSummary {
     /// Its id.
     pub publisher: String,
-    /// The user it belongs to, if it does.
+    /// The user that owns it, if any.
     pub owner: Option<String>,
     /// The newest epoch that has published: older ones are fenced.
     pub epoch: i64,
@@ -21,7 +21,7 @@ impl Admin {
     /// Every publisher, by id.
     ///
     /// # Errors
-    /// As all requests: [`ClientError`].
+    /// [`ClientError`] if the request fails.
     pub async fn publishers(&mut self) -> Result<Vec<PublisherSummary>, ClientError> {
         let answer = self.ask("list publishers", &PublishersQuestion::List);
         let publishers = answer.await?.publishers.into_iter();
@@ -33,20 +33,20 @@ impl Admin {
         Ok(publishers.collect())
     }
 
-    /// Lifts the fence of a publisher and takes it from its owner: whoever publishes next has it.
+    /// Clears a publisher's epoch fence and owner. The next user to publish becomes its owner.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn release_publisher(&mut self, publisher: &str) -> Result<(), ClientError> {
         let what = format!("release publisher {publisher:?}");
         let question = PublishersQuestion::Release(publisher.to_owned());
         self.ask(&what, &question).await.map(drop)
     }
 
-    /// Forgets a publisher with all that it has stored: what it sends again is stored again.
+    /// Deletes a publisher and its deduplication state. Records that it resends are stored again.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn forget_publisher(&mut self, publisher: &str) -> Result<(), ClientError> {
         let what = format!("forget publisher {publisher:?}");
         let question = PublishersQuestion::Forget(publisher.to_owned());

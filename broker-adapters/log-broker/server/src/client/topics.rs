@@ -1,4 +1,4 @@
-//! Topics, as an operator sees them.
+//! Topic administration.
 
 use std::collections::BTreeMap;
 
@@ -21,16 +21,16 @@ use crate::codec::messages::{
     TopicName,
 };
 
-/// A resource of the configuration requests that is a topic.
+/// The config resource type of a topic.
 const TOPIC: i8 = 2;
-/// A configuration entry that nobody has set.
+/// The config source of an entry that has its default value.
 const DEFAULT_SOURCE: i8 = 5;
 /// How long a change may take, in ms.
 const CHANGE_MS: i32 = 30_000;
 
-/// Stands for the offset behind the last record.
+/// Requests the offset after the last record.
 pub(super) const LATEST: i64 = -1;
-/// Stands for the first record held.
+/// Requests the log start offset.
 pub(super) const EARLIEST: i64 = -2;
 
 /// One topic in a listing.
@@ -42,7 +42,7 @@ pub struct TopicSummary {
     pub partitions: usize,
 }
 
-/// One topic, looked at closely.
+/// The details of one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct TopicDetail {
     /// Its name.
@@ -58,9 +58,9 @@ pub struct TopicDetail {
 pub struct PartitionDetail {
     /// Its number.
     pub partition: i32,
-    /// The first offset held.
+    /// The log start offset.
     pub first: i64,
-    /// The offset behind the last record.
+    /// The offset after the last record.
     pub end: i64,
 }
 
@@ -69,9 +69,9 @@ pub struct PartitionDetail {
 pub struct ConfigEntry {
     /// Its name.
     pub name: String,
-    /// Its value; `None` when it is not to be shown.
+    /// Its value, or `None` if the broker withholds it.
     pub value: Option<String>,
-    /// Whether nobody has set it.
+    /// Whether it has its default value.
     pub default: bool,
 }
 
@@ -79,7 +79,7 @@ impl Admin {
     /// Every topic, by name.
     ///
     /// # Errors
-    /// As all requests: [`ClientError`].
+    /// [`ClientError`] if the request fails.
     pub async fn topics(&mut self) -> Result<Vec<TopicSummary>, ClientError> {
         let mut topics: Vec<TopicSummary> = self
             .metadata(None)
@@ -97,7 +97,7 @@ impl Admin {
     /// One topic, with its offsets and its configuration.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn describe_topic(&mut self, name: &str) -> Result<TopicDetail, ClientError> {
         let partitions = self.partitions(name).await?;
         let first = self.offsets(name, &partitions, EARLIEST).await?;
@@ -118,7 +118,7 @@ impl Admin {
     /// Creates a topic; `partitions` is `None` for the broker's default.
     ///
     /// # Errors
-    /// When it is there already, or a name or value cannot be.
+    /// When the topic exists, or a name or value is invalid.
     pub async fn create_topic(
         &mut self,
         name: &str,
@@ -147,7 +147,7 @@ impl Admin {
     /// Deletes a topic with all its records.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn delete_topic(&mut self, name: &str) -> Result<(), ClientError> {
         let request = DeleteTopicsRequest::default()
             .with_topic_names(vec![topic_name(name)])
@@ -161,7 +161,8 @@ impl Admin {
     /// Changes a topic's configuration: a value of `None` goes back to the default.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], when a key or value cannot be, and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if a key or value is invalid or the
+    /// request fails.
     pub async fn alter_topic(
         &mut self,
         name: &str,
@@ -187,15 +188,16 @@ impl Admin {
         ClientError::check(&what, resource.error_code, message)
     }
 
-    /// Gives a topic more partitions. Keys go to other partitions from then on.
+    /// Raises a topic's partition count. This changes which partition a key maps to.
     ///
     /// # Errors
-    /// [`ClientError::NotFound`], when it has as many already, and as all requests.
+    /// [`ClientError::NotFound`], or another [`ClientError`] if the topic already has that many
+    /// partitions or the request fails.
     pub async fn grow_topic(&mut self, name: &str, partitions: i32) -> Result<(), ClientError> {
         self.grow(name, partitions, false).await
     }
 
-    /// Asks whether a topic could have so many partitions, and changes nothing.
+    /// Validates a new partition count without applying it.
     ///
     /// # Errors
     /// As [`Admin::grow_topic`].
@@ -247,9 +249,9 @@ impl Admin {
         Ok(self.connection.call(4, &request).await?.topics)
     }
 
-    /// The offset of each partition at a time, or at its beginning or end. Partitions of which the broker
-    /// says that they have no record of that time or later are left out: one that it says nothing of is an
-    /// error, for it would be taken for one of those.
+    /// Returns each partition's offset at a timestamp, or its earliest or latest offset. Omits
+    /// partitions with no record at or after the timestamp. A partition missing from the response
+    /// is an error, because it would be mistaken for one of those.
     pub(super) async fn offsets(
         &mut self,
         topic: &str,

@@ -1,4 +1,5 @@
-//! What members of a consumer group tell each other through the coordinator, which does not look.
+//! The subscriptions and assignments that classic group members exchange. They are opaque to the
+//! coordinator.
 //!
 //! Version 0 of both: a version number, the topics or the partitions, and data that we do not use.
 
@@ -13,7 +14,7 @@ use super::{ApiKey, CodecError, StrBytes};
 
 const VERSION: i16 = 0;
 
-/// Topics that a member wants.
+/// A member's subscribed topics.
 pub(crate) type Subscription = Vec<Arc<str>>;
 
 /// Writes a subscription.
@@ -23,7 +24,7 @@ pub(crate) fn write_subscription(topics: &[Arc<str>]) -> Result<Bytes, CodecErro
     write(&subscription)
 }
 
-/// Reads a subscription of any version: later ones begin as this one does.
+/// Reads a subscription of any version. Later versions only append fields.
 pub(crate) fn read_subscription(bytes: Bytes) -> Result<Subscription, CodecError> {
     let subscription: ConsumerProtocolSubscription = read(bytes)?;
     let topics = subscription.topics.iter();
@@ -40,8 +41,8 @@ pub(crate) fn write_assignment(partitions: &[(Arc<str>, u32)]) -> Result<Bytes, 
     write(&ConsumerProtocolAssignment::default().with_assigned_partitions(topics.collect()))
 }
 
-/// Reads an assignment. No bytes at all are an empty one: so a coordinator tells a member of which
-/// the leader did not know.
+/// Reads an assignment. Zero bytes mean no partitions: the coordinator sends that to a member that
+/// the leader omitted.
 pub(crate) fn read_assignment(bytes: Bytes) -> Result<Vec<(Arc<str>, u32)>, CodecError> {
     if bytes.is_empty() {
         return Ok(Vec::new());

@@ -1,4 +1,4 @@
-//! The answer to Fetch, versions 4 to 13: the records are pieces of the reply, not copied into it.
+//! Encodes Fetch responses, versions 4 to 13, without copying the records.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use outbox_log_broker::Batches;
@@ -10,20 +10,20 @@ use crate::tenant::Held;
 
 /// The first version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 12;
-/// The first version that says topics by their ids.
+/// The first version with topic ids.
 pub(crate) const TOPIC_IDS: i16 = 13;
 
-/// An answer to Fetch.
+/// A Fetch response.
 #[derive(Debug, Default)]
 pub(crate) struct FetchAnswer {
-    /// For how long the client is to be silent, in ms.
+    /// The throttle time, in ms.
     pub throttle_ms: i32,
     pub topics: Vec<FetchedTopic>,
-    /// Room for its records, and its files.
+    /// The permits for its in-memory records and open files.
     pub held: Vec<Held>,
 }
 
-/// One topic of it.
+/// One topic of a Fetch response.
 #[derive(Debug)]
 pub(crate) struct FetchedTopic {
     pub topic: StrBytes,
@@ -31,18 +31,18 @@ pub(crate) struct FetchedTopic {
     pub partitions: Vec<FetchedPartition>,
 }
 
-/// One partition of it.
+/// One partition of a Fetch response.
 #[derive(Debug, Default)]
 pub(crate) struct FetchedPartition {
     pub partition: i32,
     pub error_code: i16,
-    /// Offset behind the last durable record.
+    /// The offset after the last durable record.
     pub high_watermark: i64,
     /// Offset of the first record of an open transaction, or the high watermark.
     pub last_stable_offset: i64,
     pub log_start_offset: i64,
-    /// (producer id, first offset) of the transactions whose records are to be left out. `None`
-    /// for a reader that wants uncommitted records too.
+    /// (producer id, first offset) of each aborted transaction. `None` for a `read_uncommitted`
+    /// consumer.
     pub aborted: Option<Vec<(i64, i64)>>,
     /// Whole record batches.
     pub records: Batches,
@@ -77,7 +77,7 @@ impl Answer for FetchAnswer {
 
 struct Writer {
     version: i16,
-    /// What was written behind the last piece.
+    /// The bytes written since the last piece.
     inline: BytesMut,
     reply: Reply,
     bytes: usize,
@@ -107,7 +107,7 @@ impl Writer {
         }
         self.aborted(partition.aborted.as_deref());
         if self.version >= 11 {
-            // No other replica to be preferred.
+            // No preferred read replica.
             self.inline.put_i32(-1);
         }
         self.records(partition.records);

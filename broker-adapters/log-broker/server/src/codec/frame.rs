@@ -1,4 +1,4 @@
-//! Requests from a stream of bytes.
+//! Splits a byte stream into request frames.
 
 use std::cell::RefCell;
 use std::future::poll_fn;
@@ -26,57 +26,60 @@ use crate::tenant::Share;
 
 /// Bytes of the length in front of each frame.
 const LENGTH_BYTES: usize = 4;
-/// A frame's length and API key: what must be there to tell how large it may be.
+/// The length and API key, which are needed to check a frame's size limit.
 const PEEK_BYTES: usize = LENGTH_BYTES + 2;
 /// API key, API version, correlation id.
 pub(super) const FRAME_BYTES_MIN: usize = 8;
-/// The room for large frames is counted in units of this, for a semaphore counts to 2³².
+/// Bytes per permit of the receive budget, because permit counts are limited to 2³².
 const ROOM_BYTES: usize = 1024;
-/// A buffer is at most so many times what has arrived of its frame.
+/// A buffer's capacity is at most this multiple of the frame's bytes received so far.
 const GROWTH: usize = 4;
 
 thread_local! {
-    /// What a read brings comes here first: clients who send little, or nothing, have no buffer for more.
+    /// Reads go into this per-thread buffer first, so that a connection allocates only for the
+    /// bytes that it receives.
     static ARRIVED: RefCell<Vec<u8>> = RefCell::new(vec![0; READ_BYTES]);
 }
 
-/// The permits of a semaphore that has room for so many bytes of frames.
+/// Converts a receive budget from bytes to permits.
 pub(crate) fn frame_room(bytes: usize) -> usize {
-    // One more for each partly used unit would not matter; one less would block the largest frame.
+    // Round up generously. A spare permit is harmless, but one too few would block the largest
+    // frame.
     bytes.div_ceil(ROOM_BYTES) + 1
 }
 
-/// The room that a frame has taken, given back when this is dropped.
+/// A frame's reservation in the receive budget, released on drop.
 #[derive(Default)]
 pub(crate) struct TakenRoom {
-    /// Of the sender's own share, from when its length is known.
+    /// The tenant's permit, taken once the frame's length is known.
     own: Option<OwnedSemaphorePermit>,
-    /// Of that of all, from when a good part of it has arrived: who only announces much keeps nobody else waiting.
+    /// The global permit, taken once a good part of the frame has arrived. Merely announcing a
+    /// large frame therefore blocks no other tenant.
     all: Option<OwnedSemaphorePermit>,
 }
 
-/// Takes whole frames from what was received. It never holds more than one frame that is larger
-/// than [`READ_BYTES`], and no more room for it than its bytes are worth.
+/// Extracts complete frames from received bytes. It holds at most one frame larger than
+/// [`READ_BYTES`], and allocates in proportion to the bytes that have arrived.
 pub(crate) struct FrameReader {
     buffer: BytesMut,
     request_bytes_max: usize,
     /// For frames that are larger than [`READ_BYTES`].
     room: Share,
     taken: TakenRoom,
-    /// When the frame that has begun to arrive must be whole.
+    /// The deadline for receiving the rest of the current frame.
     deadline: Option<Instant>,
 }
 
 /// One request, without its length.
 pub(crate) struct Frame {
     pub bytes: Bytes,
-    /// To be dropped when the request has been dealt with.
+    /// Drop this when the request has been handled.
     pub room: TakenRoom,
 }
 
 impl FrameReader {
-    /// For requests of at most `request_bytes_max`; larger ones than [`READ_BYTES`] wait for
-    /// `room`.
+    /// Accepts requests of up to `request_bytes_max`. Those larger than [`READ_BYTES`] wait for
+    /// `budget`.
     pub fn new(request_bytes_max: usize, room: Share) -> Self {
         Self {
             buffer: BytesMut::new(),
@@ -87,13 +90,13 @@ impl FrameReader {
         }
     }
 
-    /// For another client from now on: nobody yet has become somebody.
+    /// Switches to the limits of the user who has just authenticated.
     pub fn serve(&mut self, request_bytes_max: usize, room: Share) {
         self.request_bytes_max = request_bytes_max;
         self.room = room;
     }
 
-    /// When the frame that has begun to arrive must be whole, however often something of it comes.
+    /// Returns the deadline for the current frame. Arriving bytes do not extend it.
     pub fn deadline(&mut self) -> Instant {
         let begins = || Instant::now() + RECEIVE_TIME_MAX;
         *self.deadline.get_or_insert_with(begins)
@@ -104,7 +107,8 @@ impl FrameReader {
         self.buffer.is_empty()
     }
 
-    /// The bytes of a Produce request that it has begun to receive, if that is too large to be taken, but not to be answered.
+    /// Returns the size of the current frame if it is a Produce request that is over the size
+    /// limit, but small enough to get an error response.
     pub fn oversized(&self) -> Option<usize> {
         let (length, key) = self.head()?;
         let length = usize::try_from(length).ok()?;
@@ -112,9 +116,9 @@ impl FrameReader {
         (key == ApiKey::Produce as i16 && oversized.contains(&length)).then_some(length)
     }
 
-    /// Reads through such a request.
+    /// Reads an oversized Produce request, discarding its records.
     ///
-    /// Cancellation: the connection is of no more use.
+    /// Cancellation leaves the connection unusable.
     pub async fn skim(
         &mut self,
         wire: &mut (impl AsyncRead + Unpin),
@@ -135,7 +139,7 @@ impl FrameReader {
         Ok(skimmed)
     }
 
-    /// The next whole frame, if it is there.
+    /// Returns the next frame, if it has arrived completely.
     pub fn next(&mut self) -> Result<Option<Frame>, CodecError> {
         let Some(length) = self.length()? else {
             return Ok(None);
@@ -152,14 +156,14 @@ impl FrameReader {
         }))
     }
 
-    /// Gives the buffer up if nothing is in it: an idle connection has none.
+    /// Frees an empty buffer, so that an idle connection holds none.
     fn release(&mut self) {
         if self.buffer.is_empty() {
             self.buffer = BytesMut::new();
         }
     }
 
-    /// Receives more. Answers how many bytes; 0 when the other side has closed.
+    /// Reads from the socket. Returns the number of bytes, or 0 at the end of the stream.
     ///
     /// Cancellation: nothing that was received is lost.
     pub async fn receive(&mut self, wire: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
@@ -169,7 +173,7 @@ impl FrameReader {
         };
         if whole > READ_BYTES {
             self.make_room(whole).await?;
-            // Others have their turn between any two reads.
+            // Let other tasks run between reads.
             yield_now().await;
             let mut part = (&mut self.buffer).limit(BYTES_AT_ONCE_MAX);
             return wire.read_buf(&mut part).await;
@@ -200,7 +204,7 @@ impl FrameReader {
         Ok(())
     }
 
-    /// Length of the frame that the buffer starts with, if so much is there.
+    /// Returns the first buffered frame's length, once its length and API key have arrived.
     fn length(&self) -> Result<Option<usize>, CodecError> {
         let Some((length, key)) = self.head() else {
             return Ok(None);
@@ -221,7 +225,7 @@ impl FrameReader {
     }
 }
 
-/// Takes room for so many bytes, unless it is taken already.
+/// Acquires permits for `bytes`, unless `taken` already holds them.
 async fn take(
     taken: &mut Option<OwnedSemaphorePermit>,
     from: &Arc<Semaphore>,
@@ -235,13 +239,13 @@ async fn take(
     Ok(())
 }
 
-/// Largest request of this API; `None` where the configuration says it.
+/// Returns an API's maximum request size, or `None` if only the configured limit applies.
 fn bytes_max(key: i16) -> Option<usize> {
     use ApiKey::{
         AddPartitionsToTxn, DeleteRecords, Fetch, JoinGroup, ListOffsets, OffsetCommit,
         OffsetDelete, OffsetFetch, OffsetForLeaderEpoch, Produce, SyncGroup, TxnOffsetCommit,
     };
-    /// These say something about each partition.
+    /// These carry per-partition data.
     const LARGE: [ApiKey; 9] = [
         AddPartitionsToTxn,
         DeleteRecords,
@@ -253,7 +257,7 @@ fn bytes_max(key: i16) -> Option<usize> {
         OffsetForLeaderEpoch,
         TxnOffsetCommit,
     ];
-    /// These bring what others are told.
+    /// These carry member metadata and assignments.
     const SHARED: [ApiKey; 2] = [JoinGroup, SyncGroup];
     match LARGE.iter().any(|large| *large as i16 == key) {
         true => Some(CONTROL_BYTES_MAX),
@@ -264,7 +268,7 @@ fn bytes_max(key: i16) -> Option<usize> {
     }
 }
 
-/// What the client probably takes this server for.
+/// Guesses from an invalid length which other protocol the client speaks.
 pub(super) fn likely(length: i32) -> &'static str {
     match length.to_be_bytes() {
         [0x16, 3, ..] => "; it looks like a TLS handshake",

@@ -1,4 +1,4 @@
-//! The head of a request.
+//! Request headers.
 
 use bytes::Bytes;
 
@@ -6,17 +6,17 @@ use super::read::Fields;
 use super::{CodecError, StrBytes};
 use crate::limits::CLIENT_ID_BYTES_MAX;
 
-/// What stands in front of every request.
+/// The header of a request.
 #[derive(Debug)]
 pub(crate) struct RequestHead {
     pub api_key: i16,
     pub version: i16,
     pub correlation_id: i32,
-    /// What the client calls itself, at most [`CLIENT_ID_BYTES_MAX`] bytes of it.
+    /// The client id, truncated to [`CLIENT_ID_BYTES_MAX`].
     pub client_id: Option<StrBytes>,
 }
 
-/// A request of which the first fields are known, which are laid out the same in every version.
+/// A request parsed as far as the header fields that are the same in every version.
 pub(crate) struct OpenedRequest {
     pub api_key: i16,
     pub version: i16,
@@ -25,11 +25,11 @@ pub(crate) struct OpenedRequest {
 }
 
 impl RequestHead {
-    /// Reads what every request begins with.
+    /// Reads the version-independent header fields.
     pub fn open(frame: Bytes) -> Result<OpenedRequest, CodecError> {
         let mut fields = Fields {
             rest: frame,
-            // The client's id has a length of two bytes even in a head with tagged fields.
+            // The client id has a two-byte length, even in flexible versions.
             flexible: false,
         };
         Ok(OpenedRequest {
@@ -42,7 +42,7 @@ impl RequestHead {
 }
 
 impl OpenedRequest {
-    /// Reads the rest of the head. Answers it with the body.
+    /// Reads the rest of the header, and returns it with the body.
     pub fn finish(mut self, header_version: i16) -> Result<(RequestHead, Bytes), CodecError> {
         let client_id = self.fields.text("client id")?;
         self.fields.flexible = header_version >= 2;
@@ -51,7 +51,7 @@ impl OpenedRequest {
             api_key: self.api_key,
             version: self.version,
             correlation_id: self.correlation_id,
-            // A copy, for a slice would keep all of the request in memory while somebody waits.
+            // Copied, because a slice would pin the whole request buffer while the request waits.
             client_id: client_id.map(|id| {
                 let end = id.floor_char_boundary(CLIENT_ID_BYTES_MAX);
                 StrBytes::from_string(id[..end].to_owned())

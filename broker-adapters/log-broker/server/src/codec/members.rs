@@ -1,5 +1,5 @@
-//! JoinGroup and SyncGroup: the one brings what a member says of itself, the other what a leader shares out, and either may be
-//! as much as a group holds. Whatever else is in them is bounded as in other requests, before they are decoded.
+//! Size checks for JoinGroup and SyncGroup. Their member metadata and assignments can be as large
+//! as a group's byte limit. Everything else in them is held to the usual limit before decoding.
 
 use bytes::Bytes;
 
@@ -9,7 +9,7 @@ use crate::limits::CONTROL_BYTES_MAX;
 
 /// Whether a request can be decoded without taking many times its bytes of memory.
 pub(super) fn check(api: ApiKey, body: &Bytes, version: i16) -> Result<(), CodecError> {
-    // How many numbers, and how many texts, stand before what members hold.
+    // The number of integer and string fields before the metadata or assignments.
     let (flexible, numbers, texts) = match api {
         _ if body.len() <= CONTROL_BYTES_MAX => return Ok(()),
         ApiKey::JoinGroup => (
@@ -43,7 +43,8 @@ pub(super) fn check(api: ApiKey, body: &Bytes, version: i16) -> Result<(), Codec
     check_others(body.len() - held)
 }
 
-/// Of what is not held by members, each byte may take a hundred of memory.
+/// Limits the bytes other than metadata and assignments, which can expand a hundredfold when
+/// decoded.
 fn check_others(bytes: usize) -> Result<(), CodecError> {
     match bytes <= CONTROL_BYTES_MAX {
         true => Ok(()),
@@ -70,7 +71,7 @@ mod tests {
         check(api, &body.freeze(), version)
     }
 
-    /// So many parts of so many bytes, by each request in each of its versions.
+    /// Checks every version of both requests, with `parts` entries of `bytes` bytes each.
     fn all(parts: usize, bytes: usize) -> Vec<Result<(), CodecError>> {
         let part = Bytes::from(vec![0; bytes]);
         let protocol = JoinGroupRequestProtocol::default().with_metadata(part.clone());

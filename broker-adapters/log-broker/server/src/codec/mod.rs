@@ -1,9 +1,9 @@
-//! How requests and answers are laid out. The only module that knows the codec crate.
+//! The wire format of requests and responses. Only this module uses the codec crate directly.
 //!
-//! What comes from outside is bounded before it is decoded: the length of a frame before it is
-//! received, and the counts inside it by the bytes that are there. The hot requests, Produce and
-//! Fetch, have codecs of their own: the one takes no copy of the records and nothing in proportion
-//! to a count, the other sends records from where they are.
+//! Untrusted input is bounded before it is decoded. A frame's length is checked before the frame is
+//! received, and each count against the remaining bytes. Produce and Fetch are hot, and have custom
+//! codecs. The Produce decoder neither copies records nor allocates by a claimed count. The Fetch
+//! encoder sends records without copying them.
 
 mod consumer;
 mod fetch;
@@ -42,24 +42,24 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::aside::aside_if;
 use crate::limits::BYTES_AT_ONCE_MAX;
 
-/// What an encoder answers.
+/// The result of an encoder.
 pub(crate) type EncodeResult<T> = Result<T, proto_kafka::ProtoError>;
 
-/// The tag of a field of CreateTopics in which a relay says for which destination it needs the topics. Nobody
-/// ordered those: a message named them.
+/// The tagged field of CreateTopics in which a relay passes its destination. Such topics count as
+/// auto-created, because a message's topic name caused them.
 pub(crate) const MADE_FOR: i32 = 10_002;
 
-/// The tag of a field of a topic in OffsetCommit, in which a consumer says the id of the topic that it has read: one that was
-/// made again under its name has other records at these offsets.
+/// The per-topic tagged field of OffsetCommit in which a consumer passes the id of the topic that
+/// it read. A recreated topic has different records at the same offsets.
 pub(crate) const READ_TOPIC: i32 = 10_003;
 
 /// No error, on the wire.
 pub(crate) const NO_ERROR: i16 = 0;
 
-/// Bytes that are no request.
+/// A failure to decode a request or encode a response.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum CodecError {
-    /// The length of a frame cannot be.
+    /// A frame's length is out of range.
     #[error(
         "a frame declares {length} bytes, but must have {} to {limit}{}",
         frame::FRAME_BYTES_MIN,
@@ -69,10 +69,10 @@ pub(crate) enum CodecError {
     /// A frame ends before its request does.
     #[error("a request is truncated in its {field}")]
     Short { field: &'static str },
-    /// A field cannot be.
+    /// A field has an invalid value.
     #[error("a request has an invalid {field}: {value}")]
     Field { field: &'static str, value: i64 },
-    /// The codec says no.
+    /// The codec crate rejected the request.
     #[error("a request for API {api:?} version {version} cannot be decoded: {source}")]
     Decode {
         api: ApiKey,
@@ -80,12 +80,12 @@ pub(crate) enum CodecError {
         #[source]
         source: proto_kafka::ProtoError,
     },
-    /// An answer could not be written: an error in this program.
+    /// A response could not be encoded, which is a bug in the broker.
     #[error("a response cannot be encoded: {0}")]
     Encode(#[source] proto_kafka::ProtoError),
 }
 
-/// A count, if there may be so many.
+/// Returns `count`, or an error if it exceeds `limit`.
 fn at_most(limit: usize, count: usize, field: &'static str) -> Result<usize, CodecError> {
     let value = count as i64;
     (count <= limit)
@@ -93,9 +93,9 @@ fn at_most(limit: usize, count: usize, field: &'static str) -> Result<usize, Cod
         .ok_or(CodecError::Field { field, value })
 }
 
-/// What can be sent as the answer to a request.
+/// A response that can be encoded.
 pub(crate) trait Answer {
-    /// The whole frame.
+    /// Encodes the complete frame.
     fn reply(self, correlation_id: i32, version: i16) -> Result<Reply, CodecError>;
 }
 

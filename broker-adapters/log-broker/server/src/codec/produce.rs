@@ -16,7 +16,7 @@ use crate::limits::PRODUCE_PARTITIONS_MAX;
 /// The first version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 9;
 
-/// What is told of what is wrong with one partition's records.
+/// Maximum length of one partition's error message, in bytes.
 const ERROR_BYTES_MAX: usize = 1_000;
 
 /// A request to store records.
@@ -26,14 +26,14 @@ pub(crate) struct ProduceRequest {
     pub acks: i16,
     /// In the order of the request.
     pub partitions: Vec<PartitionRecords>,
-    /// For duplicate-proof publish.
+    /// Set for a deduplicated publish.
     pub publication: Option<(Publication, PublicationVersion)>,
 }
 
-/// What is to be stored in one partition.
+/// The records for one partition.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct PartitionRecords {
-    /// The same `Arc` for partitions that stand under the same topic.
+    /// Partitions of the same topic entry share this `Arc`.
     pub topic: Arc<str>,
     pub partition: i32,
     /// Record batches.
@@ -55,7 +55,7 @@ impl ProduceRequest {
         fields.i32("timeout")?;
         let mut partitions = Vec::new();
         let topics = fields.count(3, "topics")?;
-        // Each takes its time, also one without partitions.
+        // Topics are limited too, because even one without partitions takes time to parse.
         for _ in 0..at_most(PRODUCE_PARTITIONS_MAX, topics, "number of topics")? {
             let topic = fields.text("topic")?;
             let topic: Arc<str> = topic.as_deref().unwrap_or_default().into();
@@ -83,27 +83,27 @@ impl ProduceRequest {
     }
 }
 
-/// What became of one partition's records.
+/// The result of producing to one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionOutcome {
     pub topic: Arc<str>,
     pub partition: i32,
     /// 0 when they are stored.
     pub error_code: i16,
-    /// Of the first record; -1 when nothing is stored.
+    /// The first record's offset, or -1 if nothing is stored.
     pub base_offset: i64,
-    /// When the log gave the records their time; -1 when the client did.
+    /// The timestamp that the log assigned, or -1 if the producer's timestamps are used.
     pub log_append_time: i64,
     pub log_start_offset: i64,
-    /// What is wrong, for people.
+    /// The error message.
     pub error_message: Option<Arc<str>>,
-    /// The records of the batch that are to blame, counted from 0; empty when it is none of them, or
-    /// not known.
+    /// Zero-based indexes of the records that caused the error. Empty if none did, or if they are
+    /// unknown.
     pub blamed: Vec<i32>,
 }
 
 impl PartitionOutcome {
-    /// Of records that are not stored so far.
+    /// Returns the initial outcome, with no offsets and no error.
     pub fn unstored(topic: Arc<str>, partition: i32) -> Self {
         Self {
             topic,
@@ -118,16 +118,16 @@ impl PartitionOutcome {
     }
 }
 
-/// The answer to a [`ProduceRequest`].
+/// The response to a [`ProduceRequest`].
 #[derive(Debug)]
 pub(crate) struct ProduceAnswer<'a> {
     pub correlation_id: i32,
     pub version: i16,
-    /// For how long the client is to be silent, in ms.
+    /// The throttle time, in ms.
     pub throttle_ms: i32,
     /// In the order of the request.
     pub partitions: &'a [PartitionOutcome],
-    /// What became of the publication, if the request had one.
+    /// The publication's result, if the request had one.
     pub published: Option<&'a Published>,
 }
 
@@ -138,7 +138,7 @@ impl ProduceAnswer<'_> {
         out.put_i32(0);
         out.put_i32(self.correlation_id);
         self.tags(out);
-        // A name may have 32 KiB, and be that of thousands.
+        // Compare pointers first, because thousands of partitions can share a 32 KiB name.
         let same_topic = |a: &PartitionOutcome, b: &PartitionOutcome| {
             Arc::ptr_eq(&a.topic, &b.topic) || a.topic == b.topic
         };
@@ -149,7 +149,7 @@ impl ProduceAnswer<'_> {
             self.text(out, partitions.first().map_or("", |p| &p.topic));
             self.count(out, partitions.len());
             for partition in partitions {
-                // Once where it is the same of many.
+                // Omit an error message that repeats the previous one.
                 let text = partition.error_message.as_deref();
                 let is_said = text.is_none() || text == said;
                 said = text.or(said);
@@ -188,7 +188,7 @@ impl ProduceAnswer<'_> {
             self.count(out, outcome.blamed.len());
             for &index in &outcome.blamed {
                 out.put_i32(index);
-                // The partition's message says it.
+                // No per-record message, since the partition's message covers it.
                 self.optional_text(out, None);
                 self.tags(out);
             }
@@ -214,7 +214,7 @@ impl ProduceAnswer<'_> {
     }
 
     fn text(&self, out: &mut BytesMut, text: &str) {
-        // Kafka's limit of a text.
+        // Kafka's maximum string length.
         let text = &text[..text.floor_char_boundary(i16::MAX as usize)];
         match self.version >= FLEXIBLE {
             true => unsigned_varint(out, text.len() as u32 + 1),

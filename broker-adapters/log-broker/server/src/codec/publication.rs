@@ -1,8 +1,9 @@
-//! Duplicate-proof publish over the network: what stands beside the records of a Produce request.
+//! The wire format of a publication: the deduplication data that accompanies the records of a
+//! Produce request.
 //!
-//! Kafka's format leaves room for tagged fields that a reader may skip. Produce from version 9 on
-//! may carry field 10,000, the publication, and then the answer carries field 10,000 too: its
-//! outcome. A broker that does not know it answers without, so that the publisher can tell.
+//! Kafka allows tagged fields that a reader may skip. From version 9, a Produce request can carry
+//! the publication in field 10,000, and the response then carries its outcome in field 10,000.
+//! Other brokers omit that field, which lets the publisher detect them.
 //!
 //! ```text
 //! publication  u8 version = 2, publisher (u16 length, UTF-8), epoch i64,
@@ -13,7 +14,7 @@
 //! outcome      u8: 0 stored
 //!                  1 duplicates: n u32, n × index u32
 //!                  2 fenced: epoch i64, newer i64
-//!                  3 refused for good, 4 refused for now: text (u16 length, UTF-8)
+//!                  3 rejected permanently, 4 rejected temporarily: text (u16 length, UTF-8)
 //!                  5 forked: seq i64
 //!                  6 a batch too large for its topic: topic (u16 length, UTF-8), limit u32
 //!                  7 a record without a key for a compacted topic: topic (u16 length, UTF-8)
@@ -53,26 +54,26 @@ impl PublicationVersion {
     }
 }
 
-/// What became of a publication.
+/// The result of a publication.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Published {
-    /// All of it is durable, at the offsets in the rest of the answer.
+    /// All records are durable, at the offsets in the rest of the response.
     Stored,
-    /// Nothing was stored: these records, by their place among all, are durable already.
+    /// Nothing was stored, because the records at these indexes are already durable.
     Duplicates(Vec<usize>),
     /// Nothing was stored: a newer epoch has published.
     Fenced { epoch: i64, newer: i64 },
-    /// Nothing was stored: another history of the publisher has published this number.
+    /// Nothing was stored: the publisher has already used this seq for a different record.
     Forked { seq: i64 },
-    /// Nothing was stored: a batch is larger than its topic takes.
+    /// Nothing was stored: a batch exceeds its topic's size limit.
     TooLarge { topic: String, limit: u32 },
-    /// Nothing was stored: a record without a key is for a topic that is compacted.
+    /// Nothing was stored: a record for a compacted topic has no key.
     NoKey { topic: String },
-    /// Nothing was stored: the client has no right to write to this topic.
+    /// Nothing was stored: the client has no permission to write to this topic.
     Forbidden { topic: String },
     /// Nothing was stored, and never will be.
     Refused(String),
-    /// Nothing was stored now, as far as is known.
+    /// A temporary failure. Nothing is known to be stored.
     Unavailable(String),
 }
 
@@ -387,7 +388,7 @@ mod tests {
         ] {
             let read = read_published(write_published(&published)).expect("reads");
             match (&read, &published) {
-                // A text may be cut, between two characters.
+                // A long text is truncated at a character boundary.
                 (Published::Unavailable(read), Published::Unavailable(text)) => {
                     assert!(text.starts_with(read.as_str()) && read.len() > 65_000);
                 }

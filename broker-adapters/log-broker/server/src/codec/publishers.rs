@@ -1,10 +1,10 @@
-//! What an operator asks about publishers, for which Kafka's protocol has no request: it travels in a tagged
-//! field of DescribeCluster, and so does the answer. A broker that does not know it answers without.
+//! Admin requests about publishers. Kafka has no such API, so the request and its response travel
+//! in a tagged field of DescribeCluster. Other brokers omit the field from their response.
 //!
 //! ```text
-//! question  i16: 0 which are there
+//! request   i16: 0 list
 //!                1 release, 2 forget: publisher (i16 length, UTF-8)
-//! answer    i16: the error's code, 0 for none; error text
+//! response  i16: the error's code, 0 for none; error text
 //!           n i32, n × (publisher, owner (empty: none), epoch i64)
 //! ```
 //! Everything is big-endian, as in the rest of the request.
@@ -17,18 +17,18 @@ use super::{CodecError, NO_ERROR};
 /// The tag of both fields.
 pub(crate) const PUBLISHERS: i32 = 10_001;
 
-/// What is asked.
+/// An admin request about publishers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PublishersQuestion {
-    /// Which there are.
+    /// List the publishers.
     List,
-    /// Its fence is to be lifted, and it is to belong to nobody.
+    /// Clear the publisher's epoch fence and owner.
     Release(String),
-    /// It is to be forgotten.
+    /// Delete the publisher.
     Forget(String),
 }
 
-/// What is answered.
+/// The response to such a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PublishersAnswer {
     pub error_code: i16,
@@ -104,7 +104,7 @@ impl PublishersAnswer {
     }
 
     pub fn read(field: Bytes) -> Result<Self, CodecError> {
-        /// Two texts without a byte, and the epoch.
+        /// The smallest entry: two empty strings and the epoch.
         const LEAST: usize = 12;
         let mut fields = fields(field);
         let (error_code, error_message) = (fields.i16("error")?, text(&mut fields)?);

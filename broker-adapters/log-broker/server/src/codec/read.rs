@@ -5,7 +5,7 @@ use bytes::{Buf, Bytes};
 use super::{CodecError, StrBytes, at_most};
 use crate::limits::TAGS_MAX;
 
-/// What is left of a request.
+/// The unread part of a request.
 pub(super) struct Fields {
     pub rest: Bytes,
     /// Compact lengths and tagged fields.
@@ -28,7 +28,7 @@ impl Fields {
         Ok(self.rest.get_i64())
     }
 
-    /// A text that may be null.
+    /// Reads a nullable string.
     pub fn text(&mut self, field: &'static str) -> Result<Option<StrBytes>, CodecError> {
         let length = match self.flexible {
             true => self.compact_length(field)?,
@@ -48,7 +48,7 @@ impl Fields {
         }
     }
 
-    /// Bytes that may be null, not copied.
+    /// Reads nullable bytes without copying them.
     pub fn bytes(&mut self, field: &'static str) -> Result<Option<Bytes>, CodecError> {
         match self.length(field)? {
             Some(length) => self.take(length, field).map(Some),
@@ -56,8 +56,8 @@ impl Fields {
         }
     }
 
-    /// The count of an array; null counts as empty. Each element takes at least `least` bytes, so
-    /// that a count that the bytes cannot hold is refused.
+    /// Reads an array length, treating null as empty. Rejects a count that the remaining bytes
+    /// cannot hold at `least` bytes per element.
     pub fn count(&mut self, least: usize, field: &'static str) -> Result<usize, CodecError> {
         let count = self.length(field)?.unwrap_or(0);
         if count > self.rest.len() / least {
@@ -69,12 +69,12 @@ impl Fields {
         Ok(count)
     }
 
-    /// Tagged fields, which are skipped.
+    /// Skips the tagged fields.
     pub fn tags(&mut self) -> Result<(), CodecError> {
         self.tag(-1).map(|_| ())
     }
 
-    /// Tagged fields, which are skipped but for one.
+    /// Returns the tagged field `wanted`, and skips the others.
     pub fn tag(&mut self, wanted: i32) -> Result<Option<Bytes>, CodecError> {
         const FIELD: &str = "tagged fields";
         let mut found = None;

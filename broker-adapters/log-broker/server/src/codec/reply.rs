@@ -8,13 +8,13 @@ use outbox_log_broker::FileRange;
 
 use crate::tenant::Held;
 
-/// Whole frames, in pieces that are never copied together.
+/// Complete response frames, in pieces that are never concatenated.
 #[derive(Debug, Default)]
 pub(crate) struct Reply {
     pieces: VecDeque<Piece>,
     /// Bytes of records that it holds in memory.
     records: usize,
-    /// Room that is given back when the reply has been sent.
+    /// Permits that are released when the reply has been sent.
     pub held: Vec<Held>,
 }
 
@@ -28,7 +28,7 @@ enum Piece {
 pub(crate) enum Front<'a> {
     /// Pieces in memory, up to the end.
     Last(MemoryRun<'a>),
-    /// A piece in memory, behind which a file follows.
+    /// An in-memory piece that precedes a file range.
     Ahead(&'a mut Bytes),
     /// A part of a file.
     File(&'a mut FileRange),
@@ -48,7 +48,7 @@ impl Reply {
         }
     }
 
-    /// Adds records, for which there is room.
+    /// Adds records, whose memory is already reserved.
     pub fn push_records(&mut self, records: Bytes) {
         self.records += records.len();
         self.push(records);
@@ -66,7 +66,7 @@ impl Reply {
         }
     }
 
-    /// Bytes that it holds in memory, but for records.
+    /// Returns the bytes held in memory, excluding records.
     pub fn frame_bytes(&self) -> usize {
         let pieces = self.pieces.iter().map(|piece| match piece {
             Piece::Memory(piece) => piece.len(),
@@ -75,7 +75,7 @@ impl Reply {
         pieces.sum::<usize>() - self.records
     }
 
-    /// What is to be sent next; `None` when everything has been.
+    /// Returns what to send next, or `None` when everything is sent.
     pub fn front(&mut self) -> Option<Front<'_>> {
         while self.pieces.front().is_some_and(Piece::is_sent) {
             self.pieces.pop_front();

@@ -1,5 +1,5 @@
-//! A Produce request that is too large to be taken. It is read through, its records are dropped as they come, and what
-//! its answer has to name is kept: a client that is not answered sends it again and again.
+//! Reads an oversized Produce request in order to reject it, because a client that gets no response
+//! retries forever. Records are discarded as they arrive. Only what the response needs is kept.
 
 use std::io;
 use std::sync::Arc;
@@ -13,37 +13,37 @@ use crate::limits::{CONTROL_BYTES_MAX, PRODUCE_PARTITIONS_MAX, READ_BYTES, TAGS_
 
 /// The first version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 9;
-/// The first version that names a transaction.
+/// The first version with a transactional id.
 const TRANSACTIONAL: i16 = 3;
 
-/// Most that is kept of one, in bytes: its names, and what is said of each partition.
+/// Maximum bytes kept per request: topic names and per-partition outcomes.
 pub(super) const KEPT_BYTES_MAX: usize =
     CONTROL_BYTES_MAX + PRODUCE_PARTITIONS_MAX * size_of::<PartitionOutcome>();
 
-/// What its answer is made of.
+/// The contents of the error response.
 pub(crate) struct Skimmed {
     pub correlation_id: i32,
     pub version: i16,
-    /// Whether the client wants to know.
+    /// Whether the client expects a response (`acks` is not 0).
     pub answered: bool,
     /// In the order of the request, each with its error.
     pub outcomes: Vec<PartitionOutcome>,
 }
 
-/// What is left of the request.
+/// The unread part of a request.
 pub(super) struct Skim<'a, W> {
     pub wire: &'a mut W,
-    /// What was received of it, and perhaps of what follows.
+    /// Received bytes, which can extend into the next request.
     pub buffer: &'a mut BytesMut,
     /// Bytes of the request that have not been read.
     pub left: usize,
     flexible: bool,
-    /// What may still be kept of it, in bytes.
+    /// How many more bytes may be kept.
     room: usize,
 }
 
 impl<'a, W: AsyncRead + Unpin> Skim<'a, W> {
-    /// Of a request that is `left` bytes long, without its length.
+    /// Starts on a request of `left` bytes, excluding its length prefix.
     pub fn new(wire: &'a mut W, buffer: &'a mut BytesMut, left: usize) -> Self {
         Self {
             wire,
@@ -54,12 +54,12 @@ impl<'a, W: AsyncRead + Unpin> Skim<'a, W> {
         }
     }
 
-    /// Reads it to its end. `text` says what is wrong with it.
+    /// Reads the request to its end. `text` is the error message for the response.
     pub async fn request(mut self, text: &str) -> Result<Skimmed, ConnectionError> {
         self.i16().await?;
         let version = self.i16().await?;
         let correlation_id = self.i32().await?;
-        // The client's id has a length of two bytes in every version.
+        // The client id has a two-byte length, even in flexible versions.
         self.text().await?;
         self.flexible = version >= FLEXIBLE;
         self.tags().await?;
@@ -93,7 +93,7 @@ impl<'a, W: AsyncRead + Unpin> Skim<'a, W> {
                 let records = self.length().await?;
                 self.skip(records).await?;
                 self.tags().await?;
-                // Said once: of many partitions it would take much memory.
+                // Only the first partition gets the message, to save memory.
                 let text = outcomes.is_empty().then(|| text.into());
                 outcomes.push(PartitionOutcome {
                     error_code: ErrorCode::MessageTooLarge.code(),
@@ -114,7 +114,7 @@ impl<'a, W: AsyncRead + Unpin> Skim<'a, W> {
         Ok(self.take(4).await?.get_i32())
     }
 
-    /// A text; null counts as empty.
+    /// Reads a string, treating null as empty.
     async fn text(&mut self) -> Result<Bytes, ConnectionError> {
         let length = match self.flexible {
             true => self.length().await?,
@@ -169,7 +169,7 @@ impl<'a, W: AsyncRead + Unpin> Skim<'a, W> {
             self.receive().await?;
         }
         self.left -= bytes;
-        // A copy, or the buffer would be kept for it.
+        // Copied, because a slice would pin the buffer.
         Ok(Bytes::copy_from_slice(&self.buffer.split_to(bytes)))
     }
 

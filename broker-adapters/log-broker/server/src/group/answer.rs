@@ -1,4 +1,4 @@
-//! What comes out of a group.
+//! The coordinator's responses and errors.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use super::request::Ticket;
 
-/// Why a group says no. What a client does about it is in Kafka's protocol.
+/// Why the coordinator rejects a request. Kafka's protocol defines how a client reacts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupError {
     /// The group's id is empty, or too long.
@@ -21,31 +21,31 @@ pub enum GroupError {
     /// A name is too long, or there are too many protocols.
     #[error("a name is too long, or there are too many protocols")]
     InvalidRequest,
-    /// The member is not one of the group: it must join anew.
+    /// The member is not in the group, and must join as a new one.
     #[error("the group has no such member")]
     UnknownMember,
     /// The member must join again with the id that it is given here.
     #[error("rejoin with the assigned member id")]
     MemberIdRequired,
-    /// The generation is not the group's.
+    /// The generation does not match the group's.
     #[error("the generation does not match the group's")]
     IllegalGeneration,
-    /// The group is about to share out anew: join again.
+    /// The group is rebalancing, and the member must rejoin.
     #[error("the group is rebalancing")]
     RebalanceInProgress,
-    /// The member offers nothing that all others support too.
+    /// The member offers no protocol that all other members support.
     #[error("no protocol is supported by all members")]
     InconsistentProtocol,
-    /// Another member has taken over this instance's name.
+    /// Another member has taken over this group instance id.
     #[error("another member has taken over this group instance id")]
     FencedInstance,
-    /// The member's epoch is not the group's: it must give up all it has, and join anew.
+    /// The member's epoch is fenced. It must release all its partitions and rejoin.
     #[error("the member epoch does not match the group's")]
     FencedEpoch,
-    /// The member has a new epoch, of which it does not know yet.
+    /// The member has not yet received its new epoch.
     #[error("the member epoch is stale")]
     StaleEpoch,
-    /// Another member that lives has this instance's name.
+    /// Another live member has this group instance id.
     #[error("another member is using this group instance id")]
     UnreleasedInstance,
     /// The group's members use the other protocol.
@@ -57,7 +57,7 @@ pub enum GroupError {
     /// The group is full.
     #[error("the group has reached its member limit")]
     GroupFull,
-    /// The coordinator has no room for more: try later.
+    /// The coordinator is at capacity. The client should retry later.
     #[error("the coordinator has reached its limit of groups, members or assigned partitions")]
     NoRoom,
     /// The leader's assignments are larger than a group may hold.
@@ -71,7 +71,7 @@ pub enum GroupError {
     NotFound,
 }
 
-/// An answer to a request that waited.
+/// The response to a request that waited.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
     /// To a [`super::Join`].
@@ -80,12 +80,12 @@ pub enum Answer {
     Sync(Ticket, Result<Synced, GroupError>),
 }
 
-/// A member is part of a generation.
+/// A successful JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Joined {
     /// The generation.
     pub generation: i32,
-    /// What kind of group it is.
+    /// The protocol type.
     pub protocol_type: Arc<str>,
     /// The protocol that was chosen.
     pub protocol: Arc<str>,
@@ -93,39 +93,39 @@ pub struct Joined {
     pub leader: Arc<str>,
     /// The member's own id.
     pub member: Arc<str>,
-    /// All members, for the leader, who shares out; empty for the others.
+    /// All members if this is the leader, which computes the assignments. Otherwise empty.
     pub members: Vec<JoinedMember>,
-    /// Whether the leader is not to share out now: nobody else joins.
+    /// The leader must skip the assignment, because no other member is rejoining.
     pub skips: bool,
 }
 
-/// What a leader is told of one member.
+/// One member, as reported to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinedMember {
     /// Its id.
     pub id: Arc<str>,
-    /// Its lasting name, if it has one.
+    /// The group instance id of a static member.
     pub instance: Option<Arc<str>>,
-    /// What it said for the protocol that was chosen.
+    /// Its metadata for the chosen protocol.
     pub metadata: Bytes,
 }
 
-/// A member is not part of a generation.
+/// A rejected JoinGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRefused {
-    /// Why not.
+    /// The reason.
     pub error: GroupError,
-    /// The member id to answer with.
+    /// The member id for the response.
     pub member: Arc<str>,
 }
 
-/// What a member has to do.
+/// A successful SyncGroup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Synced {
-    /// What kind of group it is.
+    /// The protocol type.
     pub protocol_type: Arc<str>,
     /// The protocol that was chosen.
     pub protocol: Arc<str>,
-    /// The member's share, in the protocol's own format.
+    /// The member's assignment, in the protocol's own format.
     pub assignment: Bytes,
 }

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use super::consumer::group::ConsumerGroup;
 use super::state::{Group, GroupState, Phase};
 
-/// One group. Its members all use the same protocol; once they are gone it may be the other one.
+/// One group. All its members use the same protocol, which can change once the group is empty.
 #[derive(Debug)]
 pub(super) enum AnyGroup {
-    /// Its members share out among themselves.
+    /// The group leader assigns partitions.
     Classic(Group),
-    /// The coordinator shares out.
+    /// The coordinator assigns partitions (KIP-848).
     Consumer(ConsumerGroup),
 }
 
@@ -43,7 +43,7 @@ impl AnyGroup {
         }
     }
 
-    /// Since when nobody is there, or expected.
+    /// When the group became empty, or `None` if it has current or pending members.
     pub fn empty_since_ms(&self) -> Option<u64> {
         match self {
             Self::Classic(group) => match group.phase {

@@ -1,18 +1,20 @@
-//! Offsets on their way to the disk.
+//! Tracks in-flight offset commits.
 
 use std::hash::{BuildHasher, RandomState};
 
 use tokio::sync::{RwLock, RwLockReadGuard};
 
-/// Groups have so many gates between them. Two at the same one wait for each other's disk at times, no more.
+/// The number of lock stripes. Groups that share a stripe only occasionally wait for each other's
+/// writes.
 const GATES: usize = 256;
 
 /// Commits that were admitted and are not stored yet.
 ///
-/// Whether a member may commit is found out before the disk has its offsets. By then its group may have gone on to the next
-/// generation, whose members would begin at what is being replaced: so they are not told their shares before.
+/// A commit is validated before it is written. Meanwhile the group can move to its next generation,
+/// whose members would start from stale offsets. So they get their assignments only after in-flight
+/// commits are stored.
 pub(super) struct Commits {
-    /// Shared by those who commit; whoever has one alone knows that all before him are done.
+    /// Commits hold a read lock. Acquiring the write lock waits for all earlier commits.
     gates: Vec<RwLock<()>>,
     hasher: RandomState,
 }
@@ -25,12 +27,12 @@ impl Commits {
         }
     }
 
-    /// To be held from before the commit is admitted until it is stored.
+    /// Hold the guard from before the commit is validated until it is stored.
     pub async fn begin(&self, group: &str) -> RwLockReadGuard<'_, ()> {
         self.gate(group).read().await
     }
 
-    /// Waits for all that have begun.
+    /// Waits until the group's in-flight commits are stored.
     pub async fn settled(&self, group: &str) {
         drop(self.gate(group).write().await);
     }

@@ -1,4 +1,4 @@
-//! The coordinator at work: the groups, a clock, and the requests that wait.
+//! The async shell around [`Groups`]: a lock, a timer, and the waiting requests.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ use super::{GroupOptions, Groups};
 /// All groups of a running broker.
 pub(crate) struct Coordinator {
     inner: Mutex<Inner>,
-    /// Something is due earlier than the timer knows.
+    /// Notified when the next deadline moves earlier.
     earlier: Notify,
     started: Instant,
     commits: Commits,
@@ -31,13 +31,13 @@ struct Inner {
     tickets: u64,
 }
 
-/// Who waits for an answer.
+/// The response channel of a waiting request.
 enum Waiting {
     Join(oneshot::Sender<Result<Joined, JoinRefused>>),
     Sync(oneshot::Sender<Result<Synced, GroupError>>),
 }
 
-/// Takes a request that nobody waits for any more out of the coordinator.
+/// Removes a cancelled request from the coordinator on drop.
 struct Guard<'a> {
     coordinator: &'a Coordinator,
     group: &'a Arc<str>,
@@ -45,7 +45,7 @@ struct Guard<'a> {
 }
 
 impl Coordinator {
-    /// No groups yet. [`Coordinator::keep_time`] must run beside it.
+    /// Creates an empty coordinator. The caller must spawn [`Coordinator::keep_time`].
     pub fn new(options: GroupOptions) -> Self {
         Self {
             inner: Mutex::new(Inner {
@@ -59,7 +59,7 @@ impl Coordinator {
         }
     }
 
-    /// Does what is due, when it is due, until `stop`.
+    /// Handles deadlines as they expire, until `stop`.
     pub async fn keep_time(self: Arc<Self>, stop: CancellationToken) {
         loop {
             let next = self.lock().groups.next_wake();
@@ -76,7 +76,7 @@ impl Coordinator {
                     None => std::future::pending().await,
                 }
             };
-            // Dropping any of these loses nothing: what is due stays due.
+            // All arms are cancel-safe: an expired deadline stays due.
             tokio::select! {
                 () = due => self.with(|groups, now, answers| groups.expire(now, answers)),
                 () = self.earlier.notified() => {}
@@ -85,10 +85,10 @@ impl Coordinator {
         }
     }
 
-    /// Joins a group; returns when its next generation begins. The join's ticket is given here.
+    /// Joins a group, and returns when its next generation begins. Sets the join's ticket.
     ///
     /// # Errors
-    /// Why the member is not part of it.
+    /// Why the join was rejected.
     ///
     /// # Cancellation
     /// The member stays in the group, unless its client cannot know its id.
@@ -111,14 +111,14 @@ impl Coordinator {
         })
     }
 
-    /// Asks for a member's share; returns when the leader has shared out, and what was committed
-    /// before is stored. The ticket is given here.
+    /// Returns a member's assignment once the leader has submitted it and in-flight commits are
+    /// stored. Sets the sync's ticket.
     ///
     /// # Errors
-    /// What the member has to do instead.
+    /// The error to return to the member, which determines how it recovers.
     ///
     /// # Cancellation
-    /// The member may ask again.
+    /// The member may retry.
     pub async fn sync(&self, group: &Arc<str>, mut sync: Sync) -> Result<Synced, GroupError> {
         let (sender, answer) = oneshot::channel();
         let ticket = self.take_ticket(Waiting::Sync(sender));
@@ -156,7 +156,7 @@ impl Coordinator {
         self.commits.begin(group).await
     }
 
-    /// Waits until what members were allowed to commit is stored.
+    /// Waits until the group's in-flight commits are stored.
     pub async fn commits_settled(&self, group: &str) {
         self.commits.settled(group).await;
     }
@@ -218,7 +218,7 @@ impl Coordinator {
 
     /// See [`Groups::subscribed`].
     pub fn subscribed(&self, group: &str) -> Result<Subscribed, GroupError> {
-        // All groups would wait while it is read.
+        // Parse outside the lock, which all groups share.
         let said = self.lock().groups.subscribed(group);
         said.map(Subscribed::read)
     }
@@ -231,7 +231,7 @@ impl Coordinator {
         ticket
     }
 
-    /// Runs an event, and hands its answers to those who wait for them.
+    /// Runs an event, and delivers its responses to the waiting requests.
     fn with<R>(&self, event: impl FnOnce(&mut Groups, u64, &mut Vec<Answer>) -> R) -> R {
         let mut inner = self.lock();
         let before = inner.groups.next_wake();
@@ -257,7 +257,7 @@ impl Inner {
     fn answer(&mut self, answer: Answer) {
         let (Answer::Join(ticket, _) | Answer::Sync(ticket, _)) = &answer;
         let waiting = self.waiting.remove(ticket);
-        // Whoever is not there any more has given up.
+        // A missing waiter was cancelled.
         match (answer, waiting) {
             (Answer::Join(_, answer), Some(Waiting::Join(sender))) => {
                 let _ = sender.send(answer);

@@ -1,4 +1,4 @@
-//! What can be seen of a group.
+//! Read-only descriptions of groups.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,20 +15,20 @@ use super::subscription::subscribed_topics;
 pub struct Listed {
     /// Its id.
     pub group: Arc<str>,
-    /// What kind of group it is; empty when it only has offsets.
+    /// The protocol type. Empty if the group only has offsets.
     pub protocol_type: Arc<str>,
-    /// Whether its members use the newer protocol.
+    /// Whether the group uses the consumer protocol (KIP-848).
     pub shared_out: bool,
-    /// Where it stands.
+    /// The group's state.
     pub state: GroupState,
 }
 
-/// One group, looked at closely.
+/// The details of one group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// Where it stands.
+    /// The group's state.
     pub state: GroupState,
-    /// What kind of group it is; empty when it only has offsets.
+    /// The protocol type. Empty if the group only has offsets.
     pub protocol_type: Arc<str>,
     /// The protocol that was chosen; empty unless the group is stable.
     pub protocol: Arc<str>,
@@ -36,29 +36,29 @@ pub struct Described {
     pub members: Vec<DescribedMember>,
 }
 
-/// One member, looked at closely.
+/// The details of one member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DescribedMember {
     /// Its id.
     pub id: Arc<str>,
-    /// Its lasting name, if it has one.
+    /// The group instance id of a static member.
     pub instance: Option<Arc<str>>,
-    /// Who it says it is.
+    /// Its client id and host.
     pub client: Client,
-    /// What it said for the protocol that was chosen; empty unless the group is stable.
+    /// Its metadata for the chosen protocol. Empty unless the group is stable.
     pub metadata: Bytes,
-    /// Its share; empty unless the group is stable.
+    /// Its assignment. Empty unless the group is stable.
     pub assignment: Bytes,
 }
 
 /// Which topics a group's members read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Subscribed {
-    /// These, and no others.
+    /// Exactly these topics.
     To(BTreeSet<String>),
-    /// Members say so here. See [`Subscribed::read`].
+    /// The members' unparsed metadata. See [`Subscribed::read`].
     Unread(Vec<Bytes>),
-    /// A member's metadata cannot be read, so it may be any.
+    /// A member's metadata cannot be parsed, so any topic may be subscribed.
     Unknown,
 }
 
@@ -75,7 +75,7 @@ impl Described {
 }
 
 impl From<SharedOut> for Described {
-    /// For tools that know the classic protocol only. What members read has no place there.
+    /// For tools that support only the classic protocol. Subscriptions and assignments are omitted.
     fn from(group: SharedOut) -> Self {
         let members = group.members.into_iter().map(|member| DescribedMember {
             id: member.id,
@@ -94,7 +94,7 @@ impl From<SharedOut> for Described {
 }
 
 impl Subscribed {
-    /// Reads what members say, which takes a while where there are many.
+    /// Parses the members' metadata, which is slow for a large group.
     pub fn read(self) -> Self {
         let Self::Unread(said) = self else {
             return self;
@@ -144,7 +144,7 @@ impl Group {
         }
     }
 
-    /// What the members of a group of consumers say of the topics that they read, whatever protocol is chosen next.
+    /// Returns the members' metadata for all offered protocols, since any could be chosen next.
     pub fn subscribed(&self) -> Subscribed {
         let protocols = self.members.values().flat_map(|m| &m.protocols);
         Subscribed::Unread(protocols.map(|p| p.metadata.clone()).collect())

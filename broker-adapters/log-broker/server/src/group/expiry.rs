@@ -1,4 +1,4 @@
-//! What time does to a group.
+//! The timeouts of a classic group.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use super::limits;
 use super::state::{Context, Group, Phase};
 
 impl Group {
-    /// Does what is due. Answers whether the group may be forgotten.
+    /// Handles expired deadlines. Returns whether the group can be dropped.
     pub fn expire(&mut self, cx: &mut Context<'_>) -> bool {
         self.wake_ms = None;
         self.expire_pending(cx);
@@ -42,7 +42,7 @@ impl Group {
         }
     }
 
-    /// Members that joined a generation and never asked for their share hold it up.
+    /// Removes members that joined the generation but never sent SyncGroup, since they block it.
     fn expire_syncs(&mut self, cx: &mut Context<'_>) {
         if self.sync_deadline_ms.is_none_or(|at| at > cx.now) {
             return;
@@ -65,7 +65,7 @@ impl Group {
         let members = self.members.values().filter_map(|m| m.expires());
         let pending = self.pending.values().copied();
         let phase = match self.phase {
-            // Whoever was told its id may still come: until then the group stays.
+            // Keep the group while a pending member can still join.
             Phase::Empty { .. } if !self.pending.is_empty() => None,
             Phase::Empty { since_ms } => Some(since_ms.saturating_add(limits::EMPTY_GROUP_KEPT_MS)),
             Phase::Preparing { deadline_ms, .. } => Some(deadline_ms),

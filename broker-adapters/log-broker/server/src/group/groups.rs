@@ -15,17 +15,17 @@ use super::request::{Commit, Join, Leaver, MemberRef, Sync, Ticket};
 use super::state::{Context, Group, GroupState};
 use super::{GroupOptions, join, limits};
 
-/// The groups that have, or lately had, members.
+/// The groups that have members, or recently had some.
 ///
-/// Each event gets the time, in ms of any clock that does not go back, and where to put its
-/// answers: its own, and those of requests that waited for it.
+/// Each event takes the monotonic time in ms, and a list for responses: its own, and those of
+/// waiting requests that it completes.
 #[derive(Debug, Default)]
 pub struct Groups {
     options: GroupOptions,
     groups: HashMap<Arc<str>, AnyGroup>,
-    /// When which group wants to be woken.
+    /// Each group's next deadline.
     wakes: BTreeSet<(u64, Arc<str>)>,
-    /// Groups, and what their members hold.
+    /// The number of groups and their bytes, per owner.
     shares: Shares,
 }
 
@@ -38,7 +38,7 @@ impl Groups {
         }
     }
 
-    /// A member wants to be part of the group's next generation.
+    /// Handles JoinGroup.
     pub fn join(&mut self, group: &Arc<str>, join: Join, now: u64, answers: &mut Vec<Answer>) {
         if let Err(error) = self.admit(group, &join, now, answers) {
             let member = join.member.clone().unwrap_or_else(|| "".into());
@@ -46,14 +46,14 @@ impl Groups {
             return answers.push(Answer::Join(join.ticket, Err(refused)));
         }
         self.with_classic(group, now, answers, |g, cx| g.join(join, cx));
-        // Nobody came to a new group whose first join was refused: it would never be woken, and stay for ever.
+        // A new group whose first join was rejected has no deadline, so it would never be dropped.
         let unused = |g: &AnyGroup| g.empty_since_ms().is_some() && g.wake_ms().is_none();
         if self.groups.get(group).is_some_and(unused) {
             self.forget(group);
         }
     }
 
-    /// Says whether a join may reach its group, and makes the group for a first member.
+    /// Validates a join against the limits, and creates the group for its first member.
     fn admit(
         &mut self,
         group: &Arc<str>,
@@ -106,10 +106,10 @@ impl Groups {
         Ok(())
     }
 
-    /// A member of the newer protocol says that it lives, and is told what to read.
+    /// Handles ConsumerGroupHeartbeat.
     ///
     /// # Errors
-    /// What it has to do instead.
+    /// The error to return to the member, which determines how it recovers.
     pub fn beat(
         &mut self,
         id: &Arc<str>,
@@ -129,7 +129,7 @@ impl Groups {
         let room = self.room(known.map_or(beat.user.as_ref(), |g| g.owner.as_ref()));
         let adds = |beat: &Beat| known.map_or(beat.bytes(), |group| group.adds(beat));
         if beat.epoch != JOINS && adds(&beat) > room {
-            // It goes on with the topics that matched its pattern before, and they are looked for again.
+            // Keep the previous regex matches. They are evaluated again later.
             beat.matched = None;
         }
         if adds(&beat) > room {
@@ -153,7 +153,7 @@ impl Groups {
         told.unwrap_or(Err(GroupError::UnknownMember))
     }
 
-    /// Makes a group of the newer protocol, in the place of an empty one of the other.
+    /// Creates a KIP-848 group, replacing an empty classic group of the same id.
     fn begin_sharing_out(
         &mut self,
         id: &Arc<str>,
@@ -161,7 +161,8 @@ impl Groups {
         now: u64,
     ) -> Result<(), GroupError> {
         self.forget(id);
-        // Members from before a restart of the broker still work on what they had, and come back one by one.
+        // Just after a broker restart, old members still process their partitions and rejoin one by
+        // one, so delay the first assignment.
         let delay = match now < self.options.session_timeout_ms {
             true => self.options.initial_rebalance_delay_ms,
             false => 0,
@@ -170,27 +171,27 @@ impl Groups {
         self.add(id, AnyGroup::Consumer(new))
     }
 
-    /// How many partitions a group of the newer protocol shares out.
+    /// Returns the number of partitions that a KIP-848 group assigns.
     pub fn shared_partitions(&self, group: &str) -> usize {
         let group = self.shared_out(group);
         group.map_or(0, |group| partitions(&group.topics))
     }
 
-    /// The pattern of a member of the newer protocol, when it is time to look which topics match it.
+    /// Returns a member's subscription regex if it is due to be matched again.
     pub fn pattern_due(&self, group: &str, member: &str, now: u64) -> Option<Arc<str>> {
         self.shared_out(group)?.pattern_due(member, now)
     }
 
-    /// Whether a member of the newer protocol is where it says it is; a group of the other one says nothing of that.
+    /// Validates a KIP-848 member's epoch. Always succeeds for a classic group.
     ///
     /// # Errors
-    /// What the member has to do instead.
+    /// The error to return to the member, which determines how it recovers.
     pub fn check_epoch(&self, group: &str, member: &str, epoch: i32) -> Result<(), GroupError> {
         let group = self.shared_out(group);
         group.map_or(Ok(()), |group| group.check_epoch(member, epoch))
     }
 
-    /// A group of the newer protocol, looked at closely.
+    /// Describes a KIP-848 group.
     pub fn describe_shared_out(&self, group: &str) -> Option<SharedOut> {
         self.shared_out(group).map(ConsumerGroup::describe)
     }
@@ -212,8 +213,8 @@ impl Groups {
         most.saturating_sub(self.shares.of(Some(user)).bytes)
     }
 
-    /// Forgets the group that has been empty for longest, if there are as many as there may be: of this user, if he has as
-    /// many as one may have.
+    /// At the group limit, evicts the group that has been empty longest. If the user has reached
+    /// the per-user limit, evicts one of that user's groups.
     fn make_room(&mut self, user: Option<&Arc<str>>) -> Result<(), GroupError> {
         let (max, share) = (self.options.groups_max, limits::COORDINATOR_SHARES);
         let own = user.filter(|user| {
@@ -231,7 +232,7 @@ impl Groups {
         Ok(())
     }
 
-    /// A member asks for its share; the leader brings everybody's.
+    /// Handles SyncGroup.
     pub fn sync(&mut self, group: &Arc<str>, sync: Sync, now: u64, answers: &mut Vec<Answer>) {
         let owner = self.groups.get(group).and_then(AnyGroup::owner);
         let room = self.room(owner);
@@ -250,10 +251,10 @@ impl Groups {
         answers.push(Answer::Sync(sync.ticket, Err(error)));
     }
 
-    /// A member says that it lives.
+    /// Handles a classic Heartbeat.
     ///
     /// # Errors
-    /// What the member has to do instead.
+    /// The error to return to the member, which determines how it recovers.
     pub fn heartbeat(
         &mut self,
         group: &Arc<str>,
@@ -269,10 +270,10 @@ impl Groups {
         .unwrap_or(Err(GroupError::UnknownMember))
     }
 
-    /// A member leaves, or is sent away.
+    /// Handles LeaveGroup, from the member or an administrator.
     ///
     /// # Errors
-    /// When there is no such member, or its name is another's now.
+    /// When there is no such member, or another member has taken over its instance id.
     pub fn leave(
         &mut self,
         group: &Arc<str>,
@@ -288,10 +289,10 @@ impl Groups {
         left.unwrap_or(Err(GroupError::UnknownMember))
     }
 
-    /// Says whether somebody may commit offsets for a group now.
+    /// Checks that the client may commit offsets for the group now.
     ///
     /// # Errors
-    /// Why not.
+    /// Why the commit is rejected.
     pub fn check_commit(
         &mut self,
         group: &Arc<str>,
@@ -304,7 +305,7 @@ impl Groups {
             AnyGroup::Classic(group) => group.check_commit(commit, cx),
             AnyGroup::Consumer(group) => group.check_commit(commit),
         });
-        // Nobody has joined since the broker started. Who names a generation is from before that.
+        // No member has joined since the broker started, so any generation predates the restart.
         let unknown = if commit.generation < 0 {
             Ok(())
         } else {
@@ -313,7 +314,7 @@ impl Groups {
         checked.unwrap_or(unknown)
     }
 
-    /// The connection of a request that waits is gone.
+    /// Handles the disconnect of a waiting request.
     pub fn abandon(&mut self, group: &Arc<str>, ticket: Ticket, now: u64, out: &mut Vec<Answer>) {
         self.with_classic(group, now, out, |g, cx| g.abandon(ticket, cx));
     }
@@ -323,7 +324,7 @@ impl Groups {
         self.wakes.first().map(|(at, _)| *at)
     }
 
-    /// Does everything that is due.
+    /// Handles all expired deadlines.
     pub fn expire(&mut self, now: u64, answers: &mut Vec<Answer>) {
         while let Some((at, group)) = self.wakes.first().cloned()
             && at <= now
@@ -339,12 +340,12 @@ impl Groups {
         }
     }
 
-    /// Where a group stands; none when it has, and lately had, no members.
+    /// Returns a group's state, or `None` if it has had no members recently.
     pub fn state(&self, group: &str) -> Option<GroupState> {
         self.groups.get(group).map(AnyGroup::state)
     }
 
-    /// Every group that has, or lately had, members.
+    /// Lists the groups that have members, or recently had some.
     pub fn list(&self) -> Vec<Listed> {
         let groups = self.groups.iter();
         let listed = groups.map(|(id, group)| Listed {
@@ -359,7 +360,7 @@ impl Groups {
         listed.collect()
     }
 
-    /// A group, looked at closely.
+    /// Describes a group of either protocol.
     pub fn describe(&self, group: &str) -> Option<Described> {
         match self.groups.get(group)? {
             AnyGroup::Classic(group) => Some(group.describe()),
@@ -367,10 +368,10 @@ impl Groups {
         }
     }
 
-    /// Which topics the members of a group read: nobody, nothing.
+    /// Returns a group's subscribed topics. Empty if it has no members.
     ///
     /// # Errors
-    /// [`GroupError::NonEmpty`] when the members are no consumers, so that it cannot be told.
+    /// [`GroupError::NonEmpty`] when the members are not consumers, so their topics are unknown.
     pub fn subscribed(&self, group: &str) -> Result<Subscribed, GroupError> {
         match self.groups.get(group) {
             Some(AnyGroup::Classic(g)) if !g.is_empty() && *g.protocol_type != *"consumer" => {
@@ -382,7 +383,7 @@ impl Groups {
         }
     }
 
-    /// Forgets a group that has no members. Members that were only told their id must begin anew.
+    /// Deletes an empty group. Its pending members must start over.
     ///
     /// # Errors
     /// [`GroupError::NonEmpty`], and [`GroupError::NotFound`] when it is not in memory: it may
@@ -398,7 +399,7 @@ impl Groups {
         }
     }
 
-    /// [`Groups::with`] for a group of the classic protocol; no other one knows such an event.
+    /// Like [`Groups::with`], for an event that applies only to classic groups.
     fn with_classic<R>(
         &mut self,
         id: &Arc<str>,
@@ -413,7 +414,7 @@ impl Groups {
         self.with(id, now, answers, event)?
     }
 
-    /// Runs an event of one group, and keeps count of its bytes and of when it wants to be woken.
+    /// Runs an event on one group, then updates the group's byte count and deadline.
     fn with<R>(
         &mut self,
         id: &Arc<str>,
@@ -446,7 +447,7 @@ impl Groups {
         Some(result)
     }
 
-    /// Counts anew what is otherwise kept count of.
+    /// Asserts that the incrementally maintained counts match a recount.
     #[cfg(test)]
     pub(super) fn check_books(&self) {
         for group in self.groups.values() {

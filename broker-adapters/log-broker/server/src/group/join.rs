@@ -1,4 +1,4 @@
-//! A member joins: for the first time, again, or in the place of an earlier self.
+//! JoinGroup for new members, rejoining members and restarted static members.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use super::request::{Join, MemberRef, Ticket};
 use super::state::{Context, Group, Phase};
 
 impl Group {
-    /// A member wants to be part of the next generation. It is answered now, or by the rebalance.
+    /// Handles JoinGroup. It responds immediately, or when the rebalance completes.
     pub fn join(&mut self, join: Join, cx: &mut Context<'_>) {
         let told = join.member.clone().unwrap_or_else(|| "".into());
         if let Err(error) = self.check_join(&join, cx) {
@@ -28,10 +28,11 @@ impl Group {
         self.complete_if_all_joined(cx);
     }
 
-    /// How many bytes more the group would take after a join: none for a member that says what it said before.
+    /// Returns how many bytes a join would add to the group. Zero if the member's metadata is
+    /// unchanged.
     pub fn adds(&self, join: &Join) -> usize {
         let held = match &join.member {
-            // It gives up its share when it joins again.
+            // Rejoining clears the member's assignment.
             Some(id) => self.members.get(id).map_or(0, |m| m.bytes(id)),
             None => {
                 let known = join.instance.as_ref().and_then(|i| self.instances.get(i));
@@ -65,7 +66,7 @@ impl Group {
             .ok_or(GroupError::InconsistentProtocol)
     }
 
-    /// Whether everybody who is here supports something that the joining member offers.
+    /// Whether the joining member offers a protocol that all current members support.
     fn supports(&self, join: &Join) -> bool {
         if self.members.is_empty() {
             return !join.protocol_type.is_empty() && !join.protocols.is_empty();
@@ -104,16 +105,16 @@ impl Group {
         self.rebalance(cx);
     }
 
-    /// A member of the group joins again. Only what may change the shares causes a rebalance.
+    /// Handles a rejoin. It triggers a rebalance only if the assignments could change.
     fn join_again(&mut self, id: &Arc<str>, join: Join, cx: &mut Context<'_>) {
         let Some(member) = self.members.get(id) else {
             return cx.refuse_join(join.ticket, GroupError::UnknownMember, id);
         };
         let same = member.protocols == join.protocols;
         let answered = match self.phase {
-            // It did not get its answer, for it would not ask again otherwise.
+            // This is a retry after a lost response.
             Phase::Completing => same,
-            // A leader that joins again wants to share out anew: its topics have changed.
+            // A leader rejoins to reassign partitions, because its topic metadata changed.
             Phase::Stable => same && !self.is_leader(id),
             Phase::Empty { .. } | Phase::Preparing { .. } => false,
         };
@@ -147,12 +148,12 @@ impl Group {
             member.expires_ms = cx.now.saturating_add(limits::NEW_MEMBER_JOIN_MS);
         }
         if let Some(earlier) = member.joining.replace(join.ticket) {
-            // Its client has given that one up, but nobody's request is left unanswered.
+            // The client has abandoned the earlier request, but every request gets a response.
             cx.refuse_join(earlier, GroupError::RebalanceInProgress, id);
         }
     }
 
-    /// A static member has restarted: it takes the place of its earlier self.
+    /// Replaces a static member's previous instance after a restart.
     fn replace(&mut self, old: &Arc<str>, id: Arc<str>, join: Join, cx: &mut Context<'_>) {
         let leader_before = self.leader.clone();
         if !self.rename(old, &id, cx) {
@@ -167,8 +168,9 @@ impl Group {
             self.wait_to_join(&id, &join, cx);
             return self.rebalance(cx);
         }
-        // It must not share out anew, for nobody else joins. An older client that leads is told that its earlier self still
-        // does, so that it asks for its share as the others do; but then nobody looks whether topics have more partitions.
+        // A leader must not reassign now, because no other member is rejoining. A client without
+        // `skip_assignment` gets its old member id as the leader, so it syncs like a follower. The
+        // drawback is that no member then watches for added partitions.
         let joined = match join.may_skip {
             true => Joined {
                 skips: self.is_leader(&id),
@@ -183,7 +185,7 @@ impl Group {
         cx.answers.push(Answer::Join(join.ticket, Ok(joined)));
     }
 
-    /// Gives a member another id. Whoever waits under the old one is fenced.
+    /// Changes a member's id, and fences the requests that wait under the old one.
     fn rename(&mut self, old: &Arc<str>, id: &Arc<str>, cx: &mut Context<'_>) -> bool {
         let Some(mut member) = self.members.remove(old) else {
             return false;
@@ -206,8 +208,8 @@ impl Group {
         true
     }
 
-    /// The connection of a join that waits is gone. A new member whose client never learnt its id
-    /// cannot come back, so the rebalance need not wait for it, nor give it a share.
+    /// Handles the disconnect of a waiting join. A new member that never received its id cannot
+    /// come back, so the rebalance neither waits for it nor assigns to it.
     pub fn abandon(&mut self, ticket: Ticket, cx: &mut Context<'_>) {
         let waiting = |m: &Member| m.joining == Some(ticket) && m.is_new && !m.knows_id;
         let gone = self
@@ -221,7 +223,7 @@ impl Group {
     }
 }
 
-/// What can be said about a join before its group is looked at.
+/// Runs the checks on a join that do not depend on its group.
 pub(super) fn check(join: &Join, cx: &Context<'_>) -> Result<(), GroupError> {
     let session = cx.options.session_timeout_min_ms..=cx.options.session_timeout_max_ms;
     if !session.contains(&join.session_timeout_ms) {

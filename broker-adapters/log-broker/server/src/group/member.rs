@@ -16,15 +16,15 @@ pub(super) struct Member {
     pub rebalance_timeout_ms: u64,
     pub protocols: Vec<Protocol>,
     pub assignment: Bytes,
-    /// The group gives the member up at this time unless it is heard of.
+    /// The member is removed at this time unless it sends a heartbeat.
     pub expires_ms: u64,
     /// The join that waits for the rebalance to end.
     pub joining: Option<Ticket>,
     /// The sync that waits for the leader's.
     pub syncing: Option<Ticket>,
-    /// Whether it never was in a generation: it cannot send heartbeats yet.
+    /// Whether it has never been in a generation, and so cannot send heartbeats yet.
     pub is_new: bool,
-    /// Whether its client was told its id before it joined.
+    /// Whether its client received the member id before it joined.
     pub knows_id: bool,
     /// Whether it has asked for its assignment in this generation.
     pub synced: bool,
@@ -48,7 +48,7 @@ impl Member {
         }
     }
 
-    /// Takes over what a member says of itself when it joins again.
+    /// Applies the fields of a rejoin.
     pub fn update(&mut self, join: &Join) {
         self.client = join.client.clone();
         self.session_timeout_ms = join.session_timeout_ms;
@@ -56,31 +56,31 @@ impl Member {
         self.protocols = join.protocols.clone();
     }
 
-    /// The member was heard of.
+    /// Extends the member's session.
     pub fn seen(&mut self, now: u64) {
         self.expires_ms = now.saturating_add(self.session_timeout_ms);
     }
 
-    /// When the member is given up. One that waits for an answer owes no heartbeat, unless it is
-    /// new: then nothing else would end its wait.
+    /// Returns when the member's session expires. A member that awaits a response is exempt, unless
+    /// it is new: nothing else would end a new member's wait.
     pub fn expires(&self) -> Option<u64> {
         let waits = self.joining.is_some() || self.syncing.is_some();
         (self.is_new || !waits).then_some(self.expires_ms)
     }
 
-    /// Whether a member that joins again offers the same as before, in the same order.
+    /// Whether a rejoin offers the same protocols as before, in the same order.
     pub fn offers_the_same(&self, join: &Join) -> bool {
         let names = self.protocols.iter().map(|p| &p.name);
         names.eq(join.protocols.iter().map(|p| &p.name))
     }
 
-    /// What the member said for a protocol.
+    /// Returns the member's metadata for a protocol.
     pub fn metadata(&self, name: &str) -> Bytes {
         let found = self.protocols.iter().find(|p| *p.name == *name);
         found.map(|p| p.metadata.clone()).unwrap_or_default()
     }
 
-    /// What the member holds, in bytes.
+    /// The member's accounted size, in bytes.
     pub fn bytes(&self, id: &str) -> usize {
         let instance = self.instance.as_ref().map_or(0, |i| i.len());
         let client = self.client.id.len() + self.client.host.len();

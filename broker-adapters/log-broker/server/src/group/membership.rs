@@ -1,11 +1,11 @@
-//! Heartbeats, leaving, and who may commit offsets.
+//! Heartbeat, LeaveGroup and commit validation for classic groups.
 
 use super::answer::GroupError;
 use super::request::{Commit, Leaver, MemberRef};
 use super::state::{Context, Group, Phase};
 
 impl Group {
-    /// A member says that it lives; it is told when it has to join again.
+    /// Handles Heartbeat. An error signals that the member must rejoin.
     pub fn heartbeat(
         &mut self,
         member: &MemberRef,
@@ -21,7 +21,7 @@ impl Group {
         }
     }
 
-    /// A member leaves, or is sent away by the name of its instance.
+    /// Removes a member by its member id or group instance id.
     pub fn leave(&mut self, leaver: &Leaver, cx: &mut Context<'_>) -> Result<(), GroupError> {
         if leaver.id.is_empty() {
             let instance = leaver.instance.as_ref();
@@ -37,7 +37,7 @@ impl Group {
         Ok(())
     }
 
-    /// Takes a member out of the group, whose others share out anew.
+    /// Removes a member, and rebalances the rest.
     pub fn remove_and_rebalance(&mut self, id: &str, cx: &mut Context<'_>) {
         self.remove(id, cx);
         match self.phase {
@@ -47,7 +47,7 @@ impl Group {
         }
     }
 
-    /// Says whether somebody may commit offsets now.
+    /// Checks that the client may commit offsets for the group now.
     pub fn check_commit(
         &mut self,
         commit: &Commit,
@@ -59,13 +59,13 @@ impl Group {
             let alone = commit.transactional || self.is_empty();
             return alone.then_some(()).ok_or(GroupError::UnknownMember);
         }
-        // A consumer that uses offsets only may name itself, as long as there is no member.
+        // A standalone consumer may send a member id, as long as the group is empty.
         if commit.generation < 0 && self.is_empty() {
             return Ok(());
         }
         self.check_generation(member, commit.generation)?;
         if self.phase == Phase::Completing && !commit.transactional {
-            // It knows of the new generation, but has no share in it that it could commit for.
+            // The member has joined the new generation, but has no assignment to commit for yet.
             return Err(GroupError::RebalanceInProgress);
         }
         if !commit.transactional {

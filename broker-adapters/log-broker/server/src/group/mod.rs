@@ -1,19 +1,20 @@
-//! Consumer groups: by Kafka's classic protocol, and by the newer one in [`consumer`].
+//! The group coordinator, for Kafka's classic protocol and for KIP-848 (in [`consumer`]).
 //!
 //! In reading order:
 //!
-//! - [`options`] and [`limits`]: what may be configured, and what is bounded.
-//! - [`request`] and [`answer`]: what goes in and what comes out, free of any wire format.
-//! - `state`: one group: Empty → PreparingRebalance → CompletingRebalance → Stable, and back.
-//!   `join`, `sync`, `membership`, `rebalance`, `expiry` and `describe` are its events; `offers` keeps count for them.
-//! - [`groups`]: all groups of a broker, of either protocol, and when the next one wants to be woken.
+//! - [`options`] and [`limits`]: the settings and limits.
+//! - [`request`] and [`response`]: inputs and outputs, independent of the wire format.
+//! - `state`: one classic group: Empty → PreparingRebalance → CompletingRebalance → Stable, and
+//!   back. `join`, `sync`, `membership`, `rebalance`, `expiry` and `describe` handle its events,
+//!   and `offers` counts the offered protocols.
+//! - [`groups`]: all groups of both protocols, and their next deadline.
+//! - `offsets`: expires the committed offsets of unused groups.
 //!
-//! - `offsets`: committed ones go when nobody uses their group any more.
-//!
-//! All of these but the last are pure: time is an argument, and a request that must wait is a [`Ticket`] that is
-//! answered by a later event. `coordinator` gives them a clock and those who wait; `commits` lets nobody begin behind
-//! what is still on its way to the disk. Members live in memory only: after a restart of the broker they are told that
-//! nobody knows them, and join again. Committed offsets are the log's, and durable.
+//! All but the last are pure: time is an argument, and a request that must wait is a [`Ticket`]
+//! that a later event completes. `coordinator` adds the clock and the response channels. `commits`
+//! delays assignments until in-flight offset commits are stored. Membership is kept only in memory,
+//! so after a broker restart members get UNKNOWN_MEMBER_ID and rejoin. Committed offsets are
+//! durable in the log.
 
 pub mod answer;
 pub mod consumer;

@@ -1,4 +1,4 @@
-//! How many members offer which protocol, so that nobody has to ask each of them.
+//! Counts the members that offer each protocol, which avoids scanning all members.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,13 +27,13 @@ impl Offers {
         }
     }
 
-    /// So many members offer it.
+    /// Returns the number of members that offer a protocol.
     pub fn of(&self, name: &str) -> usize {
         self.0.get(name).copied().unwrap_or(0)
     }
 }
 
-/// Each once, for a member may name one twice.
+/// Deduplicates the names, since a member can list a protocol twice.
 fn names(protocols: &[Protocol]) -> BTreeSet<&Arc<str>> {
     protocols.iter().map(|protocol| &protocol.name).collect()
 }

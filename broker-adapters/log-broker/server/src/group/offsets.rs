@@ -1,4 +1,4 @@
-//! What groups have committed goes when nobody uses them any more.
+//! Expires the committed offsets of unused groups.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,13 +10,14 @@ use super::Coordinator;
 use super::limits::{EXPIRY_INTERVAL_MAX, EXPIRY_INTERVAL_MIN};
 use crate::shared::Shared;
 
-/// When groups were last seen with members. The log knows when they committed; members are in memory only.
+/// When groups were last seen with members. The log knows when they committed; members are in
+/// memory only.
 struct Uses {
     since: Instant,
     seen: HashMap<Arc<str>, Instant>,
 }
 
-/// Looks after them until the broker stops.
+/// Periodically deletes expired groups until the broker stops.
 pub(crate) async fn expire(shared: Arc<Shared>) {
     let expiry = Duration::from_millis(shared.options.groups.offsets_expiry_ms);
     let interval = (expiry / 4).clamp(EXPIRY_INTERVAL_MIN, EXPIRY_INTERVAL_MAX);
@@ -48,8 +49,8 @@ impl Uses {
         }
     }
 
-    /// Looks which of the groups with offsets, in their order, are used. The coordinator remembers one for a while after
-    /// its last member has left, so that members who come and go between two looks are seen as well.
+    /// Records which of the sorted `groups` are in use. The coordinator keeps an empty group for a
+    /// while, so members that join and leave between two scans are seen too.
     fn note(&mut self, groups: &[Arc<str>], coordinator: &Coordinator) {
         let now = Instant::now();
         let used = groups.iter();
@@ -59,7 +60,8 @@ impl Uses {
             .retain(|group, _| groups.binary_search(group).is_ok());
     }
 
-    /// Whether a group had members lately. Of those before the start nothing is known: they count as if they had left then.
+    /// Whether a group had members within `expiry`. Membership before the broker started is
+    /// unknown, so every group counts as used at startup.
     fn are_recent(&self, group: &str, expiry: Duration) -> bool {
         self.seen.get(group).unwrap_or(&self.since).elapsed() < expiry
     }

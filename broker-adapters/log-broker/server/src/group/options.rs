@@ -1,25 +1,25 @@
-//! What may be configured.
+//! The group coordinator's settings.
 
 use super::limits;
 
 /// How groups behave. The defaults are Apache Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupOptions {
-    /// How long the first member of an empty group waits for others, in ms, default 3,000. Each
-    /// member that joins meanwhile begins the wait anew, up to the members' rebalance timeout. 0:
-    /// not at all, so that members which start together cause a rebalance each.
+    /// How long the first member of an empty group waits for others, in ms, default 3,000. Each new
+    /// member restarts the wait, up to the rebalance timeout. With 0, members that start together
+    /// each cause a rebalance.
     pub initial_rebalance_delay_ms: u64,
     /// Shortest session timeout that a member may ask for, in ms, default 6,000.
     pub session_timeout_min_ms: u64,
     /// Longest session timeout that a member may ask for, in ms, default 1,800,000.
     pub session_timeout_max_ms: u64,
-    /// How long a member of the newer protocol may be silent, in ms, default 45,000: there the broker says it, and not the
-    /// member.
+    /// The session timeout of KIP-848 members, in ms, default 45,000. In that protocol the broker
+    /// sets it, not the member.
     pub session_timeout_ms: u64,
     /// Most members of one group, default and at most 2,000.
     pub members_max: usize,
-    /// How long what a group has committed is kept when it commits no more and has no members, in ms, default
-    /// seven days. Consumers that read the log in this process are no members: they have to commit in time.
+    /// How long offsets are kept for a group with no members and no new commits, in ms, default
+    /// seven days. In-process consumers are not members, so they must commit within this time.
     pub offsets_expiry_ms: u64,
     /// Most groups with members, default and at most 10,000.
     pub groups_max: usize,

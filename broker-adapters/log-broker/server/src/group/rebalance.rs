@@ -1,4 +1,4 @@
-//! A rebalance: it begins, it waits, it ends with a new generation.
+//! The rebalance of a classic group, from its start to the new generation.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ impl Group {
         timeouts.max().unwrap_or(0)
     }
 
-    /// Everybody who waits for the leader's assignments is told to do something else.
+    /// Fails all waiting SyncGroup requests with `error`.
     pub fn refuse_syncs(&mut self, error: GroupError, cx: &mut Context<'_>) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.syncing.take() {
@@ -63,20 +63,21 @@ impl Group {
         }
     }
 
-    /// Ends the rebalance when there is nobody left to wait for.
+    /// Completes the rebalance if all members have joined.
     pub fn complete_if_all_joined(&mut self, cx: &mut Context<'_>) {
         let Phase::Preparing { initial, .. } = self.phase else {
             return;
         };
         let joined = self.members.values().all(|m| m.joining.is_some());
-        // The first rebalance of an empty group waits for members that nobody knows yet.
+        // The first rebalance of an empty group waits for more members to appear.
         let waits = initial.is_some() && !self.members.is_empty();
         if joined && self.pending.is_empty() && !waits {
             self.complete(cx);
         }
     }
 
-    /// The rebalance has waited long enough.
+    /// Extends the initial delay if members are still arriving, and otherwise completes the
+    /// rebalance.
     pub fn rebalance_timed_out(&mut self, cx: &mut Context<'_>) {
         let Phase::Preparing { initial, .. } = self.phase else {
             return;
@@ -113,7 +114,8 @@ impl Group {
             return self.become_empty(cx.now);
         }
         if !self.elect_leader() {
-            // Only static members are left, and none has joined again: their sessions decide.
+            // Only static members remain, and none has rejoined. Wait until one does or their
+            // sessions expire.
             let wait = self.rebalance_timeout_ms().max(limits::NOBODY_JOINED_MS);
             return self.prepare(wait, None, cx);
         }
@@ -130,7 +132,8 @@ impl Group {
         self.wake_by(now.saturating_add(limits::EMPTY_GROUP_KEPT_MS));
     }
 
-    /// The leader must have joined, for somebody has to share out.
+    /// Ensures that the leader is a member that has joined, since it computes the assignments.
+    /// Returns false if none has.
     fn elect_leader(&mut self) -> bool {
         let joined = |m: Option<&Member>| m.is_some_and(|m| m.joining.is_some());
         let leader = self.leader.clone();
@@ -170,8 +173,8 @@ impl Group {
         }
     }
 
-    /// The protocol that most members like best, of those that all support. The name decides
-    /// where votes are equal, so that the same members always choose the same.
+    /// Returns the most preferred protocol among those that all members support. Ties are broken by
+    /// name, so that the choice is deterministic.
     pub fn vote(&self) -> Option<Arc<str>> {
         let first = self.members.values().next()?;
         let offered = first.protocols.iter().map(|p| &p.name);
@@ -194,7 +197,7 @@ impl Group {
     }
 }
 
-/// Generations count up, and begin anew at the end of the number line.
+/// Increments a generation, wrapping to 1 on overflow.
 fn next_generation(generation: i32) -> i32 {
     generation.checked_add(1).unwrap_or(1)
 }

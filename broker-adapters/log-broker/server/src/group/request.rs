@@ -1,4 +1,4 @@
-//! What goes into a group.
+//! The coordinator's requests.
 
 use std::sync::Arc;
 
@@ -6,11 +6,11 @@ use bytes::Bytes;
 
 use super::limits;
 
-/// Stands for a request that waits for its answer. Unique for as long as the broker runs.
+/// Identifies a request that awaits its response. Unique while the broker runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ticket(pub u64);
 
-/// Who a member says it is; shown by describe, and nothing else.
+/// A member's client id and host, used only to describe it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Client {
     /// The client's id.
@@ -19,47 +19,47 @@ pub struct Client {
     pub host: Arc<str>,
 }
 
-/// One way to share out partitions that a member offers, best first.
+/// An assignment protocol that a member offers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Protocol {
     /// Its name.
     pub name: Arc<str>,
-    /// What the leader is told of the member when this protocol is chosen.
+    /// The metadata sent to the leader if this protocol is chosen.
     pub metadata: Bytes,
 }
 
-/// A member that wants to take part in the next generation.
+/// A JoinGroup request.
 #[derive(Clone, Debug)]
 pub struct Join {
-    /// Who waits for the answer.
+    /// Identifies the waiting request.
     pub ticket: Ticket,
-    /// The id that the member was given; none when it comes for the first time.
+    /// The member id, or `None` on the first join.
     pub member: Option<Arc<str>>,
-    /// The id it gets if it comes for the first time. Nobody else's.
+    /// The unique id to assign if this is a first join.
     pub new_member: Arc<str>,
-    /// The name that it keeps over restarts, if it has one.
+    /// The group instance id of a static member.
     pub instance: Option<Arc<str>>,
-    /// Whether a member that comes for the first time must come again with its id, so that one
-    /// that dies meanwhile is not waited for.
+    /// Whether a new member must rejoin with its assigned id, so that the group does not wait for
+    /// one that dies in between.
     pub id_required: bool,
-    /// Whether it can be told that it leads and has nothing to share out.
+    /// Whether the client supports `skip_assignment`.
     pub may_skip: bool,
-    /// Who it says it is.
+    /// Its client id and host.
     pub client: Client,
-    /// Who it is, where users are told apart.
+    /// The authenticated user, if any.
     pub user: Option<Arc<str>>,
-    /// How long it may be silent, in ms.
+    /// The session timeout, in ms.
     pub session_timeout_ms: u64,
     /// How long a rebalance may wait for it, in ms.
     pub rebalance_timeout_ms: u64,
-    /// What kind of group it thinks this is: `consumer`, `connect`.
+    /// The protocol type, such as `consumer` or `connect`.
     pub protocol_type: Arc<str>,
-    /// What it offers, best first.
+    /// The offered protocols, in order of preference.
     pub protocols: Vec<Protocol>,
 }
 
 impl Join {
-    /// What the member would hold, in bytes.
+    /// The accounted size that the member would have, in bytes.
     pub(super) fn bytes(&self) -> usize {
         let id = self.member.as_ref().unwrap_or(&self.new_member).len();
         let instance = self.instance.as_ref().map_or(0, |i| i.len());
@@ -68,50 +68,50 @@ impl Join {
     }
 }
 
-/// What a list of protocols holds, in bytes.
+/// The accounted size of a list of protocols, in bytes.
 pub(super) fn protocol_bytes(protocols: &[Protocol]) -> usize {
     let each = protocols.iter();
     each.map(|p| p.name.len() + p.metadata.len() + size_of::<Protocol>())
         .sum()
 }
 
-/// How a member names itself.
+/// Identifies a member in a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberRef {
-    /// The id it was given; empty for one that uses offsets only.
+    /// The member id. Empty for a standalone consumer, which only commits offsets.
     pub id: Arc<str>,
-    /// Its lasting name, if it has one.
+    /// The group instance id of a static member.
     pub instance: Option<Arc<str>>,
 }
 
-/// A member that asks for its assignment. The leader brings everybody's.
+/// A SyncGroup request. The leader's carries all assignments.
 #[derive(Clone, Debug)]
 pub struct Sync {
-    /// Who waits for the answer.
+    /// Identifies the waiting request.
     pub ticket: Ticket,
-    /// Who asks.
+    /// The requesting member.
     pub member: MemberRef,
-    /// The generation it was told.
+    /// The generation from its JoinGroup response.
     pub generation: i32,
-    /// What it thinks the group is, if it says so.
+    /// The expected protocol type, if the request has one.
     pub protocol_type: Option<Arc<str>>,
-    /// Which protocol it thinks was chosen, if it says so.
+    /// The expected protocol, if the request has one.
     pub protocol: Option<Arc<str>>,
-    /// Member id → assignment; empty unless the leader asks.
+    /// Member id → assignment. Empty except from the leader.
     pub assignments: Vec<(Arc<str>, Bytes)>,
 }
 
-/// One who leaves, or is sent away by an administrator, who knows the instance only.
+/// A member to remove. An administrator may give only its group instance id.
 pub type Leaver = MemberRef;
 
-/// Whoever wants to commit offsets.
+/// The sender of an offset commit.
 #[derive(Clone, Debug)]
 pub struct Commit {
-    /// Who; an empty id for a consumer that uses offsets only.
+    /// The member. Its id is empty for a standalone consumer.
     pub member: MemberRef,
-    /// The generation it is in; -1 for a consumer that uses offsets only.
+    /// Its generation, or -1 for a standalone consumer.
     pub generation: i32,
-    /// Whether the offsets are part of a transaction: then a producer that names no member is
-    /// taken at its word, for its own epoch fences it.
+    /// Whether the offsets are part of a transaction. Such a commit needs no member id, because the
+    /// producer epoch fences it.
     pub transactional: bool,
 }

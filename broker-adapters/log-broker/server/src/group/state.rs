@@ -1,4 +1,4 @@
-//! One group: what it knows. Its events are in the modules beside this one.
+//! The state of one classic group. Sibling modules handle its events.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,25 +10,25 @@ use super::offers::Offers;
 use super::options::GroupOptions;
 use super::request::{MemberRef, Ticket};
 
-/// Where a group stands, for those who look at it.
+/// A group's state, as reported to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum GroupState {
     /// It has no members; it may have offsets.
     Empty,
     /// It waits for its members to join again.
     PreparingRebalance,
-    /// It waits for the leader to share out.
+    /// It waits for the leader's assignments.
     CompletingRebalance,
-    /// Partitions are on their way from one member to another.
+    /// Partitions are moving between members (KIP-848).
     Reconciling,
-    /// Every member has its share, or can ask for it.
+    /// Every member's assignment is available.
     Stable,
     /// There is no such group.
     Dead,
 }
 
 impl GroupState {
-    /// The name by which Kafka's protocol calls it.
+    /// The state's name in the Kafka protocol.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -41,15 +41,15 @@ impl GroupState {
     }
 }
 
-/// Where a group stands, with what only matters there.
+/// A classic group's state, with the data specific to each state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     Empty {
-        /// Since when.
+        /// When the group became empty.
         since_ms: u64,
     },
     Preparing {
-        /// Whoever has not joined by then is left out.
+        /// The rebalance completes at this time, without the members that have not rejoined.
         deadline_ms: u64,
         /// Set for the first rebalance of an empty group, which waits although all have joined.
         initial: Option<Initial>,
@@ -58,19 +58,19 @@ pub(super) enum Phase {
     Stable,
 }
 
-/// How the first rebalance of an empty group goes on.
+/// The initial rebalance delay of an empty group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Initial {
-    /// How much longer it may be put off, in ms.
+    /// How much further the delay can be extended, in ms.
     pub left_ms: u64,
-    /// Whether somebody joined since it was put off last.
+    /// Whether a member has joined since the last extension.
     pub member_added: bool,
 }
 
-/// What an event has at hand: the time, the options, and where its answers go.
+/// The context of an event: the time, the options, and the list for its responses.
 #[derive(Debug)]
 pub(super) struct Context<'a> {
-    /// Any clock in ms that does not go back.
+    /// Monotonic time, in ms.
     pub now: u64,
     pub options: &'a GroupOptions,
     pub answers: &'a mut Vec<Answer>,
@@ -91,7 +91,7 @@ impl Context<'_> {
 /// One group with its members.
 #[derive(Debug)]
 pub(super) struct Group {
-    /// The user who was the first to join, where users are told apart.
+    /// The user of the first member, if it authenticated as one.
     pub owner: Option<Arc<str>>,
     pub phase: Phase,
     pub generation: i32,
@@ -100,21 +100,21 @@ pub(super) struct Group {
     pub protocol: Option<Arc<str>>,
     pub leader: Option<Arc<str>>,
     pub members: BTreeMap<Arc<str>, Member>,
-    /// Of the members.
+    /// How many members offer each protocol.
     pub offers: Offers,
-    /// Lasting name → member id.
+    /// Group instance id → member id.
     pub instances: BTreeMap<Arc<str>, Arc<str>>,
-    /// Member ids that were given out, until when their owners must have come with them.
+    /// Pending members: assigned member ids, each with the deadline for rejoining with it.
     pub pending: BTreeMap<Arc<str>, u64>,
-    /// Members of this generation that have not asked for their assignment by then are given up.
+    /// Members that have not sent SyncGroup for this generation by this time are removed.
     pub sync_deadline_ms: Option<u64>,
-    /// What the members hold, and those who were told their id.
+    /// The accounted size of the members, including pending ones.
     pub bytes: usize,
-    /// What they held when partitions were shared out last. The group has room for so much until they are again: whoever
-    /// takes no more than before always may.
+    /// The size at the last assignment. It stays reserved until the next one, so a group that does
+    /// not grow can always rebalance.
     pub kept_bytes: usize,
-    /// No later than the next time at which something expires. Heartbeats do not move it: waking
-    /// up in vain now and then is cheaper than looking at every member for each heartbeat.
+    /// At or before the next deadline. Heartbeats do not move it, because an occasional spurious
+    /// wakeup is cheaper than scanning all members on each heartbeat.
     pub wake_ms: Option<u64>,
 }
 
@@ -147,7 +147,7 @@ impl Group {
         }
     }
 
-    /// What counts as the group's.
+    /// The bytes charged for this group.
     pub fn taken_bytes(&self) -> usize {
         self.bytes.max(self.kept_bytes)
     }
@@ -160,12 +160,12 @@ impl Group {
         self.leader.as_deref() == Some(id)
     }
 
-    /// Wants to be woken at `at` or before.
+    /// Schedules a wakeup no later than `at`.
     pub fn wake_by(&mut self, at: u64) {
         self.wake_ms = Some(self.wake_ms.map_or(at, |earlier| earlier.min(at)));
     }
 
-    /// Says whether a member is who it says it is.
+    /// Validates a member id and its group instance id.
     pub fn check_member(&self, member: &MemberRef) -> Result<(), GroupError> {
         if let Some(instance) = &member.instance {
             return match self.instances.get(instance) {
@@ -185,7 +185,7 @@ impl Group {
         same.then_some(()).ok_or(GroupError::IllegalGeneration)
     }
 
-    /// The member was heard of.
+    /// Extends the member's session.
     pub fn seen(&mut self, id: &str, now: u64) {
         if let Some(member) = self.members.get_mut(id) {
             member.seen(now);
@@ -206,14 +206,14 @@ impl Group {
         self.members.insert(id, member);
     }
 
-    /// A member was told its id, and is expected to come with it until then.
+    /// Adds a pending member, which must rejoin with `id` before `until`.
     pub fn expect(&mut self, id: Arc<str>, until: u64) {
         self.bytes += limits::PENDING_OVERHEAD_BYTES + id.len();
         self.wake_by(until);
         self.pending.insert(id, until);
     }
 
-    /// It is expected no more. Answers whether it was.
+    /// Removes a pending member. Returns whether it existed.
     pub fn expected(&mut self, id: &str) -> bool {
         let was = self.pending.remove(id).is_some();
         if was {
@@ -222,7 +222,7 @@ impl Group {
         was
     }
 
-    /// Takes a member out; whoever waits for its answers is told that nobody knows it.
+    /// Removes a member, and fails its waiting requests with UNKNOWN_MEMBER_ID.
     pub fn remove(&mut self, id: &str, cx: &mut Context<'_>) {
         let Some(member) = self.members.remove(id) else {
             return;
@@ -243,7 +243,7 @@ impl Group {
         }
     }
 
-    /// What a member that is part of the current generation is told.
+    /// Builds the JoinGroup response for a member of the current generation.
     pub fn joined(&self, id: &Arc<str>) -> Joined {
         let protocol = self.protocol.clone().unwrap_or_else(|| "".into());
         let everybody = || {
@@ -269,7 +269,7 @@ impl Group {
         }
     }
 
-    /// What a member is told to do.
+    /// Builds a member's SyncGroup response.
     pub fn share(&self, member: &Member) -> Synced {
         Synced {
             protocol_type: self.protocol_type.clone(),
@@ -278,7 +278,7 @@ impl Group {
         }
     }
 
-    /// Counts anew what is otherwise kept count of.
+    /// Asserts that the incrementally maintained counts match a recount.
     #[cfg(test)]
     pub fn check_books(&self) {
         let held = self.members.iter().map(|(id, member)| member.bytes(id));

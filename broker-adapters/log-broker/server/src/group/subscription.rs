@@ -1,10 +1,10 @@
 //! The topics in a consumer's protocol metadata.
 //!
-//! The coordinator hands metadata on as it is. Only who deletes a group's offsets wants to know
-//! which topics it reads.
+//! The coordinator otherwise treats metadata as opaque. Only OffsetDelete needs the subscribed
+//! topics.
 
-/// Topics of a consumer protocol's subscription (any version: what was added later stands behind
-/// the topics); none when the bytes are something else.
+/// Parses the topics of a subscription, or returns `None` if it is malformed. Works for any
+/// version, because newer fields come after the topics.
 pub(super) fn subscribed_topics(metadata: &[u8]) -> Option<Vec<String>> {
     let (version, rest) = metadata.split_first_chunk::<2>()?;
     let (count, mut rest) = rest.split_first_chunk::<4>()?;

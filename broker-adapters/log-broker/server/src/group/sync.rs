@@ -1,4 +1,4 @@
-//! Members ask for their shares, and the leader brings them.
+//! SyncGroup: the leader submits all assignments, and each member receives its own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,8 +11,8 @@ use super::request::Sync;
 use super::state::{Context, Group, Phase};
 
 impl Group {
-    /// A member asks for its share. It is answered now, or when the leader has shared out.
-    /// `room` is how many more bytes all groups together may hold.
+    /// Handles SyncGroup. It responds immediately, or when the leader submits the assignments.
+    /// `budget` is how many more bytes the group's owner may use.
     pub fn sync(&mut self, sync: Sync, room: usize, cx: &mut Context<'_>) {
         if let Err(error) = self.check_sync(&sync) {
             return cx.refuse_sync(sync.ticket, error);
@@ -63,8 +63,8 @@ impl Group {
         }
     }
 
-    /// Hands the shares out. A member that the leader has forgotten gets an empty one; shares of
-    /// those who are not in the group are dropped.
+    /// Stores the leader's assignments. A member that the leader omitted gets an empty one, and
+    /// assignments for non-members are dropped.
     fn share_out(&mut self, shares: Vec<(Arc<str>, Bytes)>, room: usize, cx: &mut Context<'_>) {
         let known = shares
             .into_iter()

@@ -1,4 +1,4 @@
-//! What each user may do.
+//! Authorization: evaluates configured rules and ACLs.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -9,7 +9,7 @@ use super::acls::Acls;
 use super::limits::GRANTS_TRIED_MAX;
 use super::options::{Operation, Pattern, Rule};
 
-/// What can be asked for, the likeliest first.
+/// All operations, the most likely first.
 const OPERATIONS: [Operation; 8] = [
     Operation::Describe,
     Operation::Read,
@@ -21,46 +21,46 @@ const OPERATIONS: [Operation; 8] = [
     Operation::AlterConfigs,
 ];
 
-/// Who a client is.
+/// A client's identity.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Principal {
-    /// Nobody asked. Only clients of this machine are, unless the operator said otherwise.
+    /// Not authenticated. Only local clients can be, unless the operator allows otherwise.
     Anonymous,
-    /// Has a certificate of an authority that is trusted, and nobody asked for more.
+    /// Has a certificate from a trusted CA, but no user name.
     Certificate,
-    /// The same, and it says who he is.
+    /// Has a certificate from a trusted CA that names the user.
     Certified(Arc<str>),
-    /// Has logged in.
+    /// Authenticated with SASL.
     User(Arc<str>),
 }
 
-/// To what something is to be done.
+/// The target of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Resource<'a> {
     Topic(&'a str),
     Group(&'a str),
     TransactionalId(&'a str),
-    /// Of a relay: what lets the log drop duplicates and fence.
+    /// A relay's identity, which the log uses for deduplication and epoch fencing.
     Publisher(&'a str),
     Cluster,
 }
 
-/// Makes a resource of a name.
+/// Builds a resource from a name.
 type Kind = fn(&str) -> Resource<'_>;
 
 /// The rules, by user.
 #[derive(Debug, Default)]
 pub(crate) struct Access {
-    /// None is configured: everybody may do everything.
+    /// No rule is configured, so everything is allowed.
     pub open: bool,
     everybody: Vec<Rule>,
     users: HashMap<Arc<str>, Vec<Rule>>,
-    /// What was added through the protocol.
+    /// The ACLs created through the Kafka protocol.
     pub acls: Acls,
 }
 
 impl Principal {
-    /// Whom what it makes belongs to; `None` where users are not told apart.
+    /// The owner of resources that this client creates, or `None` if it has no user name.
     pub fn owner(&self) -> Option<Arc<str>> {
         match self {
             Self::User(name) | Self::Certified(name) => Some(name.clone()),
@@ -68,7 +68,7 @@ impl Principal {
         }
     }
 
-    /// As rules name it.
+    /// The name that rules match.
     pub fn name(&self) -> &str {
         match self {
             Self::Anonymous => "ANONYMOUS",
@@ -100,7 +100,7 @@ impl Access {
         access
     }
 
-    /// Whether somebody may, from there.
+    /// Whether the principal may perform `operation` on the resource from `ip`.
     pub fn allows(
         &self,
         who: &Principal,
@@ -118,22 +118,23 @@ impl Access {
         match self.acls.decide(who.name(), ip, operation, to) {
             None => configured(operation, to),
             Some(true) => true,
-            // Who is configured to make such rules could remove this one: nobody locks him out.
+            // A deny ACL cannot lock out a configured administrator, who could delete it anyway.
             Some(false) => {
                 configured(operation, to) && configured(Operation::Alter, Resource::Cluster)
             }
         }
     }
 
-    /// Whether somebody may do anything at all from there.
+    /// Whether the principal has any permission from `ip`.
     pub fn lets_anything(&self, who: &Principal, ip: IpAddr) -> bool {
         self.has_grant(who, ip, &|to| {
             OPERATIONS.iter().any(|op| self.allows(who, ip, *op, to))
         })
     }
 
-    /// Whether somebody's rules name something that he `may` use: one for another host is no right, nor is what another one forbids. Who
-    /// has more than [`GRANTS_TRIED_MAX`] is taken to have one.
+    /// Whether any grant of the principal names a resource that passes `may`. Grants for another
+    /// host, or overridden by a deny ACL, do not count. Returns true if there are more than
+    /// [`GRANTS_TRIED_MAX`] grants.
     fn has_grant(&self, who: &Principal, ip: IpAddr, may: &impl Fn(Resource<'_>) -> bool) -> bool {
         let configured = self.rules(who).flat_map(|rule| {
             let kinds: [(_, Kind); 4] = [
@@ -157,7 +158,7 @@ impl Access {
             acl.is_from(ip)
                 && match acl.prefixed {
                     true => may(acl.resource(&one_of(&acl.name))),
-                    // `*` stands for itself: no other rule is about that name alone.
+                    // `*` serves as its own sample name, since no rule can match only that name.
                     false => may(acl.resource(&acl.name)),
                 }
         });
@@ -165,10 +166,10 @@ impl Access {
         self.open || grants.any(|(tried, holds)| holds || tried >= GRANTS_TRIED_MAX)
     }
 
-    /// Whether somebody may write to some topic from there.
+    /// Whether the principal may write to any topic from `ip`.
     pub fn lets_write(&self, who: &Principal, ip: IpAddr) -> bool {
         let mut rules = self.rules(who);
-        // Or any rules would do, if they are too many to be tried.
+        // Without this check, any grants would pass if there were too many to try.
         let is_named = self.open
             || rules.any(|r| r.allows(Operation::Write) && !r.topics.is_empty())
             || self.acls.lets_write(who.name());
@@ -178,7 +179,7 @@ impl Access {
             })
     }
 
-    /// Whether somebody may publish as any publisher at all.
+    /// Whether the principal may write as any publisher.
     pub fn lets_publish(&self, who: &Principal) -> bool {
         let mut rules = self.rules(who);
         self.open || rules.any(|r| r.allows(Operation::Write) && !r.publishers.is_empty())
@@ -195,7 +196,7 @@ impl Access {
     }
 }
 
-/// A name that begins so, and that no rule is about but by this beginning or a shorter one.
+/// Returns a sample name that rules can match only by `prefix` or a shorter prefix.
 fn one_of(prefix: &str) -> String {
     format!("{prefix}\0")
 }
@@ -217,7 +218,7 @@ impl Rule {
     }
 }
 
-/// As an error names it.
+/// The form used in error messages.
 impl fmt::Display for Resource<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -230,7 +231,7 @@ impl fmt::Display for Resource<'_> {
     }
 }
 
-/// As Kafka writes it.
+/// Kafka's principal format.
 impl fmt::Display for Principal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "User:{}", self.name())
@@ -304,7 +305,7 @@ mod tests {
         assert!(!access.allows(&certified, HERE, Operation::Write, Resource::Topic("audit")));
     }
 
-    /// For all operations. A name that ends with `~` is a beginning.
+    /// An ACL for all operations. A name that ends with `~` is a prefix.
     fn acl(user: &str, name: &str, host: &str, allows: bool) -> Acl {
         let prefix = name.strip_suffix('~');
         Acl {

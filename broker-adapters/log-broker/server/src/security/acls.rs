@@ -1,4 +1,4 @@
-//! Rules that were made through Kafka's protocol: what it calls ACLs. The log keeps them.
+//! ACLs: rules created through the Kafka protocol, and stored in the log.
 
 use std::collections::{BTreeSet, HashMap};
 use std::net::IpAddr;
@@ -9,26 +9,26 @@ use serde::{Deserialize, Serialize};
 
 use super::{Operation, Resource};
 
-/// Where the log keeps them. Behind it stands the rule itself.
+/// The key prefix in the log. The ACL follows as JSON.
 const KEY: &str = "acl/";
-/// All users, all addresses, all names.
+/// The wildcard for users, hosts and resource names.
 pub(crate) const EVERY: &str = "*";
 
-/// One rule, in Kafka's numbers.
+/// One ACL, using Kafka's numeric codes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Acl {
-    /// The kind of resource, of [`TOPIC`] to [`TRANSACTIONAL_ID`].
+    /// The resource type, from [`TOPIC`] to [`TRANSACTIONAL_ID`].
     pub kind: i8,
-    /// The name of the resource, or the beginning of names.
+    /// The resource name or prefix.
     pub name: Arc<str>,
-    /// Whether it is about all names that begin so.
+    /// Whether `name` is a prefix.
     pub prefixed: bool,
-    /// Whom it is about.
+    /// The user that it applies to.
     pub user: Arc<str>,
-    /// From where.
+    /// The client address that it applies to.
     pub host: Arc<str>,
     pub operation: i8,
-    /// Otherwise it is forbidden, whatever else is allowed.
+    /// `false` for a deny ACL, which overrides any allow.
     pub allows: bool,
 }
 
@@ -36,13 +36,13 @@ pub(crate) const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const CLUSTER: i8 = 4;
 pub(crate) const TRANSACTIONAL_ID: i8 = 5;
-/// What Kafka calls the one cluster.
+/// Kafka's resource name for the cluster.
 pub(crate) const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// All operations at once.
+/// The operation code that covers all operations.
 const ALL: i8 = 2;
 
-/// All of them, and how they are found.
+/// All ACLs, with a lookup index.
 #[derive(Debug, Default)]
 pub(crate) struct Acls {
     all: BTreeSet<Acl>,
@@ -50,21 +50,21 @@ pub(crate) struct Acls {
     users: HashMap<Arc<str>, Names>,
 }
 
-/// The rules about one user, by what they are about.
+/// One user's ACLs, by resource type and name.
 #[derive(Debug, Default)]
 struct Names {
     exact: HashMap<(i8, Arc<str>), Vec<Acl>>,
     prefixed: HashMap<(i8, Arc<str>), Vec<Acl>>,
-    /// How long the beginnings of names are.
+    /// The distinct prefix lengths.
     lengths: BTreeSet<usize>,
-    /// Whether one of them lets him write to a topic.
+    /// Whether any of them allows writing to a topic.
     writes: bool,
-    /// Those that allow.
+    /// The allow ACLs.
     grants: Vec<Acl>,
 }
 
 impl Acls {
-    /// Those that the log keeps.
+    /// Loads the ACLs from the log.
     pub fn load(log: &Log) -> Self {
         let notes = log.notes(KEY).into_iter();
         let mut acls = Self::default();
@@ -92,24 +92,25 @@ impl Acls {
         self.all.insert(acl);
     }
 
-    /// All of them, in order.
+    /// Returns all ACLs, sorted.
     pub fn iter(&self) -> impl Iterator<Item = &Acl> {
         self.all.iter()
     }
 
-    /// Those that allow somebody something, from wherever, and whether or not another one forbids it.
+    /// Returns a user's allow ACLs, regardless of their host and of deny ACLs.
     pub fn grants(&self, user: &str) -> impl Iterator<Item = &Acl> {
         let users = [user, EVERY].map(|user| self.users.get(user));
         users.into_iter().flatten().flat_map(|names| &names.grants)
     }
 
-    /// Whether any of them lets somebody write to some topic.
+    /// Whether any ACL allows the user to write to a topic.
     pub fn lets_write(&self, user: &str) -> bool {
         let writes = |user| self.users.get(user).is_some_and(|names| names.writes);
         writes(user) || writes(EVERY)
     }
 
-    /// Whether somebody may, from there; `None` if no rule says anything about it. What is forbidden by one is forbidden.
+    /// Returns whether the ACLs allow the operation, or `None` if no ACL matches. Deny overrides
+    /// allow.
     pub fn decide(
         &self,
         user: &str,
@@ -142,12 +143,12 @@ impl Names {
 impl Acl {
     /// The key under which the log keeps it.
     pub fn key(&self) -> Arc<str> {
-        // Of numbers and names: it cannot fail.
+        // Serializing numbers and strings cannot fail.
         let json = serde_json::to_string(self).unwrap_or_default();
         format!("{KEY}{json}").into()
     }
 
-    /// What it is about, given one of its names.
+    /// Returns the resource of this ACL's type with the given name.
     pub fn resource<'a>(&self, name: &'a str) -> Resource<'a> {
         match self.kind {
             TOPIC => Resource::Topic(name),
@@ -158,12 +159,12 @@ impl Acl {
     }
 
     pub fn is_from(&self, ip: IpAddr) -> bool {
-        // Either may be an address of IPv4 that is written as one of IPv6.
+        // Either can be an IPv4-mapped IPv6 address.
         let is_it = |host: IpAddr| host.to_canonical() == ip.to_canonical();
         &*self.host == EVERY || self.host.parse().is_ok_and(is_it)
     }
 
-    /// Who may read, write, delete or alter something may see it too; who may not do that may see it nevertheless.
+    /// Allowing Read, Write, Delete or Alter implies Describe. Denying them does not deny Describe.
     fn is_about(&self, operation: Operation) -> bool {
         let implied: &[i8] = match operation {
             Operation::Describe if self.allows => &[3, 4, 6, 7],
@@ -176,7 +177,7 @@ impl Acl {
     }
 }
 
-/// Kafka's number of an operation.
+/// Kafka's code for an operation.
 fn number(operation: Operation) -> i8 {
     match operation {
         Operation::All => ALL,
@@ -191,7 +192,8 @@ fn number(operation: Operation) -> i8 {
     }
 }
 
-/// A resource as Kafka names it. It knows no publishers: only the configuration has rules about them.
+/// Returns Kafka's resource type and name. Kafka has no publishers, so only configured rules cover
+/// them.
 fn about(resource: Resource<'_>) -> Option<(i8, &str)> {
     match resource {
         Resource::Topic(name) => Some((TOPIC, name)),

@@ -1,6 +1,7 @@
-//! What a certificate says: whom it names, by the common name of its subject, and when it is valid.
+//! Extracts the subject's common name and the validity period from an X.509 certificate.
 //!
-//! A client's has been checked, and its authority is trusted; what is read here is only found in it.
+//! This module verifies nothing. TLS has already verified a client's certificate against a trusted
+//! CA.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,7 +10,7 @@ use chrono::{DateTime, NaiveDateTime, Utc};
 
 use super::limits::USER_BYTES_MAX;
 
-/// Tags of DER.
+/// DER tags.
 const SEQUENCE: u8 = 0x30;
 const SET: u8 = 0x31;
 const OBJECT: u8 = 0x06;
@@ -21,7 +22,7 @@ const GENERALIZED_TIME: u8 = 0x18;
 /// 2.5.4.3
 const COMMON_NAME: &[u8] = &[0x55, 0x04, 0x03];
 
-/// From when and until when a certificate in DER is valid; `None` if it does not say so.
+/// Returns the validity period of a DER certificate, or `None` if it cannot be parsed.
 pub(crate) fn validity(certificate: &[u8]) -> Option<Range<DateTime<Utc>>> {
     let (validity, _) = expect(SEQUENCE, from_validity(certificate)?)?;
     let (tag, from, rest) = next(validity)?;
@@ -33,7 +34,7 @@ pub(crate) fn validity(certificate: &[u8]) -> Option<Range<DateTime<Utc>>> {
 fn time(tag: u8, time: &[u8]) -> Option<DateTime<Utc>> {
     let time = str::from_utf8(time).ok()?;
     let time = match tag {
-        // Two digits of the year: to 2049.
+        // Two-digit years reach up to 2049.
         UTC_TIME if time.get(..1)? < "5" => format!("20{time}"),
         UTC_TIME => format!("19{time}"),
         GENERALIZED_TIME => time.to_owned(),
@@ -43,7 +44,8 @@ fn time(tag: u8, time: &[u8]) -> Option<DateTime<Utc>> {
     Some(time.ok()?.and_utc())
 }
 
-/// The one common name of a certificate in DER; `None` if it has none, or several, or one that can be no user's.
+/// Returns the common name of a DER certificate. Returns `None` if it has none, several, or one
+/// that is not a valid user name.
 pub(crate) fn common_name(certificate: &[u8]) -> Option<Arc<str>> {
     let (_, _, from_subject) = next(from_validity(certificate)?)?;
     let (mut subject, _) = expect(SEQUENCE, from_subject)?;
@@ -68,7 +70,7 @@ pub(crate) fn common_name(certificate: &[u8]) -> Option<Arc<str>> {
     (fits && !name.contains(char::is_control)).then(|| name.into())
 }
 
-/// The fields of a certificate from its validity on.
+/// Returns a certificate's fields, starting at the validity period.
 fn from_validity(certificate: &[u8]) -> Option<&[u8]> {
     let (certificate, _) = expect(SEQUENCE, certificate)?;
     let (mut fields, _) = expect(SEQUENCE, certificate)?;
@@ -82,7 +84,7 @@ fn from_validity(certificate: &[u8]) -> Option<&[u8]> {
     Some(fields)
 }
 
-/// What stands in a field with this tag, and what follows it.
+/// Returns the next field's value and the remaining bytes, if the field has this tag.
 fn expect(tag: u8, der: &[u8]) -> Option<(&[u8], &[u8])> {
     let (found, value, rest) = next(der)?;
     (found == tag).then_some((value, rest))

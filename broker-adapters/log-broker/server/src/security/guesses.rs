@@ -1,8 +1,8 @@
-//! Guessing passwords is slow, however many connections it is done on.
+//! Rate-limits password guessing, however many connections it uses.
 //!
-//! What became of a log-in is told to one client at a time, for each user and address, and a wrong password takes
-//! [`FAILED_LOGIN_PAUSE`] of that. Only whoever logs in as the same user from the same address waits for it, so that
-//! nobody can lock a user out from elsewhere.
+//! Login results are released one at a time per user and address, and each wrong password adds
+//! [`FAILED_LOGIN_PAUSE`]. Only logins of the same user from the same address wait, so an attacker
+//! cannot lock a user out from another address.
 
 use std::hash::{BuildHasher, RandomState};
 use std::net::IpAddr;
@@ -13,7 +13,8 @@ use tokio::time::{Instant, sleep_until};
 use super::limits::{FAILED_LOGIN_PAUSE, FAILED_LOGINS_WAIT_MAX, GUESS_SLOTS};
 use crate::places::network;
 
-/// When the next log-in is told what became of it, by a hash of user and address: made-up names take no memory.
+/// The earliest time for the next login result. It is indexed by a hash of user and address, so
+/// that invented names use no memory.
 pub(crate) struct Guesses {
     free_at: Mutex<Vec<Option<Instant>>>,
     hashes: RandomState,
@@ -29,8 +30,8 @@ impl Default for Guesses {
 }
 
 impl Guesses {
-    /// Waits for the turn of a log-in that was `wrong` or right. Answers `false` when too many wait already: then
-    /// nobody is to learn which it was.
+    /// Waits until a login's result may be sent. Returns `false` if too many logins are already
+    /// waiting, in which case the result must not be revealed.
     pub async fn turn(&self, user: &str, ip: IpAddr, wrong: bool) -> bool {
         let slot = self.hashes.hash_one((user, network(ip))) as usize % GUESS_SLOTS;
         let Some(at) = self.reserve(slot, wrong) else {
@@ -73,7 +74,7 @@ mod tests {
         let many = 2 * FAILED_LOGINS_WAIT_MAX.div_duration_f64(FAILED_LOGIN_PAUSE) as usize;
         let flood = (0..many).map(|_| guesses.turn("shop", ip(1), true));
         let right = guesses.turn("shop", ip(1), false);
-        // Two, for one of them may share the place of the first address.
+        // Two addresses, because one may hash to the same bucket as the first address.
         let others = [2, 3].map(|last| {
             let turn = guesses.turn("shop", ip(last), false);
             async { turn.await && began.elapsed() < FAILED_LOGIN_PAUSE }

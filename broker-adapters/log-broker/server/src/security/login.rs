@@ -1,4 +1,4 @@
-//! One client logs in: SASL, from the choice of a mechanism to the proof. Pure but for the nonce.
+//! The SASL state machine, from mechanism selection to the proof. Pure except for the nonce.
 
 use std::sync::Arc;
 
@@ -7,16 +7,16 @@ use super::scram::{Challenge, First};
 use super::users::{Users, nonce};
 use super::verifier::Hash;
 
-/// How a password is proved.
+/// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mechanism {
     /// The password itself.
     Plain,
-    /// A proof that it is known.
+    /// A proof that the client knows the password.
     Scram(Hash),
 }
 
-/// Where a log-in stands.
+/// The state of a SASL exchange.
 #[derive(Default)]
 pub(crate) enum Login {
     /// No mechanism has been chosen.
@@ -26,49 +26,50 @@ pub(crate) enum Login {
     Chosen(Mechanism),
     /// The proof is awaited.
     Challenged(Arc<str>, Box<Challenge>),
-    /// It is over, one way or the other.
+    /// The exchange has succeeded or failed.
     Over,
 }
 
-/// What a message led to.
+/// The result of processing a SASL message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
     /// Send this, and wait for more.
     Continue(Vec<u8>),
-    /// It is this user; send this.
+    /// The client is authenticated as this user. Send the final message.
     Done(Arc<str>, Vec<u8>),
 }
 
-/// Why nobody is logged in.
+/// Why authentication failed.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LoginError {
-    /// A message came that cannot come now.
+    /// The message is not valid in the current state.
     #[error("the message does not belong here")]
     State,
-    /// A message is none of its mechanism. What it holds is not said: it may be a password.
+    /// The message is malformed. Its content is not reported, because it may be a password.
     #[error("the message cannot be read: {0}")]
     Malformed(&'static str),
-    /// This user is not there, or the password is another one. Which one is not said, nor the name: it may be a
-    /// password.
+    /// The user does not exist, or the password is wrong. The text does not reveal which. It also
+    /// omits the name, which may be a mistyped password.
     #[error("the user name or the password is wrong")]
     Wrong(Arc<str>),
-    /// This user has no password for this mechanism. A client is not told that he is there.
+    /// The user has no credential for this mechanism. The text does not reveal that the user
+    /// exists.
     #[error("the user name or the password is wrong")]
     OtherMechanism(Arc<str>),
-    /// So many have failed that this one is not even told whether it was right. Its connection is closed without an
-    /// answer, for then clients try again by themselves.
+    /// Too many logins have failed, so this one's result is withheld. The connection is closed
+    /// without a response, which makes clients retry automatically.
     #[error("too many log-ins as this user have failed from this address: try again later")]
     TooManyFailed(Arc<str>),
-    /// The user has as many connections as one may have.
+    /// The user has reached the per-user connection limit.
     #[error("this user has {0} connections, which is the most that one may have")]
     TooManyConnections(usize),
-    /// The system gives no random numbers.
+    /// The system's random number generator failed.
     #[error("the system gives no random numbers")]
     Random,
 }
 
 impl Mechanism {
-    /// All, the best one first.
+    /// All mechanisms, the strongest first.
     pub const ALL: [Self; 3] = [
         Self::Scram(Hash::Sha512),
         Self::Scram(Hash::Sha256),
@@ -85,7 +86,7 @@ impl Mechanism {
 }
 
 impl Login {
-    /// Begins with a mechanism.
+    /// Selects the mechanism.
     pub fn choose(&mut self, mechanism: Mechanism) -> Result<(), LoginError> {
         match self {
             Self::Idle => {
@@ -96,7 +97,7 @@ impl Login {
         }
     }
 
-    /// Takes a message. Takes milliseconds for PLAIN, on purpose. After an error it is over.
+    /// Processes a SASL message. PLAIN deliberately takes milliseconds. An error ends the exchange.
     pub fn step(&mut self, users: &Users, message: &[u8]) -> Result<Step, LoginError> {
         let state = std::mem::replace(self, Self::Over);
         if message.len() > TOKEN_BYTES_MAX {
@@ -129,7 +130,7 @@ impl Login {
     }
 }
 
-/// RFC 4616: `acts as NUL user NUL password`.
+/// RFC 4616: `authzid NUL user NUL password`.
 fn plain(users: &Users, message: &[u8]) -> Result<Step, LoginError> {
     let text = str::from_utf8(message).map_err(|_| LoginError::Malformed("it is not UTF-8"))?;
     let mut parts = text.split('\0');

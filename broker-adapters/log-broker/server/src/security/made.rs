@@ -1,4 +1,4 @@
-//! Users who were made through Kafka's protocol. The log keeps what their passwords are checked with.
+//! Users created through the Kafka protocol. The log stores their SCRAM verifiers.
 
 use std::sync::Arc;
 
@@ -10,31 +10,32 @@ use super::options::{SecurityError, User};
 use super::users::random;
 use super::{Hash, Verifier};
 
-/// Where the log keeps them. Behind it stand the mechanism and the name.
+/// The key prefix in the log. The mechanism and the user name follow.
 const KEY: &str = "user/";
 
-/// The key under which the log keeps how a user logs in.
+/// The log's key for a user's verifier.
 pub(crate) fn key(name: &str, hash: Hash) -> Arc<str> {
     format!("{KEY}{}/{name}", hash.mechanism()).into()
 }
 
-/// Where it keeps what salts are made with.
+/// The log's key for the secret from which salts are derived.
 const SECRET_KEY: &str = "salts";
 
-/// Has the log keep a secret for salts, where somebody logs in: they say nothing then of who is there, whatever changes.
+/// Stores a secret for deriving salts, unless the log has one. Salts then stay stable whatever else
+/// changes, so they do not reveal which users exist.
 pub(crate) async fn keep_secret(log: &Log) {
     if !log.notes(SECRET_KEY).is_empty() {
         return;
     }
     if let Ok(secret) = random::<32>() {
         let text = STANDARD.encode(secret);
-        // A log that takes nothing now does so after the next start.
+        // If the log rejects the write, the next start tries again.
         let _ = log.note(vec![(SECRET_KEY.into(), Some(text.into()))]).await;
     }
 }
 
-/// Has the log forget how these users logged in before they were configured. Otherwise an old password would be right again
-/// as soon as they are not.
+/// Deletes the stored credentials of users who are now in the configuration. Otherwise removing
+/// such a user from the configuration would revive the old password.
 pub(crate) async fn forget_replaced(log: &Log, users: &[User]) {
     let keys = users.iter().flat_map(|user| {
         let hashes = [Hash::Sha256, Hash::Sha512].into_iter();
@@ -50,13 +51,13 @@ pub(crate) async fn forget_replaced(log: &Log, users: &[User]) {
         "configured users replaced users of the same name that were created through the Kafka \
          protocol; their old passwords were deleted"
     );
-    // A log that takes nothing now does so after the next start.
+    // If the log rejects the write, the next start tries again.
     let _ = log
         .note(kept.into_iter().map(|key| (key, None)).collect())
         .await;
 }
 
-/// That secret; another one each time when the log has none.
+/// Returns the stored salt secret, or a new random one if the log has none.
 pub(super) fn secret(log: &Log) -> Result<Arc<[u8]>, SecurityError> {
     let kept = log.notes(SECRET_KEY).into_iter().next();
     let kept = kept.and_then(|(_, text)| STANDARD.decode(&*text).ok());
@@ -66,7 +67,7 @@ pub(super) fn secret(log: &Log) -> Result<Arc<[u8]>, SecurityError> {
     }
 }
 
-/// All that the log keeps: each user once for each mechanism.
+/// Loads all stored verifiers: one per user and mechanism.
 pub(super) fn load(log: &Log) -> Vec<(Arc<str>, Verifier)> {
     let notes = log.notes(KEY).into_iter();
     let users = notes.filter_map(|(key, text)| {

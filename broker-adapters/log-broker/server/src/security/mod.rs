@@ -1,15 +1,15 @@
-//! Who a client is, and what it may do.
+//! Authentication and authorization.
 //!
 //! In reading order:
 //!
-//! - [`options`]: users, rules and certificates, as they are configured.
-//! - `login`: SASL, from the choice of a mechanism to the proof. `scram` and `verifier` are the
-//!   proof, `users` knows who there is; passwords are not kept.
-//! - `guesses`: guessing passwords is slow.
+//! - [`options`]: the configured users, rules and certificates.
+//! - `login`: the SASL exchange. `scram` and `verifier` check the proof, and `users` holds the
+//!   credentials. Passwords are not kept.
+//! - `guesses`: rate-limits password guessing.
 //! - `tls`: encrypted connections.
-//! - `access`: what each user may do.
-//! - `acls` and `made`: rules and users that were made through Kafka's protocol.
-//! - `limits`: what somebody gets who is nobody yet.
+//! - `access`: authorization.
+//! - `acls` and `stored_users`: rules and users created through the Kafka protocol.
+//! - `limits`: limits on unauthenticated clients.
 
 pub mod options;
 
@@ -57,32 +57,34 @@ use crate::pace::{KnownAddresses, Pace};
 /// The security of a running broker.
 pub(crate) struct Security {
     rules: RwLock<Arc<Rules>>,
-    /// When users were removed: who had logged in before may do nothing more, though somebody of his name is there again.
+    /// When each user was removed. Older connections stay invalid even if the user is created
+    /// again.
     removed: Mutex<HashMap<Arc<str>, Instant>>,
-    /// Held by whoever changes them.
+    /// Serializes changes to users and rules.
     pub altering: tokio::sync::Mutex<()>,
-    /// For log-ins that are worked on; see [`HASHING_MAX`].
+    /// Admission tokens for password hashing; see [`HASHING_MAX`].
     hashing: Pace,
     guesses: Guesses,
 }
 
-/// What is in force, until it is changed.
+/// A snapshot of the effective security settings.
 pub(crate) struct Rules {
     pub users: Arc<Users>,
     pub access: Access,
-    /// Encrypts connections, if they are to be.
+    /// `None` if TLS is disabled.
     pub tls: Option<TlsAcceptor>,
-    /// When clients take its certificate, if that says so.
+    /// The validity period of the broker's certificate, if it could be parsed.
     valid: Option<Range<DateTime<Utc>>>,
-    /// Every client has shown a certificate.
+    /// Client certificates are required.
     certified: bool,
-    /// Of one of these.
+    /// The CAs trusted for client certificates.
     authorities: Vec<CertificateDer<'static>>,
-    /// Who connected before this may have shown one of another, or none.
+    /// Connections older than this may have no certificate, or one from a CA that is no longer
+    /// trusted.
     trusted_since: Option<Instant>,
-    /// And is the user whom it names.
+    /// A client certificate's common name is the user name.
     named: bool,
-    /// What the operator has configured, without his passwords.
+    /// The rules from the configuration.
     configured: Vec<options::Rule>,
 }
 
@@ -132,12 +134,12 @@ impl Rules {
         let valid = valid.flatten();
         if let (Some(tls), Some(valid), Some(before)) = (&options.tls, &valid, before) {
             let is_valid = |valid: &Range<_>| valid.contains(&Utc::now());
-            // One that clients take stays in its place.
+            // Never replace a valid certificate with an invalid one.
             if !is_valid(valid) && before.valid.as_ref().is_some_and(is_valid) {
                 return Err(tls::refused(tls, valid));
             }
         }
-        // Before those of the acceptor: if the file changes in between, the next reload finds that it has.
+        // Read before the acceptor reads them, so that the next reload detects a change in between.
         let authorities = options.tls.as_ref().map(tls::authorities).transpose()?;
         Ok(Self {
             valid,
@@ -152,7 +154,7 @@ impl Rules {
         })
     }
 
-    /// Whether clients would have to prove less by these options.
+    /// Rejects options that would weaken security.
     fn check_as_strong(&self, new: &SecurityOptions) -> Result<(), SecurityError> {
         let weaker = |what| Err(SecurityError::Weaker(what));
         let authenticates = self.certified || !self.users.is_empty();
@@ -175,7 +177,7 @@ impl Rules {
         Ok(())
     }
 
-    /// What the operator has changed between this and `new`, each with its name in the audit log.
+    /// Returns the differences between `self` and `new`, as audit event names with their subjects.
     fn changes(&self, new: &Self) -> Vec<(&'static str, String)> {
         let mut changes = Vec::new();
         for name in self.users.names().union(&new.users.names()) {
@@ -202,7 +204,7 @@ impl Rules {
         changes
     }
 
-    /// Whether somebody who got in by this might not by `new`, for his certificate.
+    /// Whether `new` might reject, for its certificate, a client that `self` accepted.
     fn trusts_more(&self, new: &Self) -> bool {
         let stays = |authority| new.authorities.contains(authority);
         new.certified && !(self.certified && self.authorities.iter().all(stays))
@@ -219,7 +221,7 @@ impl Rules {
         }
     }
 
-    /// The same with what the log keeps by now.
+    /// Returns a copy with the users and ACLs reloaded from the log.
     fn renewed(&self, log: &Log) -> Self {
         Self {
             users: Arc::new(self.users.with(made::load(log))),
@@ -239,7 +241,7 @@ impl Security {
     /// Reads certificates and hashes passwords. Blocks, some milliseconds for each user.
     ///
     /// # Errors
-    /// When files or rules are of no use.
+    /// When a file or rule is invalid.
     pub fn new(options: &SecurityOptions, log: &Log) -> Result<Self, SecurityError> {
         Ok(Self {
             rules: RwLock::new(Arc::new(Rules::new(options, log, None)?)),
@@ -250,13 +252,13 @@ impl Security {
         })
     }
 
-    /// Takes over what is configured by now, for all clients and from their next request on. Blocks as
-    /// [`Security::new`] does. To be called by whoever holds `altering`.
+    /// Applies a new configuration to all clients, from their next request. Blocks like
+    /// [`Security::new`]. The caller must hold `altering`.
     ///
-    /// Answers what has changed.
+    /// Returns the changes.
     ///
     /// # Errors
-    /// As [`Security::new`]; all stays as it was then.
+    /// As [`Security::new`]. The previous configuration stays in effect.
     pub fn reload(
         &self,
         options: &SecurityOptions,
@@ -270,7 +272,7 @@ impl Security {
         Ok(changes)
     }
 
-    /// Takes over what the log keeps by now. To be called by whoever holds `altering`.
+    /// Reloads users and ACLs from the log. The caller must hold `altering`.
     pub fn renew(&self, log: &Log) {
         let rules = self.rules().renewed(log);
         self.set(rules);
@@ -293,22 +295,22 @@ impl Security {
         self.removed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether any rule allows somebody anything.
+    /// Whether the principal has any permission from `ip`.
     pub fn lets_anything(&self, who: &Principal, ip: IpAddr) -> bool {
         self.read().access.lets_anything(who, ip)
     }
 
-    /// Whether somebody may write to some topic from there.
+    /// Whether the principal may write to any topic from `ip`.
     pub fn lets_write(&self, who: &Principal, ip: IpAddr) -> bool {
         self.read().access.lets_write(who, ip)
     }
 
-    /// Whether somebody may publish as any publisher at all.
+    /// Whether the principal may write as any publisher.
     pub fn lets_publish(&self, who: &Principal) -> bool {
         self.read().access.lets_publish(who)
     }
 
-    /// What is in force now.
+    /// Returns the effective settings.
     pub fn rules(&self) -> Arc<Rules> {
         self.read().clone()
     }
@@ -317,15 +319,15 @@ impl Security {
         self.rules.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Who a client is that has connected and said nothing so far; `None` when it must log in.
+    /// Returns the principal of a new connection, or `None` if it must authenticate.
     pub fn newcomer(&self) -> Option<Principal> {
         self.read().newcomer()
     }
 
-    /// The user whom a client's certificate names, where that counts.
+    /// Returns the user that a client certificate names, if certificates identify users.
     ///
     /// # Errors
-    /// When it counts and the certificate names nobody.
+    /// When they do, and this certificate names no user.
     pub fn certified(&self, certificate: Option<&[u8]>) -> Result<Option<Arc<str>>, Nameless> {
         if !self.read().named {
             return Ok(None);
@@ -334,7 +336,7 @@ impl Security {
         name.map(Some).ok_or(Nameless)
     }
 
-    /// How a client may log in. A password is not asked for where others could read it.
+    /// Returns the SASL mechanisms to offer. PLAIN is offered only on a `private` connection.
     pub fn mechanisms(&self, private: bool) -> impl Iterator<Item = Mechanism> + use<> {
         let offered = if self.read().users.is_empty() {
             &[][..]
@@ -345,9 +347,9 @@ impl Security {
         offered.filter(move |mechanism| private || *mechanism != Mechanism::Plain)
     }
 
-    /// Takes a message of a log-in from `ip`, on a thread where it may take its time.
+    /// Processes a SASL message from `ip` on a blocking thread.
     ///
-    /// Cancellation: the log-in is lost.
+    /// Cancellation loses the SASL state.
     pub async fn step(
         &self,
         mut login: Login,
@@ -360,9 +362,10 @@ impl Security {
         let work = move || {
             let began = thread_time();
             let step = login.step(&users, &message);
-            // Kept until now, and beyond: who hangs up meanwhile does not get another thread.
+            // The closure owns the token, so a client cannot get another thread by disconnecting.
             if let Err(LoginError::Wrong(_)) = &step {
-                // With ever new names nobody waits for a pause, and would have a processor to himself.
+                // An attacker who keeps changing user names avoids the per-user pause, and would
+                // otherwise occupy a whole CPU core.
                 let took = thread_time().saturating_sub(began);
                 ticket.rest((took * FAILED_HASH_REST).min(FAILED_LOGIN_PAUSE));
             }
@@ -381,8 +384,8 @@ impl Security {
         }
     }
 
-    /// Whether somebody who connected `since` then is still who he was: not removed, nobody who has to log in by now, and
-    /// nobody whose certificate may no longer be trusted.
+    /// Whether the identity of a connection opened at `since` is still valid. It is not if the user
+    /// was removed, authentication was enabled, or its certificate may no longer be trusted.
     pub fn knows(&self, who: &Principal, since: Instant) -> bool {
         let rules = self.read();
         if rules.trusted_since.is_some_and(|at| since <= at) {
@@ -398,7 +401,8 @@ impl Security {
         }
     }
 
-    /// Whether somebody who connected `since` then may, from there. Every request asks this before it does anything.
+    /// Authorizes an operation for a connection opened at `since` from `ip`. Every request checks
+    /// this before it acts.
     pub fn allows(
         &self,
         who: &Principal,
@@ -411,7 +415,8 @@ impl Security {
     }
 }
 
-/// Looks at what a broker would be started with: certificates, hashes and rules. Blocks, some milliseconds for each user.
+/// Validates certificates, password hashes and rules without starting a broker. Blocks for a few
+/// milliseconds per user.
 ///
 /// # Errors
 /// As [`Security::new`].

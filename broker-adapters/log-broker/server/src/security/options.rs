@@ -1,4 +1,4 @@
-//! How a broker finds out who a client is, and what it may do.
+//! The configuration of authentication, authorization and TLS.
 
 use std::fmt;
 use std::path::PathBuf;
@@ -6,71 +6,71 @@ use std::str::FromStr;
 
 use outbox_log_broker::check_topic_name;
 
-/// Who may connect, how, and what for. The default asks nobody anything.
+/// Authentication, authorization and TLS. The default disables all three.
 #[derive(Clone, Debug, Default)]
 pub struct SecurityOptions {
-    /// Who may log in, by SASL: SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN. Empty: nobody needs to.
+    /// The SASL users (SCRAM-SHA-256, SCRAM-SHA-512 or PLAIN). If empty, SASL is disabled.
     pub users: Vec<User>,
-    /// What each of them may do. Empty: everything.
+    /// The users' permissions. If empty, everything is allowed.
     pub rules: Vec<Rule>,
     /// The certificate of the broker. `None`: connections are not encrypted.
     pub tls: Option<TlsOptions>,
 }
 
-/// Somebody who may log in.
+/// A SASL user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     /// The name; not empty.
     pub name: String,
-    /// What proves it.
+    /// The credential.
     pub secret: UserSecret,
 }
 
-/// What proves that somebody is who it says. `Debug` prints nothing of it.
+/// A user's credential. `Debug` redacts it.
 #[derive(Clone, PartialEq, Eq)]
 pub enum UserSecret {
     /// The password. It is hashed with a salt at the start, and not kept.
     Password(String),
-    /// A hash of it that was made elsewhere, as PostgreSQL writes it:
-    /// `SCRAM-SHA-256$4096:SALT$STOREDKEY:SERVERKEY`. SCRAM works with its own mechanism only.
+    /// A precomputed hash in PostgreSQL's format: `SCRAM-SHA-256$4096:SALT$STOREDKEY:SERVERKEY`. A
+    /// SCRAM login must use the mechanism that the hash names.
     Verifier(String),
 }
 
 /// The broker's certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsOptions {
-    /// File with the certificate and those between it and its authority, in PEM.
+    /// PEM file with the certificate and its intermediates.
     pub certificate: PathBuf,
     /// File with the private key, in PEM.
     pub key: PathBuf,
-    /// File with the authorities of clients' certificates, in PEM: then every client must have
-    /// one. `None`: clients are not asked for any.
+    /// PEM file with the CAs for client certificates. If set, every client must present a
+    /// certificate. `None`: none is requested.
     pub client_ca: Option<PathBuf>,
-    /// With a `client_ca` and without users: a client is the user whom the common name of its certificate names. Otherwise
-    /// nobody tells those clients apart.
+    /// Uses the common name of a client's certificate as its user name. Requires `client_ca` and no
+    /// SASL users. If false, certificates do not distinguish clients.
     pub common_name_is_user: bool,
 }
 
-/// Some users may do some things with some resources. What no rule allows is refused.
+/// Allows users to perform operations on resources. Anything that no rule allows is denied.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rule {
-    /// Their names; `*` stands for everybody who has logged in.
+    /// User names. `*` matches every authenticated client.
     pub users: Vec<String>,
-    /// What they may do.
+    /// The allowed operations.
     pub allow: Vec<Operation>,
-    /// With which topics.
+    /// The topics that the rule covers.
     pub topics: Vec<Pattern>,
-    /// With which consumer groups.
+    /// The consumer groups that the rule covers.
     pub groups: Vec<Pattern>,
-    /// With which transactional ids.
+    /// The transactional ids that the rule covers.
     pub transactional_ids: Vec<Pattern>,
-    /// As which publishers: who publishes with one (a relay) needs [`Operation::Write`] for it.
+    /// The publishers that the rule covers. A relay needs [`Operation::Write`] on its publisher.
     pub publishers: Vec<Pattern>,
-    /// With the broker itself.
+    /// Whether the rule covers the cluster resource.
     pub cluster: bool,
 }
 
-/// What may be done. Who may read, write, delete or alter something may describe it too.
+/// An operation that a rule can allow. Read, Write, Delete and Alter imply Describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Operation {
     /// Read records; take part in a group and commit its offsets.
@@ -79,26 +79,26 @@ pub enum Operation {
     Write,
     /// Create topics.
     Create,
-    /// Delete topics, records and groups; forget a publisher.
+    /// Delete topics, records, groups and publishers.
     Delete,
     /// Change topics and their number of partitions; release a publisher.
     Alter,
-    /// See that it is there, and how it stands.
+    /// See that a resource exists, and its state.
     Describe,
-    /// See how it is configured.
+    /// Read a resource's configuration.
     DescribeConfigs,
-    /// Change how it is configured.
+    /// Change a resource's configuration.
     AlterConfigs,
     /// All of these.
     All,
 }
 
-/// A name, or the beginning of one: `orders` or `orders.*`.
+/// A name or a prefix: `orders` or `orders.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Pattern {
     /// This name.
     Exact(String),
-    /// All names that begin like this.
+    /// All names with this prefix.
     Prefix(String),
 }
 
@@ -109,7 +109,7 @@ pub enum SecurityError {
     /// A user without a name.
     #[error("a user has no name")]
     Unnamed,
-    /// Two users of one name.
+    /// Two users have the same name.
     #[error("there are two users named {user:?}")]
     Twice {
         /// The name.
@@ -140,65 +140,65 @@ pub enum SecurityError {
     Verifier {
         /// The user.
         user: String,
-        /// Why not.
+        /// The reason.
         reason: &'static str,
     },
-    /// There are rules, but nobody is asked who they are.
+    /// There are rules, but authentication is disabled.
     #[error("there are rules but neither users nor a client_ca, so no client can authenticate")]
     RulesForNobody,
-    /// Users are to be told by their certificates, and are not.
+    /// `common_name_is_user` is set but has no effect.
     #[error(
         "common_name_is_user {0}, so it has no effect. Hint: remove it, or identify all users by \
          certificate: set client_ca and remove the users that have passwords"
     )]
     NamedByNobody(&'static str),
-    /// Less would be asked of clients than before, while they are served.
+    /// A reload would weaken security.
     #[error(
         "{0}. A reload cannot weaken security, because a missing or half-written file would have \
          the same effect. Hint: restart the broker if the change is intended"
     )]
     Weaker(&'static str),
-    /// A rule that no topic can fit.
+    /// A topic pattern can never match.
     #[error(
         "the topic pattern {pattern:?} in a rule matches no topic: topic names consist of A-Z a-z \
          0-9 . _ -, and * is allowed only at the end, to match a prefix"
     )]
     Pattern {
-        /// What it says.
+        /// The pattern.
         pattern: String,
     },
     /// A rule that allows nothing.
     #[error("the rule \"{rule}\" allows nothing: it has no {lacks}")]
     Idle {
-        /// What it says.
+        /// The rule.
         rule: String,
         /// What is missing.
         lacks: &'static str,
     },
-    /// A file of certificates or keys is of no use.
+    /// A certificate or key file is unusable.
     #[error("the file {}: {reason}", outbox_credentials::shown(.path))]
     File {
         /// The file.
         path: PathBuf,
-        /// Why not.
+        /// The reason.
         reason: String,
     },
-    /// Certificate and key do not fit.
+    /// The certificate and the key do not match.
     #[error("the certificate cannot be used: {0}")]
     Tls(String),
-    /// The system gives no random numbers.
+    /// The system's random number generator failed.
     #[error("the operating system's random number generator failed")]
     Random,
 }
 
 impl SecurityOptions {
-    /// Whether clients must prove who they are.
+    /// Whether clients must authenticate.
     pub fn authenticates(&self) -> bool {
         let certified = self.tls.as_ref().is_some_and(|tls| tls.client_ca.is_some());
         !self.users.is_empty() || certified
     }
 
-    /// Whether users are told by their certificates.
+    /// Whether certificates identify users.
     pub(crate) fn names_by_certificate(&self) -> bool {
         let named = |tls: &TlsOptions| tls.common_name_is_user && tls.client_ca.is_some();
         self.users.is_empty() && self.tls.as_ref().is_some_and(named)
@@ -226,7 +226,7 @@ impl SecurityOptions {
         for pattern in self.rules.iter().flat_map(|rule| &rule.topics) {
             let fits = match pattern {
                 Pattern::Exact(name) => check_topic_name(name).is_ok(),
-                // With a letter behind it, for `.` alone is a beginning, and no name.
+                // Append a letter, because `.` is a valid prefix but not a valid name.
                 Pattern::Prefix(begins) => check_topic_name(&format!("{begins}x")).is_ok(),
             };
             if !fits {
@@ -256,8 +256,8 @@ impl SecurityOptions {
         found
     }
 
-    /// Users whom rules name and who are not configured. They may have been made through Kafka's protocol. None where
-    /// certificates name the users.
+    /// Returns the users that rules name but that are not configured. They may have been created
+    /// through the Kafka protocol. Empty if certificates identify users.
     pub fn strangers(&self) -> impl Iterator<Item = &str> {
         let anybody = self.names_by_certificate();
         let known = move |name: &str| {
@@ -267,7 +267,8 @@ impl SecurityOptions {
         named.map(String::as_str).filter(move |name| !known(name))
     }
 
-    /// Configured users whom no rule here allows anything. None where there are no rules: then everybody may do everything.
+    /// Returns the configured users that no configured rule names. Empty if there are no rules,
+    /// since everything is then allowed.
     pub fn powerless(&self) -> impl Iterator<Item = &str> {
         let has_rights = |name: &str| {
             let mut named = self.rules.iter().flat_map(|rule| &rule.users);
@@ -278,7 +279,7 @@ impl SecurityOptions {
     }
 }
 
-/// As people read it.
+/// A human-readable form.
 impl fmt::Display for Rule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let allowed: Vec<&str> = self
@@ -305,7 +306,7 @@ impl fmt::Display for Rule {
     }
 }
 
-/// As a configuration has it.
+/// The syntax of the configuration file.
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -325,7 +326,7 @@ impl fmt::Debug for UserSecret {
 }
 
 impl Pattern {
-    /// Whether a name is meant.
+    /// Whether `name` matches the pattern.
     pub fn matches(&self, name: &str) -> bool {
         match self {
             Self::Exact(exact) => exact == name,
@@ -344,7 +345,7 @@ impl From<&str> for Pattern {
 }
 
 impl Operation {
-    /// Each with the name that a configuration calls it by.
+    /// Each operation with its name in the configuration.
     pub const NAMES: [(&'static str, Self); 9] = [
         ("read", Self::Read),
         ("write", Self::Write),
@@ -357,13 +358,13 @@ impl Operation {
         ("all", Self::All),
     ];
 
-    /// The name that a configuration calls it by.
+    /// The operation's name in the configuration.
     pub(crate) fn name(self) -> &'static str {
         let named = Self::NAMES.iter().find(|(_, operation)| *operation == self);
         named.map_or("", |(name, _)| name)
     }
 
-    /// Whether who may do this may do `other`.
+    /// Whether permission for this operation implies `other`.
     pub(crate) fn covers(self, other: Self) -> bool {
         match (self, other) {
             (Self::All, _) => true,

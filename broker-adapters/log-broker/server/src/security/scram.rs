@@ -1,42 +1,42 @@
-//! SCRAM, the server's side (RFC 5802 and 7677), without channel binding: pure.
+//! The server side of SCRAM (RFC 5802 and 7677), without channel binding. Does no I/O.
 //!
-//! The client proves that it knows the password, and the server that it knows the verifier;
-//! neither tells the other.
+//! The client proves that it knows the password, and the server that it knows the verifier. Neither
+//! secret is sent.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 
 use super::verifier::{Hash, Verifier, is_same};
 
-/// The client's first message, as far as it matters.
+/// The relevant parts of the client-first message.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct First {
-    /// Who it says it is.
+    /// The claimed user name.
     pub user: String,
-    /// Header that says that the channel is not bound.
+    /// The GS2 header, which declares no channel binding.
     header: String,
     /// The message without its header.
     bare: String,
     nonce: String,
 }
 
-/// What must be known to check the client's final message.
+/// The state needed to check the client-final message.
 pub(crate) struct Challenge {
     verifier: Verifier,
     header: String,
     nonce: String,
-    /// First messages of both, as they are proved.
+    /// The client-first and server-first messages, which the proofs sign.
     messages: String,
 }
 
 impl Challenge {
-    /// Of the mechanism.
+    /// The mechanism's hash function.
     pub fn hash(&self) -> Hash {
         self.verifier.hash
     }
 }
 
-/// Why a message is none.
+/// Why a message is malformed.
 pub(crate) type Malformed = &'static str;
 
 impl First {
@@ -77,7 +77,7 @@ impl First {
         })
     }
 
-    /// The answer, and what is needed to check the client's.
+    /// Returns the server-first message, and the state for checking the client's reply.
     pub fn challenge(self, verifier: Verifier, own_nonce: &str) -> (String, Challenge) {
         let nonce = format!("{}{own_nonce}", self.nonce);
         let salt = STANDARD.encode(&verifier.salt);
@@ -93,8 +93,8 @@ impl First {
 }
 
 impl Challenge {
-    /// Checks `c=biws,r=nonce,p=proof`. Answers this side's proof, or `None` when the client knows
-    /// another password.
+    /// Checks `c=biws,r=nonce,p=proof`. Returns the server's proof, or `None` if the password is
+    /// wrong.
     pub fn check(&self, message: &[u8]) -> Result<Option<String>, Malformed> {
         let text = str::from_utf8(message).map_err(|_| "it is not UTF-8")?;
         let (without_proof, proof) = text.rsplit_once(",p=").ok_or("it has no proof")?;
@@ -104,8 +104,8 @@ impl Challenge {
         if header != Some(&STANDARD.encode(&self.header)) {
             return Err("its header is not that of the first message");
         }
-        // As Kafka does it: librdkafka before 2.6 puts its own part in front once more. The proof
-        // covers what was sent, and this side's part is in it.
+        // Match only the suffix, as Kafka does, because librdkafka before 2.6 prepends its own
+        // nonce again. The proof covers what was sent, which includes the server's nonce.
         if !nonce.is_some_and(|nonce| nonce.ends_with(&self.nonce)) {
             return Err("its nonce is not that of this exchange");
         }

@@ -17,9 +17,9 @@ use super::certificate;
 use super::limits::EXPIRY_WARNED;
 use super::options::{SecurityError, TlsOptions};
 
-/// Reads the files. They are read again when the broker is told to reload.
+/// Builds a TLS acceptor from the files. A reload reads them again.
 pub(crate) fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, SecurityError> {
-    // Named, for rustls has no default when two providers are in one program.
+    // Chosen explicitly, because rustls has no default when a program links two providers.
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let chain = certificates(&options.certificate)?;
     let key = Pem::read(&options.key).and_then(|pem| pem.private_key());
@@ -39,7 +39,7 @@ pub(crate) fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, SecurityErro
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-/// Those whose certificates let clients in; none where clients need none.
+/// Returns the CAs for client certificates. Empty if clients need no certificate.
 pub(crate) fn authorities(
     options: &TlsOptions,
 ) -> Result<Vec<CertificateDer<'static>>, SecurityError> {
@@ -47,8 +47,8 @@ pub(crate) fn authorities(
     path.map_or(Ok(Vec::new()), certificates)
 }
 
-/// When the broker's certificate is valid, if it says so. Clients refuse it at any other time, and only they would say why:
-/// so that is worth a warning, and some time before.
+/// Returns the validity period of the broker's certificate, if it can be parsed. Warns if the
+/// certificate is invalid or expires soon, because otherwise only clients would report the cause.
 pub(crate) fn validity(
     options: &TlsOptions,
 ) -> Result<Option<Range<DateTime<Utc>>>, SecurityError> {
@@ -68,7 +68,8 @@ pub(crate) fn validity(
     Ok(valid)
 }
 
-/// Warns if clients are sent to a name that the certificate does not have: they find the broker, and then refuse it.
+/// Warns if the certificate does not cover the advertised host. Clients would bootstrap, and then
+/// reject the broker.
 pub(crate) fn check_name(options: &TlsOptions, host: &str) {
     let Ok(chain) = certificates(&options.certificate) else {
         return;
@@ -88,7 +89,7 @@ pub(crate) fn check_name(options: &TlsOptions, host: &str) {
     }
 }
 
-/// What is wrong with a certificate that clients refuse.
+/// Returns the error for a certificate outside its validity period.
 pub(crate) fn refused(options: &TlsOptions, valid: &Range<DateTime<Utc>>) -> SecurityError {
     let reason = format!("it {}. Hint: renew it", invalid(valid));
     unusable(&options.certificate, &reason)
@@ -118,7 +119,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, SecurityErr
     certificates.map_err(|error| unusable(path, &error))
 }
 
-/// Words of TLS, and what they mean: to a client or to the broker, whichever hears them.
+/// Fragments of TLS errors with their explanations, for both the client and the broker.
 const EXPLAINED: [(&str, &str); 9] = [
     (
         "not valid for name",
@@ -165,7 +166,7 @@ const EXPLAINED: [(&str, &str); 9] = [
     ),
 ];
 
-/// What TLS says, and what to do where its words do not tell.
+/// Formats a TLS error, with an explanation if it is a cryptic one.
 pub(crate) fn told(error: impl std::fmt::Display) -> String {
     let text = error.to_string();
     match EXPLAINED.iter().find(|(words, _)| text.contains(words)) {

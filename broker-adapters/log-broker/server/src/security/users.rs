@@ -1,4 +1,4 @@
-//! Who may log in, and by which password.
+//! The SASL users and their credentials.
 
 use std::collections::{BTreeSet, HashMap};
 use std::num::NonZeroU32;
@@ -14,19 +14,19 @@ use super::verifier::{Hash, Verifier, is_same};
 
 /// The users of a broker. Passwords are not kept.
 pub(crate) struct Users {
-    /// Those who are configured.
+    /// Users from the configuration.
     users: HashMap<Arc<str>, Vec<Verifier>>,
-    /// Those who were made through the protocol.
+    /// Users created through the Kafka protocol.
     made: HashMap<Arc<str>, Vec<Verifier>>,
-    /// What salts are made with, and the verifiers of users that are not there.
+    /// The key for deriving salts, and decoy verifiers for nonexistent users.
     secret: Arc<[u8]>,
-    /// What [`Users::proof`] makes of the passwords that were right, by user.
+    /// Caches the [`Users::proof`] of each user's verified password.
     proved: Mutex<HashMap<Arc<str>, Vec<u8>>>,
 }
 
 impl Users {
-    /// Hashes passwords: some milliseconds for each user. Of one whose password is what it was in `before` the hash stays.
-    /// `secret` stays the same for as long as the log is there.
+    /// Hashes the passwords, which takes a few milliseconds per user. Reuses a hash from `before`
+    /// if the password is unchanged. `secret` is constant for the life of the log.
     pub fn new(
         users: &[User],
         before: Option<&Self>,
@@ -62,7 +62,7 @@ impl Users {
         same.then(|| verifiers.clone())
     }
 
-    /// The same with those who were made through the protocol: names and verifiers. Whoever is configured stays as he is.
+    /// Returns a copy with these stored users. A configured user of the same name takes precedence.
     pub fn with(&self, made: impl IntoIterator<Item = (Arc<str>, Verifier)>) -> Self {
         let mut users = Self {
             users: self.users.clone(),
@@ -78,22 +78,22 @@ impl Users {
         users
     }
 
-    /// Whether none is configured: then nobody is asked to log in.
+    /// Whether no user is configured, which disables SASL.
     pub fn is_empty(&self) -> bool {
         self.users.is_empty()
     }
 
-    /// Whether a user is configured where the broker is started.
+    /// Whether the user comes from the broker's configuration.
     pub fn is_configured(&self, name: &str) -> bool {
         self.users.contains_key(name)
     }
 
-    /// How a user may log in; `None` if he is not there.
+    /// Returns a user's verifiers, or `None` if the user does not exist.
     pub fn get(&self, name: &str) -> Option<&Vec<Verifier>> {
         self.users.get(name).or_else(|| self.made.get(name))
     }
 
-    /// Everybody, by name.
+    /// Returns all user names.
     pub fn names(&self) -> BTreeSet<Arc<str>> {
         self.users.keys().chain(self.made.keys()).cloned().collect()
     }
@@ -102,19 +102,19 @@ impl Users {
         self.users.values().chain(self.made.values())
     }
 
-    /// The verifier by which a user logs in with SCRAM. One who is not there, or has a verifier of
-    /// the other mechanism only, gets one that no password fits.
+    /// Returns a user's SCRAM verifier. If the user does not exist or has none for this mechanism,
+    /// returns a decoy that no password matches.
     pub fn verifier(&self, name: &str, hash: Hash) -> Verifier {
         let of_hash =
             |verifiers: &Vec<Verifier>| verifiers.iter().find(|v| v.hash == hash).cloned();
-        // Made whether it is needed or not: the time would tell.
+        // Always computed, so that timing does not reveal whether the user exists.
         let decoy = self.decoy(name, hash, self.all().filter_map(of_hash));
         let known = self.get(name).and_then(of_hash);
         known.unwrap_or(decoy)
     }
 
-    /// Whether this is the user's password. Takes milliseconds, whether the user is there or not; but a password that was
-    /// right before is known at once, so that clients who come and go take no processor from others.
+    /// Checks a password. Takes milliseconds whether or not the user exists. A password that was
+    /// verified before is accepted from the cache, so that reconnecting clients use little CPU.
     pub fn is_password(&self, name: &str, password: &[u8]) -> bool {
         let proof = self.proof(password);
         let is_proved = self.proved().get(name).is_some_and(|p| is_same(p, &proof));
@@ -132,7 +132,7 @@ impl Users {
         self.proved.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What tells a password again, and is in this process' memory only.
+    /// Returns a cheap fingerprint of a password, which is kept only in memory.
     fn proof(&self, password: &[u8]) -> Vec<u8> {
         Hash::Sha256.hmac(&self.secret, &[b"proof", password].concat())
     }
@@ -145,9 +145,9 @@ impl Users {
         known.unwrap_or(decoy).is_password(password) && is_known
     }
 
-    /// A verifier that no password fits, and that looks like one of those which are there: salted as long and
-    /// hashed as often. A name always gets the same one, whoever comes or goes and whatever passwords become, unless nobody
-    /// else looks like it. So nothing tells who is there.
+    /// Returns a verifier that no password matches, with the salt length and iterations of some
+    /// real one. A name keeps its decoy when users or passwords change, as long as a real verifier
+    /// has those parameters. Decoys therefore do not reveal which users exist.
     fn decoy(&self, name: &str, hash: Hash, verifiers: impl Iterator<Item = Verifier>) -> Verifier {
         let shapes = verifiers.map(|v| (v.hash, v.iterations, v.salt.len()));
         let choice = |(hash, iterations, salt): &(Hash, NonZeroU32, usize)| {
@@ -166,7 +166,7 @@ impl Users {
     }
 }
 
-/// The salt of a name, whether somebody has it or not.
+/// Derives the salt for a name, whether or not the user exists.
 fn salt(secret: &[u8], name: &str, hash: Hash, bytes: usize) -> Vec<u8> {
     let mut salt = Vec::with_capacity(bytes);
     while salt.len() < bytes {
@@ -204,7 +204,7 @@ pub(crate) fn nonce() -> Result<String, SecurityError> {
     Ok(STANDARD_NO_PAD.encode(random::<NONCE_BYTES>()?))
 }
 
-/// Bytes that nobody can guess.
+/// Returns cryptographically secure random bytes.
 pub(super) fn random<const N: usize>() -> Result<[u8; N], SecurityError> {
     let mut bytes = [0; N];
     let filled = SystemRandom::new().fill(&mut bytes);
@@ -219,7 +219,7 @@ mod tests {
 
     const SECRET: [u8; 4] = *b"salt";
 
-    /// Users whose hashes were made elsewhere, as often and with a salt as long as one likes.
+    /// Builds users with imported verifiers of the given iterations and salt lengths.
     fn users(shapes: &[(u32, usize)]) -> Users {
         let users = shapes.iter().enumerate().map(|(n, (iterations, salt))| {
             let (salt, key) = (vec![n as u8; *salt], STANDARD.encode([n as u8; 32]));

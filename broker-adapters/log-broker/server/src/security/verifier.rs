@@ -1,4 +1,4 @@
-//! What is kept of a password: enough to check it, not enough to log in with it.
+//! SCRAM verifiers: enough to check a password, but not to log in.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -17,8 +17,8 @@ pub(crate) enum Hash {
     Sha512,
 }
 
-/// RFC 5802's StoredKey and ServerKey, with what they were made from a password with. `Debug` does
-/// not print keys, for with a StoredKey a password can be guessed at leisure.
+/// RFC 5802's StoredKey and ServerKey, with their derivation parameters. `Debug` omits the keys,
+/// because a StoredKey allows offline password guessing.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Verifier {
     pub hash: Hash,
@@ -62,7 +62,7 @@ impl Hash {
         }
     }
 
-    /// The password, hashed so often that guessing is dear. Takes milliseconds.
+    /// Returns the PBKDF2 hash of the password. Takes milliseconds, which makes guessing expensive.
     pub fn salted(self, password: &[u8], salt: &[u8], iterations: NonZeroU32) -> Vec<u8> {
         let algorithm = match self {
             Self::Sha256 => pbkdf2::PBKDF2_HMAC_SHA256,
@@ -101,7 +101,7 @@ impl Verifier {
 }
 
 impl Verifier {
-    /// As it is read again.
+    /// Returns the text form that `from_str` parses.
     pub fn to_text(&self) -> String {
         let encoded = |bytes: &[u8]| STANDARD.encode(bytes);
         format!(
@@ -115,12 +115,12 @@ impl Verifier {
     }
 }
 
-/// Compares in a time that tells nothing of where two secrets differ.
+/// Compares two secrets in constant time.
 pub(crate) fn is_same(a: &[u8], b: &[u8]) -> bool {
     a.len() == b.len() && a.iter().zip(b).fold(0, |diff, (a, b)| diff | (a ^ b)) == 0
 }
 
-/// As PostgreSQL writes it: `SCRAM-SHA-256$4096:SALT$STOREDKEY:SERVERKEY`, in base64.
+/// Parses PostgreSQL's format: `SCRAM-SHA-256$4096:SALT$STOREDKEY:SERVERKEY`, in base64.
 impl FromStr for Verifier {
     type Err = &'static str;
 

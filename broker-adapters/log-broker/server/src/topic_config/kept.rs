@@ -1,5 +1,6 @@
-//! Settings of Kafka's topics that mean nothing here. They are kept as they were set, so that programs that compare what
-//! they set with what is there are content, and people are told why nothing comes of them.
+//! Kafka topic settings that have no effect here. They are stored so that tools that compare
+//! desired and actual configuration see no drift. Each one's documentation explains why it has no
+//! effect.
 
 use std::sync::Arc;
 
@@ -11,10 +12,10 @@ use super::{Invalid, Kind, amended};
 /// Longest value that is kept, in bytes.
 const VALUE_BYTES_MAX: usize = 128;
 
-/// One of them.
+/// A setting that is stored but has no effect.
 pub(crate) struct Kept {
     pub name: &'static str,
-    /// What describes best how it is here.
+    /// The value that best describes this broker's behaviour.
     pub default: &'static str,
     pub kind: Kind,
     /// Why it has no effect.
@@ -36,7 +37,7 @@ const OPENED: &str = "No effect: batches are decompressed to at most 64 MiB.";
 const NO_SHARE_GROUPS: &str = "No effect: share groups are not supported.";
 const NO_LIMIT: &str = "9223372036854775807";
 
-/// All of them.
+/// All settings that have no effect.
 pub(crate) const KEPT: &[Kept] = &[
     kept("compression.type", "producer", Kind::String, AS_THEY_COME),
     kept("compression.gzip.level", "-1", Kind::Int, AS_THEY_COME),
@@ -147,12 +148,12 @@ impl Kept {
         KEPT.iter().find(|kept| kept.name == name)
     }
 
-    /// What it was set to.
+    /// Returns the stored value, if any.
     pub fn get<'a>(&self, options: &'a TopicOptions) -> Option<&'a Arc<str>> {
         options.kept.get(self.name)
     }
 
-    /// Sets it; `None` stands for the default. What says no more than that takes no room.
+    /// Sets the value. `None` means the default, which is not stored.
     pub fn set(&self, options: &mut TopicOptions, value: Option<&str>) -> Result<(), Invalid> {
         match value.filter(|value| *value != self.default) {
             None => drop(options.kept.remove(self.name)),
@@ -176,7 +177,7 @@ impl Kept {
         Ok(())
     }
 
-    /// Adds to a list, or takes from it.
+    /// Appends to a list setting, or subtracts from it.
     pub fn amend(&self, options: &mut TopicOptions, text: &str, add: bool) -> Result<(), Invalid> {
         let present = self.get(options).map_or(self.default, |value| value);
         let value = amended(self.name, self.kind, present, text, add)?;

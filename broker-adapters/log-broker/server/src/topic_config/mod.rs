@@ -1,4 +1,4 @@
-//! A topic's options under the names and in the words that Kafka gives them.
+//! Topic options under Kafka's config names and value syntax.
 
 mod kept;
 
@@ -21,7 +21,7 @@ pub(crate) enum TopicConfig {
     Expire,
 }
 
-/// How a value is to be understood, as the numbers of DescribeConfigs.
+/// A value's type, using the codes of DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(i8)]
 pub(crate) enum Kind {
@@ -33,11 +33,11 @@ pub(crate) enum Kind {
     List = 7,
 }
 
-/// Why a setting was not made.
+/// Why a setting was rejected.
 pub(crate) type Invalid = String;
 
 impl TopicConfig {
-    /// All of them.
+    /// All settings that have an effect.
     pub const ALL: [Self; 10] = [
         Self::CleanupPolicy,
         Self::RetentionMs,
@@ -77,7 +77,7 @@ impl TopicConfig {
         }
     }
 
-    /// What it does, for people.
+    /// The documentation that DescribeConfigs returns.
     pub fn documentation(self) -> &'static str {
         match self {
             Self::CleanupPolicy => {
@@ -112,7 +112,7 @@ impl TopicConfig {
         Self::ALL.into_iter().find(|config| config.name() == name)
     }
 
-    /// What it is, in words.
+    /// Returns the value as a string.
     pub fn get(self, options: &TopicOptions) -> String {
         match self {
             Self::CleanupPolicy => match options.cleanup {
@@ -138,7 +138,7 @@ impl TopicConfig {
         }
     }
 
-    /// Sets it from words.
+    /// Parses and sets the value.
     pub fn set(self, options: &mut TopicOptions, text: &str) -> Result<(), Invalid> {
         match self {
             Self::CleanupPolicy => options.cleanup = cleanup(text)?,
@@ -192,7 +192,7 @@ impl TopicConfig {
         }
     }
 
-    /// Adds to a list, or takes from it.
+    /// Appends to a list setting, or subtracts from it.
     fn amend(self, options: &mut TopicOptions, text: &str, add: bool) -> Result<(), Invalid> {
         let present = self.get(options);
         let value = amended(self.name(), self.kind(), &present, text, add)?;
@@ -200,7 +200,7 @@ impl TopicConfig {
     }
 }
 
-/// Makes one setting, by its name. `None` stands for the default.
+/// Sets one setting by name. `None` means the default.
 pub(crate) fn set(
     options: &mut TopicOptions,
     defaults: &TopicOptions,
@@ -224,7 +224,7 @@ pub(crate) fn set(
     }
 }
 
-/// Adds to a list, or takes from it, by its name.
+/// Appends to the named list setting, or subtracts from it.
 pub(crate) fn amend(
     options: &mut TopicOptions,
     name: &str,
@@ -258,7 +258,7 @@ fn unknown(name: &str) -> Invalid {
     format!("{name} is not a topic setting")
 }
 
-/// A list as it is with, or without, some words.
+/// Returns the list `present` with the items in `text` added or removed.
 fn amended(
     name: &str,
     kind: Kind,

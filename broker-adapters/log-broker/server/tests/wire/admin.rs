@@ -1,4 +1,4 @@
-//! What administrators ask: topics, their configuration, and the rest.
+//! Admin APIs, such as those for topics and their configuration.
 
 use proto_kafka::messages::alter_configs_request as whole;
 use proto_kafka::messages::create_partitions_request::{

@@ -1,4 +1,4 @@
-//! Small requests that ask for much: what is named often is answered once.
+//! Response amplification: a name that a request repeats gets only one result.
 
 use proto_kafka::messages::describe_configs_request::DescribeConfigsResource;
 use proto_kafka::messages::describe_log_dirs_request::DescribableLogDirTopic;
@@ -17,10 +17,10 @@ use proto_kafka::protocol::{Request, StrBytes};
 use crate::rig::{Rig, TOPIC, batch, topic_name};
 
 const PARTITIONS: u32 = 1_000;
-/// How often the topic is named; each request is far smaller than it may be.
+/// How often the topic is repeated. Each request stays far below its size limit.
 const TIMES: usize = 5_000;
 
-/// The bytes of the answer to a request.
+/// Returns the size of the response to a request.
 async fn answer_bytes<R: Request>(rig: &Rig, version: i16, request: &R) -> usize {
     let mut client = rig.connect().await;
     client.send(version, request).await;

@@ -1,4 +1,4 @@
-//! ApiVersions: the first thing that every client asks, and the one most easily got wrong.
+//! ApiVersions: every client's first request, and the easiest to get wrong.
 
 use bytes::{Buf, BufMut, BytesMut};
 use proto_kafka::messages::ApiVersionsRequest;
@@ -75,7 +75,7 @@ async fn the_answer_has_a_head_of_version_0_and_no_tagged_fields() {
     let id = client.send(3, &ApiVersionsRequest::default()).await;
     let mut answer = client.receive_raw().await;
     assert_eq!(answer.get_i32(), id);
-    // No tagged fields in the head: the error code follows at once.
+    // The header has no tagged fields, so the error code follows immediately.
     assert_eq!(answer.get_i16(), 0);
     let count = usize::from(answer.get_u8()) - 1;
     for _ in 0..count {

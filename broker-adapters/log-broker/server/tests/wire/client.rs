@@ -78,7 +78,7 @@ async fn offsets_are_reset_and_a_dry_run_changes_nothing() {
     assert_eq!(reset(ResetTo::Earliest, false).await, (Some(2), 0));
     assert_eq!(reset(ResetTo::Latest, true).await, (Some(2), 3));
     assert_eq!(reset(ResetTo::Offset(1), true).await, (Some(3), 1));
-    // The records are of the time 1000.
+    // The records have timestamp 1000.
     assert_eq!(reset(ResetTo::Time(1_000), true).await, (Some(1), 0));
     assert_eq!(reset(ResetTo::Time(1_001), true).await, (Some(0), 3));
     let committed = rig.broker.log().committed(GROUP, TOPIC, 0);
@@ -137,7 +137,7 @@ async fn the_client_logs_in_and_says_when_it_cannot() {
 
 #[tokio::test]
 async fn an_address_where_nobody_answers_is_named() {
-    // Nobody listens on port 1.
+    // Nothing listens on port 1.
     let options = ClientOptions::new("127.0.0.1:1");
     let refused = Admin::connect(&options).await.expect_err("nobody there");
     assert!(

@@ -1,4 +1,4 @@
-//! What one client takes, and others go on all the same.
+//! Isolation: one client's resource use does not block others.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -33,7 +33,7 @@ use crate::rig::{
 };
 use crate::security::rig::{authenticate, guarded, handshake, logged_in};
 
-/// The beginning of a Produce request of so many bytes.
+/// The start of a Produce request that declares `bytes` bytes.
 fn announcing(bytes: usize) -> Vec<u8> {
     let mut begun = (bytes as i32).to_be_bytes().to_vec();
     begun.extend([0, 0, 0, 9, 0, 0, 0, 1]);
@@ -150,7 +150,7 @@ async fn who_writes_to_more_partitions_than_he_has_room_for_waits_for_his_answer
 async fn who_has_said_all_and_closed_is_heard_though_he_waits_behind_others_of_his_address() {
     let rig = Rig::with_topic(1).await;
     let mut others = Vec::new();
-    // So many that he waits until it is looked whether he is gone.
+    // Enough connections that the last client is still queued at the first disconnect check.
     for _ in 0..CLOSE_LOOK.as_millis() / NEWCOMER_PACE.as_millis() {
         others.push(rig.connect().await);
     }
@@ -237,7 +237,7 @@ async fn readers_who_ask_for_little_and_read_nothing_get_no_more_than_their_shar
     }
     let share = in_files + FETCH_BYTES_OF_ONE_MAX / BATCH;
     assert!((1..=share).contains(&full), "{full} of {share}");
-    // Others read on; and so does he, as soon as he reads.
+    // Other tenants can still fetch. So can this one, once its unread responses are gone.
     let mut other = Client::connect_from([127, 0, 0, 2], rig.broker.local_addr()).await;
     assert!(
         other
@@ -271,7 +271,7 @@ async fn readers_who_wait_for_many_partitions_are_bounded_together() {
         client.send(12, &request).await;
         waiting.push(client);
     }
-    // One of them has found no room.
+    // One of them exceeded the watch budget.
     let answered = waiting
         .iter()
         .map(|client| Box::pin(client.stream.readable()));
@@ -290,7 +290,7 @@ async fn a_reader_who_is_gone_waits_no_longer() {
         let mut client = rig.connect().await;
         client.send(12, &patient(1)).await;
         if n % 2 == 0 {
-            // Nor does it help to have sent more.
+            // Unread data on the socket must not hide the disconnect.
             client.send_raw(&[0]).await;
         }
         gone.push(client);
@@ -307,7 +307,7 @@ async fn a_reader_who_is_gone_waits_no_longer() {
     }
 }
 
-/// The batch as if it were compressed by zstd, which it is not.
+/// Marks an uncompressed batch as zstd-compressed.
 fn no_zstd(batch: &Bytes) -> Bytes {
     altered(batch, 21, &[0, 4])
 }
@@ -329,7 +329,7 @@ async fn what_one_request_may_open_to_is_bounded_where_records_need_keys() {
     let answer = client.call(9, &produce_request(-1, &parts)).await;
     let answered = &answer.responses[0].partition_responses;
     let errors: Vec<i16> = answered.iter().map(|p| p.error_code).collect();
-    // Invalid, and then too large: each may have been as large as any.
+    // First invalid, then too large, because each invalid batch is charged the maximum size.
     let invalid = OPENED_REQUEST_BYTES_MAX.div_ceil(OPENED_BATCH_BYTES_MAX);
     assert_eq!(
         errors,
@@ -337,7 +337,8 @@ async fn what_one_request_may_open_to_is_bounded_where_records_need_keys() {
     );
 }
 
-/// Does something once the first of many others is done, and expects it to be done before half of them are.
+/// Starts `other` when the first of `many` completes, and expects it to finish before half of them
+/// do.
 async fn goes_between<T: 'static>(mut many: JoinSet<T>, other: impl Future<Output = ()>) {
     let count = many.len();
     let first = many.join_next().await;
@@ -406,7 +407,7 @@ async fn records_get_through_between_deletions_on_many_connections() {
     .await;
 }
 
-/// Has records of a topic kept for so long.
+/// A request that sets a topic's `retention.ms`.
 fn alteration(topic: &str, retention_ms: usize) -> IncrementalAlterConfigsRequest {
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     let config = AlterableConfig::default()

@@ -1,4 +1,4 @@
-//! What clients see of a disk that is full, fails, has become read-only, or takes its time.
+//! What clients see when the disk is full, failing, read-only or slow.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -20,13 +20,13 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 /// What goes wrong with the disk, if anything does.
 type Trouble = Arc<Mutex<Option<io::ErrorKind>>>;
 
-/// Long enough for an answer that waits for nothing.
+/// Long enough for a response that is not blocked.
 const A_LITTLE: Duration = Duration::from_millis(300);
 
-/// Keeps syncs, or reads, waiting.
+/// Blocks syncs or reads.
 #[derive(Default)]
 struct Pause {
-    /// Whether they wait, and how many do.
+    /// Whether the pause is on, and the number of blocked calls.
     state: Mutex<(bool, usize)>,
     changed: Condvar,
 }
@@ -46,7 +46,7 @@ impl Pause {
         state.1 -= 1;
     }
 
-    /// Waits until one waits.
+    /// Waits until a call is blocked.
     fn until_felt(&self) {
         let state = self.state.lock().expect("no panic");
         let felt = self.changed.wait_while(state, |it| it.1 == 0);
@@ -54,7 +54,7 @@ impl Pause {
     }
 }
 
-/// The machine's disk, until there is trouble: then no write gets through.
+/// The real disk with fault injection. While a fault is set, every write fails.
 #[derive(Clone, Default)]
 struct Troubled {
     trouble: Trouble,
@@ -157,7 +157,7 @@ impl File for TroubledFile {
     }
 }
 
-/// Stores `before`, then lets `trouble` come; answers what is needed to go on.
+/// Stores the record `before`, then injects the fault. Returns the disk, the broker and a client.
 async fn in_trouble(dir: &tempfile::TempDir, trouble: io::ErrorKind) -> (Troubled, Broker, Client) {
     let disk = Troubled::default();
     let log_options = LogOptions::new(dir.path().join("log"));
@@ -199,7 +199,7 @@ async fn a_disk_that_fails_or_is_read_only_refuses_records_until_the_next_start(
         let dir = tempfile::tempdir().expect("a folder");
         let (disk, broker, mut client) = in_trouble(&dir, trouble).await;
         disk.set(None);
-        // What the disk holds is not known any more: only recovery finds out.
+        // The disk's contents are now unknown until recovery runs.
         let refused = client.produce(0, batch(&["lost"])).await;
         assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR, "{trouble}");
         assert!(broker.log().writable().is_err(), "{trouble}");
@@ -245,7 +245,7 @@ async fn a_member_begins_behind_what_is_still_being_committed_when_it_gets_its_s
         let mut second = Member::alone(&rig).await;
         (committed(&mut second.client, 0).await, rig)
     });
-    // With the share come the offsets: neither before the disk has them.
+    // The new member must not get its assignment, and so the offsets, before the commit is durable.
     let early = tokio::time::timeout(A_LITTLE, &mut second).await;
     disk.pause.set(false);
     assert!(early.is_err(), "a share while a commit was on its way");

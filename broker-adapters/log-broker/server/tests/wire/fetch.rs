@@ -13,7 +13,7 @@ async fn readers_that_wait_hold_no_room_for_requests() {
     let rig = Rig::with_topic(1).await;
     let mut request = fetch_request(&[(0, 0)]);
     (request.max_wait_ms, request.min_bytes) = (60_000, 1 << 20);
-    // As large as it may be, and more of them than there is room for at a time.
+    // Send requests near the maximum size, and more than the receive budget holds.
     request.unknown_tagged_fields = [(9_999, vec![0; 1_000_000].into())].into();
     let mut readers = Vec::new();
     for _ in 0..80 {
@@ -55,7 +55,7 @@ async fn a_topic_is_read_by_its_id_and_its_successor_is_not() {
     assert_eq!((read.topic_id, &**read.topic), (id, ""));
     assert_eq!(values(&read.partitions[0]), [(0, "a".to_owned())]);
 
-    // Also while it waits for more.
+    // This also applies during a long poll.
     request.topics[0].partitions[0].fetch_offset = 1;
     (request.max_wait_ms, request.min_bytes) = (60_000, 1);
     let waiting = client.send(13, &request).await;
@@ -73,7 +73,8 @@ async fn a_topic_is_read_by_its_id_and_its_successor_is_not() {
 async fn answers_that_are_sent_from_their_files_come_whole_and_in_their_places() {
     let rig = Rig::with_topic(3).await;
     let mut client = rig.connect().await;
-    // Two partitions with so much that it is sent from their files, and one between them with little.
+    // Two partitions are large enough to be sent from their files, and the one between them is
+    // small.
     let large = |n: i32, i: usize| format!("{n}/{i}:{}", "v".repeat(9_000));
     let of = |n: i32| -> Vec<String> { (0..30).map(|i| large(n, i)).collect() };
     for n in [0, 2] {

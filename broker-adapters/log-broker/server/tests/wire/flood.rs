@@ -1,4 +1,4 @@
-//! Connections that come faster than they could be looked at.
+//! Connection floods.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::rig::{Client, PATIENCE, Rig};
 
 const PLACES: usize = 64;
-/// On loopback a connection is there at once, or its first packet was dropped.
+/// A loopback connection succeeds within this time unless its SYN was dropped.
 const AT_ONCE: Duration = Duration::from_millis(200);
 
 #[tokio::test]
@@ -26,7 +26,8 @@ async fn a_flood_of_connections_is_closed_as_it_comes_and_others_get_in() {
     };
     assert!(is_served(1).await);
 
-    // The clock stands still while a thread blocks: however slow the machine is, all of this happens at once.
+    // Tokio's paused clock does not advance while a blocking task runs, so all of this happens in
+    // one instant, even on a slow machine.
     let (_frozen, thawed) = std::sync::mpsc::channel::<()>();
     spawn_blocking(move || thawed.recv());
     tokio::time::pause();
@@ -42,7 +43,8 @@ async fn a_flood_of_connections_is_closed_as_it_comes_and_others_get_in() {
         assert!(is_served(1).await, "a known address, after {n}");
     }
 
-    // When it goes on, the system is told. That ends by itself: the client's second try gets through.
+    // A continued flood attaches the kernel filter. The filter expires, so the client's retry gets
+    // through.
     for _ in 1..CLOSED_WITHOUT_REST {
         assert!(!is_served(2).await);
     }

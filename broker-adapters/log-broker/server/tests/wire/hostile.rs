@@ -1,4 +1,4 @@
-//! Clients that misbehave: they are closed, nothing is allocated for them, nobody else notices.
+//! Misbehaving clients are disconnected, cause no allocations, and do not affect other clients.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use proto_kafka::messages::{ApiVersionsRequest, ProduceRequest};
 
 use crate::rig::{Client, Rig, batch, fetch_request, frame, framed};
 
-/// Another client, who must not notice.
+/// Asserts that another client is still served.
 async fn still_served(rig: &Rig) {
     let mut client = rig.connect().await;
     client.call(3, &ApiVersionsRequest::default()).await;
@@ -62,7 +62,7 @@ async fn frames_that_cannot_be_close_the_connection() {
 #[tokio::test]
 async fn a_count_that_the_bytes_cannot_hold_allocates_nothing() {
     let rig = Rig::start().await;
-    // Two thousand million topics, in four bytes.
+    // A four-byte count that claims two billion topics.
     closed_on(&rig, "Metadata", &head(3, 1, &[0x7f, 0xff, 0xff, 0xff])).await;
     closed_on(
         &rig,
@@ -101,7 +101,7 @@ async fn connections_beyond_the_limit_are_closed_and_the_others_served() {
     rig.connect().await.expect_closed().await;
     first.call(3, &ApiVersionsRequest::default()).await;
     drop(second);
-    // Its place is free when the broker has seen it go.
+    // The slot is free once the broker notices the disconnect.
     loop {
         let mut third = rig.connect().await;
         third
@@ -159,7 +159,7 @@ async fn two_thousand_quiet_connections_take_little_and_disturb_nobody() {
     }
     still_served(&rig).await;
     let grown = resident_bytes().saturating_sub(before);
-    // Both sides of them are in this process.
+    // Both ends of each connection are in this process.
     assert!(
         grown < 64 << 20,
         "{grown} bytes for 2,000 quiet connections"
@@ -168,7 +168,7 @@ async fn two_thousand_quiet_connections_take_little_and_disturb_nobody() {
     assert_eq!(answer.error_code, 0);
 }
 
-/// What this process has in memory.
+/// This process's resident memory.
 fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").expect("Linux");
     let line = status.lines().find_map(|l| l.strip_prefix("VmRSS:"));

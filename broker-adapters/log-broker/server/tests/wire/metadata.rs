@@ -1,4 +1,4 @@
-//! Metadata: topics, and how they come into being.
+//! Metadata and topic auto-creation.
 
 use outbox_broker::Broker;
 use outbox_log_broker::limits::PARTITIONS_MAX;
@@ -80,7 +80,7 @@ async fn whoever_names_very_many_new_topics_gets_them_some_at_a_time() {
         let answer = client.call(9, &request(Some(&names), true)).await;
         let errors = answer.topics.iter().map(|topic| topic.error_code);
         let errors: Vec<_> = errors.filter(|error| *error != 0).collect();
-        // Clients ask again.
+        // Clients retry for the rest.
         assert_eq!(errors, vec![3; names.len() - there]);
     }
 }

@@ -7,7 +7,7 @@ use proto_kafka::messages::list_offsets_response::ListOffsetsPartitionResponse;
 
 use crate::rig::{Client, Rig, TOPIC, altered, batch_at, batch_of, in_zstd, topic_name};
 
-/// Where the head of a batch says the latest time of its records.
+/// The position of the maximum timestamp in a batch header.
 const MAX_TIMESTAMP_AT: usize = 35;
 
 pub async fn list(

@@ -1,4 +1,4 @@
-//! Many requests of one connection at a time.
+//! Pipelined requests on one connection.
 
 use proto_kafka::messages::{ApiVersionsRequest, FetchRequest, MetadataRequest, ProduceRequest};
 

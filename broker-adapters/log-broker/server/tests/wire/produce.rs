@@ -1,4 +1,4 @@
-//! Produce: what is stored, what is refused, and with which error.
+//! Produce: what is stored, what is rejected, and with which error.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use outbox_log_broker::batch::{BatchEncoder, HeaderBlock, RecordFields};
@@ -296,7 +296,7 @@ async fn a_megabyte_goes_through() {
     let value = "x".repeat(1_000_000);
     let answer = client.produce(0, batch(&[&value])).await;
     assert_eq!((answer.error_code, answer.base_offset), (0, 0));
-    // Whole, although the reader allows less.
+    // The batch is returned complete, although it exceeds `max_bytes`.
     let mut request = fetch_request(&[(0, 0)]);
     request.max_bytes = 1024;
     let fetched = only_fetched(client.call(11, &request).await);
@@ -331,7 +331,7 @@ async fn the_time_that_the_log_stamped_is_told() {
     created.expect("a topic");
     let answer = rig.connect().await.produce(0, batch(&["a"])).await;
     assert_eq!(answer.error_code, 0);
-    // The record said that it is of 1970.
+    // The record's own timestamp was in 1970.
     assert!(answer.log_append_time_ms > 1_000_000_000_000, "{answer:?}");
 }
 

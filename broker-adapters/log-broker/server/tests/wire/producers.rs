@@ -1,4 +1,4 @@
-//! Idempotent producers, and who is known of them.
+//! Idempotent producers and DescribeProducers.
 
 use bytes::Bytes;
 use proto_kafka::messages::describe_producers_request::TopicRequest;
@@ -109,7 +109,7 @@ async fn an_unknown_producer_learns_where_the_partition_begins() {
         transactional: false,
     };
     let refused = client.produce(0, stamped(unknown, &["d"])).await;
-    // Java's producers take a new epoch only when they are told both.
+    // Java producers bump their epoch only if they get both the error and the log start offset.
     assert_eq!(
         (refused.error_code, refused.log_start_offset),
         (UNKNOWN_PRODUCER_ID, 2)

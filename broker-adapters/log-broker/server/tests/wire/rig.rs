@@ -1,4 +1,4 @@
-//! A broker in a folder of its own, and a client that can also be rude.
+//! A broker in a temporary directory, and a client that can also send malformed data.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -26,7 +26,7 @@ pub const TOPIC: &str = "orders";
 /// A test that waits longer than this has failed.
 pub const PATIENCE: Duration = Duration::from_secs(20);
 
-/// A running broker and its folder.
+/// A running broker and its directory.
 pub struct Rig {
     pub broker: Broker,
     pub dir: TempDir,
@@ -85,7 +85,7 @@ impl Client {
         Self::connect_from([127, 0, 0, 1], addr).await
     }
 
-    /// From another address of loopback: the broker tells clients apart by theirs.
+    /// Connects from another loopback address, which the broker treats as a different client.
     pub async fn connect_from(from: [u8; 4], addr: SocketAddr) -> Self {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind((from, 0).into()).expect("an address of ours");
@@ -99,7 +99,7 @@ impl Client {
         self.stream.write_all(bytes).await.expect("sent");
     }
 
-    /// Sends a request. Answers its correlation id.
+    /// Sends a request, and returns its correlation id.
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> i32 {
         let id = self.next_id;
         self.next_id += 1;
@@ -119,7 +119,7 @@ impl Client {
         received.await.expect("an answer in time")
     }
 
-    /// The answer to the request with this correlation id, which must be the next one.
+    /// Receives the next response, which must have this correlation id.
     pub async fn receive<R: Request>(&mut self, version: i16, id: i32) -> R::Response {
         let mut frame = self.receive_raw().await;
         assert_eq!(
@@ -136,13 +136,13 @@ impl Client {
         response
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> R::Response {
         let id = self.send(version, request).await;
         self.receive::<R>(version, id).await
     }
 
-    /// Produces one batch to the topic; must be answered.
+    /// Produces one batch to the topic, and expects a response.
     pub async fn produce(&mut self, partition: i32, records: Bytes) -> PartitionProduceResponse {
         let request = produce_request(-1, &[(partition, records)]);
         only_partition(self.call(9, &request).await)
@@ -154,28 +154,28 @@ impl Client {
         only_fetched(answer)
     }
 
-    /// The other side must close the connection, without an answer.
+    /// Asserts that the broker closes the connection without a response.
     pub async fn expect_closed(&mut self) {
         self.expect_closed_on("what was sent").await;
     }
 
-    /// Whether an answer begins, rather than that the other side closes the connection.
+    /// Whether a response arrives before the broker closes the connection.
     pub async fn is_answered(&mut self) -> bool {
         self.stream.read_u8().await.is_ok()
     }
 
-    /// Whether the other side closes the connection in that time, without an answer.
+    /// Whether the broker closes the connection within `time`, without a response.
     pub async fn is_closed_within(&mut self, time: Duration) -> bool {
         let mut rest = Vec::new();
         let read = timeout(time, self.stream.read_to_end(&mut rest)).await;
         read.is_ok() && rest.is_empty()
     }
 
-    /// As [`Client::expect_closed`], and says on what if it is not.
+    /// Like [`Client::expect_closed`], with `what` in the failure message.
     pub async fn expect_closed_on(&mut self, what: &str) {
         let mut rest = Vec::new();
         let read = timeout(PATIENCE, self.stream.read_to_end(&mut rest)).await;
-        // A reset is a close, too: bytes that nobody wanted were still on their way.
+        // A reset counts as a close. It happens when the broker leaves bytes unread.
         assert!(read.is_ok(), "not closed in time on {what}");
         assert!(
             rest.is_empty(),
@@ -212,7 +212,7 @@ pub fn batch(values: &[&str]) -> Bytes {
     batch_at(1000, values)
 }
 
-/// One batch of records with these values, of that time.
+/// One batch of records with these values and this timestamp.
 pub fn batch_at(timestamp: i64, values: &[&str]) -> Bytes {
     let records: Vec<_> = values.iter().map(|value| (timestamp, *value)).collect();
     batch_of(&records)
@@ -236,7 +236,7 @@ pub fn batch_of(records: &[(i64, &str)]) -> Bytes {
     buffer.into()
 }
 
-/// The batch with some bytes changed, and its checksum right again.
+/// Returns the batch with some bytes replaced and its checksum recomputed.
 pub fn altered(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
     let mut changed = batch.to_vec();
     changed[at..at + bytes.len()].copy_from_slice(bytes);
@@ -245,7 +245,7 @@ pub fn altered(batch: &Bytes, at: usize, bytes: &[u8]) -> Bytes {
     changed.into()
 }
 
-/// The batch with its records in a frame of zstd: short ones, and as they are.
+/// Wraps a short batch's records in an uncompressed zstd frame.
 pub fn in_zstd(batch: &Bytes) -> Bytes {
     let (head, records) = batch.split_at(HEADER_BYTES);
     let length = u8::try_from(records.len()).expect("short records");
@@ -281,20 +281,20 @@ pub fn produce_request(acks: i16, partitions: &[(i32, Bytes)]) -> ProduceRequest
         ])
 }
 
-/// A request for so many of them, without records: small, and much to refuse.
+/// A small request with this many empty partitions, each of which must be rejected.
 pub fn empty_produce(partitions: usize) -> ProduceRequest {
     let nothing: Vec<_> = (0..partitions as i32).map(|n| (n, Bytes::new())).collect();
     produce_request(-1, &nothing)
 }
 
-/// The answer for the one partition of a request.
+/// The result of a single-partition Produce request.
 pub fn only_partition(mut answer: ProduceResponse) -> PartitionProduceResponse {
     let mut topic = answer.responses.pop().expect("a topic");
     assert_eq!(topic.name, topic_name(TOPIC));
     topic.partition_responses.pop().expect("a partition")
 }
 
-/// A request for partitions of the topic, from these offsets on, that does not wait.
+/// A Fetch request for these partitions and offsets that does not wait.
 pub fn fetch_request(partitions: &[(i32, i64)]) -> FetchRequest {
     let partitions = partitions.iter().map(|&(partition, offset)| {
         FetchPartition::default()
@@ -313,7 +313,7 @@ pub fn fetch_request(partitions: &[(i32, i64)]) -> FetchRequest {
         ])
 }
 
-/// What was fetched of the one partition of a request.
+/// The result of a single-partition Fetch request.
 pub fn only_fetched(mut answer: FetchResponse) -> PartitionData {
     assert_eq!((answer.error_code, answer.session_id), (0, 0));
     let mut topic = answer.responses.pop().expect("a topic");

@@ -1,4 +1,4 @@
-//! What tools ask of a cluster, answered as a healthy one of a single node answers.
+//! Cluster admin APIs respond like a healthy single-node Kafka cluster.
 
 use proto_kafka::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,

@@ -57,7 +57,7 @@ async fn requests_in_the_pipeline_are_answered_before_the_stop() {
         let request = produce_request(-1, &[(0, batch(&["x"]))]);
         ids.push(client.send(7, &request).await);
     }
-    // The first answer shows that they arrived.
+    // The first response shows that the requests arrived.
     client.receive::<ProduceRequest>(7, ids[0]).await;
     let stopped = tokio::spawn(rig.broker.stop());
     let mut answered = 1;

@@ -1,4 +1,4 @@
-//! Transactions as clients see them: begun, seen or not seen, ended, taken over.
+//! Transactions as clients see them: start, visibility, completion and fencing.
 
 use proto_kafka::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use proto_kafka::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -56,7 +56,7 @@ impl Producer {
         }
     }
 
-    /// Adds partitions; answers the error of each.
+    /// Adds partitions, and returns the error code of each.
     async fn add(&mut self, version: i16, partitions: &[i32]) -> Vec<i16> {
         let request = AddPartitionsToTxnRequest::default()
             .with_v3_and_below_transactional_id(id(ID))
@@ -174,7 +174,7 @@ async fn a_transaction_is_seen_when_it_is_committed_and_named_when_it_is_aborted
         assert!(bytes > 0);
         assert_eq!((stable, aborted), (8, vec![(producer.id, 6)]));
     }
-    // A reader of everything is told of none.
+    // A `read_uncommitted` consumer gets no list of aborted transactions.
     let all = reader.fetch(0, 0).await;
     assert_eq!(all.aborted_transactions, None);
     assert_eq!(all.high_watermark, 8);

@@ -15,35 +15,35 @@ use crate::codec::messages::fetch_request::{FetchPartition, FetchTopic};
 use crate::codec::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use crate::codec::messages::{BrokerId, FetchRequest, ListOffsetsRequest};
 
-/// The first version that names topics by their ids: by its name, one that was made again would be read on at an offset of
-/// the one before.
+/// The first version with topic ids. Fetching by name would continue a recreated topic at an offset
+/// from the deleted one.
 const FETCH_VERSION: i16 = 13;
 /// The last version that identifies topics by name. Brokers of release 3d6b46d serve no later one.
 const BY_NAME_VERSION: i16 = 12;
 const OFFSETS_VERSION: i16 = 7;
-/// Not a broker that copies.
+/// The `replica_id` of a consumer, as opposed to a follower.
 const CONSUMER: BrokerId = BrokerId(-1);
 /// Records of committed transactions only.
 const READ_COMMITTED: i8 = 1;
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
 
-/// What is to be read of one partition.
+/// The fetch parameters of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchWish {
     /// The topic.
     pub topic: Arc<str>,
-    /// Its id, by which it is found.
+    /// The topic id, which identifies the topic in the request.
     pub topic_id: Uuid,
     /// The partition.
     pub partition: u32,
-    /// From which offset on.
+    /// The offset to start at.
     pub offset: i64,
-    /// At most about so many bytes; at least one batch if there is one.
+    /// The approximate byte limit. At least one batch is returned, if there is one.
     pub bytes_max: usize,
 }
 
-/// What was read of one partition.
+/// The fetch result of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FetchedRange {
     /// The topic.
@@ -54,20 +54,20 @@ pub struct FetchedRange {
     pub batches: Bytes,
     /// (producer id, first offset) of aborted transactions with records among the batches.
     pub aborted: Vec<(i64, i64)>,
-    /// The offset before which there is something to read, as of this answer. Without batches a partition
-    /// may have some all the same, when others have used up the answer; below 0 the broker does not say.
+    /// The last stable offset at the time of the response, or negative if the broker omitted it. A
+    /// partition can have records but return none, when others have filled the response.
     pub end: i64,
     /// Kafka's error code, 0 for none.
     pub code: i16,
 }
 
 impl Client {
-    /// Reads several partitions, committed records only. When there is nothing in any of them the
-    /// broker holds the answer back for up to `wait`. The first ones are served first: one that gets
-    /// nothing is not therefore at its end, see [`FetchedRange::end`].
+    /// Fetches committed records from several partitions. If none has any, the broker waits for up
+    /// to `wait`. Partitions are served in order, so an empty result does not imply the end of a
+    /// partition: see [`FetchedRange::end`].
     ///
     /// # Errors
-    /// [`ClientError`]; what is wrong with one partition stands in its range.
+    /// [`ClientError`]. Per-partition errors are in [`FetchedRange::code`].
     pub async fn fetch(
         &self,
         wishes: &[FetchWish],

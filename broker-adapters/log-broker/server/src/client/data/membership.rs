@@ -1,4 +1,4 @@
-//! Groups: committed offsets, and which partitions are this member's.
+//! Consumer group membership, assignment and committed offsets.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,9 +30,9 @@ const SYNC_VERSION: i16 = 3;
 const HEARTBEAT_VERSION: i16 = 3;
 const LEAVE_VERSION: i16 = 3;
 const PROTOCOL_TYPE: &str = "consumer";
-/// The name of the way in which partitions are spread, which all members must share.
+/// The assignor's name, which all members must support.
 const PROTOCOL: &str = "range";
-/// The generation of somebody who commits without being a member.
+/// The generation of a commit from outside the group.
 const NO_GENERATION: i32 = -1;
 
 /// A topic's name and a partition.
@@ -43,12 +43,12 @@ pub type Partition = (Arc<str>, u32);
 pub struct JoinOptions {
     /// The group.
     pub group: String,
-    /// A name that this member has again when it is started anew: it takes the place of its earlier self at once,
-    /// which is then told that it is replaced.
+    /// The `group.instance.id`, for static membership. A restarted member immediately replaces its
+    /// previous instance, which is fenced.
     pub instance: Option<String>,
-    /// Topics that this member wants partitions of.
+    /// The subscribed topics.
     pub topics: Vec<Arc<str>>,
-    /// A member that is silent for so long is taken for gone.
+    /// The broker removes a member that sends no heartbeat for this long.
     pub session_timeout: Duration,
     /// Longest time that the others wait for a member to join again.
     pub rebalance_timeout: Duration,
@@ -59,25 +59,25 @@ pub struct JoinOptions {
 pub struct Member {
     /// The group.
     pub group: String,
-    /// The name that the broker gave.
+    /// The member id that the broker assigned.
     pub id: String,
-    /// That of [`JoinOptions::instance`].
+    /// See [`JoinOptions::instance`].
     pub instance: Option<String>,
     /// Counts rebalances.
     pub generation: i32,
 }
 
-/// What a generation gave to a member.
+/// A member's partitions in one generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// Who it is for.
+    /// The member.
     pub member: Member,
     /// Its partitions, sorted.
     pub partitions: Vec<Partition>,
 }
 
 impl Client {
-    /// The next offset to read for a group, of each partition for which it ever committed one.
+    /// Returns a group's committed offsets. Partitions without one are omitted.
     ///
     /// # Errors
     /// [`ClientError`]; code 88 while an open transaction holds one of them.
@@ -112,11 +112,11 @@ impl Client {
         Ok(offsets)
     }
 
-    /// Stores the next offsets to read. As a member, only while its generation lasts. Nothing is stored for a topic that was
-    /// deleted since it was read, and nobody will miss it.
+    /// Commits the next offsets to read. A member can commit only during its generation. Offsets of
+    /// a topic that was deleted since it was read are skipped without an error.
     ///
     /// # Errors
-    /// [`ClientError`]; the first one when several partitions are refused. See
+    /// [`ClientError`]: the first one if several partitions are rejected. See
     /// [`ClientError::is_rebalance`].
     pub async fn commit(
         &self,
@@ -163,15 +163,14 @@ impl Client {
         }
     }
 
-    /// Joins a group, or joins it again after a rebalance, and waits until every member knows what
-    /// is its own. `known` is the name from before, if there was one, and is kept up to date: whoever came again under
-    /// another name would have the others wait for its earlier self.
+    /// Joins or rejoins a group, and waits for the assignment. `known` is the previous member id,
+    /// if any, and is updated. Rejoining under a new id would make the group wait for the old one.
     ///
     /// # Errors
-    /// [`ClientError`]; when [`ClientError::is_rebalance`], to be tried again at once.
+    /// [`ClientError`]. If [`ClientError::is_rebalance`], retry immediately.
     ///
     /// # Cancellation
-    /// The broker takes the member for gone after its session timeout.
+    /// The broker removes the member after its session timeout.
     pub async fn join(
         &self,
         options: &JoinOptions,
@@ -180,7 +179,7 @@ impl Client {
         let mut joined = self
             .join_as(options, known.as_deref().unwrap_or(""))
             .await?;
-        // Who comes without a name is given one, and asked to come again with it.
+        // The broker assigns a new member an id, and requires it to rejoin with that id.
         if let Joined::Named(id) = joined {
             joined = self.join_as(options, known.insert(id)).await?;
         }
@@ -234,7 +233,7 @@ impl Client {
         Ok(Joined::Member(member, members))
     }
 
-    /// The leader's work: every member's partitions.
+    /// Computes every member's assignment, as the group leader.
     async fn assignments(
         &self,
         members: Vec<(String, Subscription)>,
@@ -263,7 +262,7 @@ impl Client {
             .with_member_id(text(&member.id))
             .with_group_instance_id(member.instance())
             .with_assignments(assignments);
-        // The leader may take its time.
+        // The response waits for the leader's assignments.
         let wait = self.options.timeout;
         let answer = self.call(SYNC_VERSION, &request, wait).await?;
         ClientError::check(
@@ -276,10 +275,10 @@ impl Client {
         Ok(Assignment { member, partitions })
     }
 
-    /// Says that the member is there.
+    /// Sends a heartbeat.
     ///
     /// # Errors
-    /// [`ClientError`]; when [`ClientError::is_rebalance`], it has to join again.
+    /// [`ClientError`]. If [`ClientError::is_rebalance`], the member must rejoin.
     pub async fn heartbeat(&self, member: &Member) -> Result<(), ClientError> {
         let request = HeartbeatRequest::default()
             .with_group_id(group_id(&member.group))
@@ -317,8 +316,8 @@ impl Client {
 }
 
 impl ClientError {
-    /// Whether the group has moved on without this member: it has to join again, under its old name
-    /// unless [`ClientError::is_forgotten`].
+    /// Whether the member must rejoin its group. It keeps its member id unless
+    /// [`ClientError::is_forgotten`].
     pub fn is_rebalance(&self) -> bool {
         let moved_on = [
             ErrorCode::RebalanceInProgress,
@@ -334,7 +333,7 @@ impl ClientError {
         self.code() == Some(ErrorCode::UnknownMemberId.code())
     }
 
-    /// Whether somebody else has joined as the same [`JoinOptions::instance`].
+    /// Whether another member has joined with the same [`JoinOptions::instance`].
     pub fn is_replaced(&self) -> bool {
         self.code() == Some(ErrorCode::FencedInstanceId.code())
     }
@@ -347,14 +346,14 @@ impl Member {
 }
 
 enum Joined {
-    /// A member; the leader is told of all of them.
+    /// The member has joined. The leader also gets every member's subscription.
     Member(Member, Vec<(String, Subscription)>),
-    /// The name under which to come again.
+    /// The member id to rejoin with.
     Named(String),
 }
 
-/// Kafka's range assignment: of each topic, consecutive partitions to each member that wants the
-/// topic, in the order of their names; the first ones get one more when it does not come out even.
+/// Kafka's range assignor. Each topic's subscribers get consecutive partitions, in order of member
+/// id. The first members get one more if the partitions do not divide evenly.
 fn spread(
     members: &[(String, Subscription)],
     topics: &TopicPartitions,

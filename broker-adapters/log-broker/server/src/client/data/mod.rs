@@ -1,7 +1,7 @@
-//! What relays and consumers ask of a broker: publish, fetch, offsets, membership of a group.
+//! The requests of relays and consumers: publish, fetch, offsets and group membership.
 //!
-//! Only requests that may be repeated, so that a connection that the broker has closed meanwhile is
-//! replaced without anybody noticing.
+//! All of them are safe to retry, so the client reconnects transparently when the broker has closed
+//! the connection.
 
 mod fetch;
 mod membership;
@@ -23,9 +23,9 @@ pub use membership::{Assignment, JoinOptions, Member, Partition};
 pub use publish::{PublishAnswer, PublishRefusal};
 pub use topics::TopicPartitions;
 
-/// One connection to one broker, made when it is first needed and again when it is lost.
+/// One connection to one broker, opened on first use and reopened when it is lost.
 ///
-/// Calls from several tasks wait for each other; a long poll wants a client of its own.
+/// Concurrent calls are serialized, so use a separate client for long polls.
 pub struct Client {
     options: ClientOptions,
     connection: Mutex<Option<Connection>>,
@@ -52,8 +52,8 @@ impl Client {
         }
     }
 
-    /// How many requests were sent twice, for the connection ended before the first answer: the broker may have
-    /// carried them out both times.
+    /// The number of requests resent because the connection dropped before the response. The broker
+    /// may have executed them twice.
     pub fn repeats(&self) -> u64 {
         self.repeats.load(Ordering::Relaxed)
     }
@@ -63,11 +63,10 @@ impl Client {
         &self.options.address
     }
 
-    /// Sends a request and waits for its answer: `wait` longer than usual, for a request that the
-    /// broker may hold back so long.
+    /// Sends a request and waits for its response. `wait` extends the timeout for a request that
+    /// the broker may delay.
     ///
-    /// Cancellation: whether the broker carried the request out is unknown, and the connection is
-    /// given up.
+    /// Cancellation drops the connection. The broker may or may not have executed the request.
     async fn call<R: Request>(
         &self,
         version: i16,
@@ -82,7 +81,8 @@ impl Client {
                     *slot = Some(connection);
                     return Ok(answer);
                 }
-                // The broker had closed it (it was idle, or the broker is a new one): try anew.
+                // The reused connection was closed by an idle timeout or a broker restart.
+                // Reconnect.
                 Err(ClientError::Unreachable { .. }) if !is_new => {
                     self.repeats.fetch_add(1, Ordering::Relaxed);
                 }
@@ -98,8 +98,8 @@ impl Client {
         Ok(slot.insert(connection).serves::<R>(version))
     }
 
-    /// The connection, and whether it was just made. Taken out: a call that is dropped half-way must not leave
-    /// its answer to the next one.
+    /// Returns the connection, and whether it is new. It is removed from `slot` so that a cancelled
+    /// call cannot leave its response for the next call to read.
     async fn take(&self, slot: &mut Option<Connection>) -> Result<(Connection, bool), ClientError> {
         Ok(match slot.take() {
             Some(connection) => (connection, false),
@@ -107,7 +107,7 @@ impl Client {
         })
     }
 
-    /// An answer that cannot be read.
+    /// Returns the error for a malformed response.
     fn confused(&self, reason: &dyn std::fmt::Display) -> ClientError {
         ClientError::Protocol {
             address: self.options.address.clone(),
@@ -117,7 +117,7 @@ impl Client {
 }
 
 impl ClientError {
-    /// Kafka's error code, when the broker answered with one.
+    /// Kafka's error code, if the broker returned one.
     pub fn code(&self) -> Option<i16> {
         match self {
             Self::Refused { code, .. } => Some(*code),

@@ -1,4 +1,4 @@
-//! Duplicate-proof publish: a Produce request with a publication beside the records.
+//! Deduplicated publish: a Produce request that carries a publication.
 
 use std::sync::atomic::Ordering;
 
@@ -13,52 +13,52 @@ use crate::codec::messages::produce_request::{PartitionProduceData, TopicProduce
 use crate::codec::messages::{DescribeAclsRequest, ProduceRequest, ProduceResponse};
 use crate::codec::{self, PUBLICATION, PUBLICATION_FROM, PublicationVersion, Published};
 
-/// All replicas: with this broker, the disk.
+/// `acks=all`, which on this broker means written to disk.
 const ACKS_ALL: i16 = -1;
-/// The leader alone: a publication is refused with it, for it is stored durably or not at all.
+/// `acks=1`, used for probes. The broker rejects such a publication, because publications must be
+/// durable.
 const ACKS_REFUSED: i16 = 1;
 
-/// What became of a publish that the broker took.
+/// The result of an accepted publish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PublishAnswer {
-    /// Durable; offset of the first record of each slice.
+    /// The records are durable.
     Stored {
-        /// In the order of the append's slices.
+        /// The first offset of each slice, in slice order.
         first_offsets: Vec<i64>,
     },
-    /// Nothing was stored, and these records, by their place among all of the append, need not be:
-    /// they are durable already.
+    /// Nothing was stored, because the records at these indexes are already durable.
     Duplicates {
-        /// Places, counted from 0.
+        /// Zero-based indexes among all records of the append.
         indexes: Vec<usize>,
     },
 }
 
-/// Why a broker did not take a publish. Nothing of it is stored.
+/// Why a publish failed. Nothing was stored, unless the variant says otherwise.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum PublishRefusal {
-    /// It could not be asked, or did not answer: whether it is stored is unknown.
+    /// The request failed or got no response. The records may or may not be stored.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// A newer epoch has published.
     #[error("publish: epoch {epoch} is fenced, because epoch {newer} has already published")]
     Fenced {
-        /// That of the append.
+        /// The epoch of the rejected append.
         epoch: i64,
-        /// The newest one.
+        /// The publisher's latest epoch.
         newer: i64,
     },
-    /// Another history of the publisher's numbers has published under its name.
+    /// A store with a diverged history has published under the same publisher name.
     #[error(
         "publish: seq {seq} is already stored for a different record: two store histories share \
          one publisher name"
     )]
     Forked {
-        /// The number.
+        /// The conflicting seq.
         seq: i64,
     },
-    /// A batch is larger than its topic takes. Nothing is stored.
+    /// A batch exceeds its topic's size limit. Nothing is stored.
     #[error("publish: topic {topic} accepts batches of at most {limit} bytes")]
     TooLarge {
         /// The topic.
@@ -66,36 +66,36 @@ pub enum PublishRefusal {
         /// Its `max.message.bytes`.
         limit: u32,
     },
-    /// A record without a key is for a topic that is compacted. Nothing is stored.
+    /// A record for a compacted topic has no key. Nothing is stored.
     #[error("publish: topic {topic} is compacted and rejects records without a key")]
     NoKey {
         /// The topic.
         topic: String,
     },
-    /// The user has no right to write to a topic. Nothing is stored.
+    /// The user has no permission to write to a topic. Nothing is stored.
     #[error("publish: this user has no permission to write to topic {topic}")]
     Forbidden {
         /// The topic.
         topic: String,
     },
-    /// The broker does not take it now.
+    /// The broker rejected the publish temporarily.
     #[error("publish to the broker at {address}: {problem}")]
     Unavailable {
         /// The broker.
         address: String,
-        /// What it said.
+        /// The broker's error message.
         problem: String,
     },
-    /// The broker will never take it.
+    /// The broker rejected the publish permanently.
     #[error("publish to the broker at {address}: {problem}")]
     Refused {
         /// The broker.
         address: String,
-        /// What it said.
+        /// The broker's error message.
         problem: String,
     },
-    /// It is some other broker, which would store duplicates: nothing must be published there in
-    /// this way.
+    /// The server is not the bundled broker. It would store duplicates, so it must not receive
+    /// publications.
     #[error(
         "publish to the broker at {address}: it is not the bundled log broker (its response has \
          no publication result), so it would store duplicates. Hint: point the destination's \
@@ -108,13 +108,13 @@ pub enum PublishRefusal {
 }
 
 impl Client {
-    /// Whether the bundled log broker answers there, which drops duplicates, and not some other
-    /// broker of the same protocol. It is asked to publish in a way that it must refuse: nothing
-    /// is written, and no epoch is fenced.
+    /// Checks that the server is the bundled broker, which drops duplicates, and not another
+    /// Kafka-compatible one. Sends a probe that the broker must reject, so nothing is written and
+    /// no epoch is fenced.
     ///
     /// # Errors
-    /// [`PublishRefusal::NotOurs`] for another broker; [`PublishRefusal::Unavailable`] when this user has no right
-    /// to; [`PublishRefusal::Client`] when it cannot be asked.
+    /// [`PublishRefusal::NotOurs`] for another broker, [`PublishRefusal::Unavailable`] if the user
+    /// may not publish, and [`PublishRefusal::Client`] if the request fails.
     pub async fn check_publishes(&self) -> Result<(), PublishRefusal> {
         let nothing = Publication::default();
         let mut answer = self.call_ours(self.question(), &nothing).await?;
@@ -129,15 +129,15 @@ impl Client {
         }
     }
 
-    /// A request whose publication must be refused.
+    /// Builds a probe: a request whose publication the broker must reject.
     fn question(&self) -> ProduceRequest {
         ProduceRequest::default()
             .with_acks(ACKS_REFUSED)
             .with_timeout_ms(self.timeout_ms())
     }
 
-    /// Sends a publication once the broker has shown that it knows what that is: each connection may lead to another
-    /// broker than the last, which would store every try.
+    /// Sends a publication after probing that the broker supports it. Each new connection is
+    /// probed, because it may reach a different broker, which would store every retry.
     async fn call_ours(
         &self,
         mut request: ProduceRequest,
@@ -162,7 +162,7 @@ impl Client {
         }
     }
 
-    /// Nothing when the broker is not ours.
+    /// Returns `None` if the broker does not support publications.
     async fn ask_and_call(
         &self,
         connection: &mut Connection,
@@ -200,10 +200,10 @@ impl Client {
         }
     }
 
-    /// Appends batches with their publication, all or none, as
-    /// [`Log::append`](outbox_log_broker::Log::append) does. The slices must be sorted by topic and
-    /// partition. May be repeated: what was stored the first time is answered as duplicates. A broker that is
-    /// not ours is sent no records.
+    /// Atomically appends batches with their publication, like
+    /// [`Log::append`](outbox_log_broker::Log::append). The slices must be sorted by topic and
+    /// partition. Safe to retry: records that are already stored are reported as duplicates.
+    /// Records are sent only to the bundled broker.
     ///
     /// # Errors
     /// [`PublishRefusal`].

@@ -1,4 +1,4 @@
-//! Topics: which there are, and new ones.
+//! Looking up and creating topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,10 +16,10 @@ use crate::codec::messages::{CreateTopicsRequest, MetadataRequest, TopicName};
 use crate::codec::{ErrorCode, MADE_FOR, StrBytes};
 
 const METADATA_VERSION: i16 = 9;
-/// The first version that tells the ids of topics. Whether a broker is ours is found out without it.
+/// The first version with topic ids. Detecting the bundled broker does not require it.
 const IDS_VERSION: i16 = 10;
 const CREATE_VERSION: i16 = 5;
-/// Replicas of a topic that are asked for: as many as the broker makes of its own accord.
+/// Requests the broker's default replication factor.
 const REPLICAS_DEFAULT: i16 = -1;
 
 /// Number of partitions of each topic.
@@ -47,7 +47,7 @@ impl Client {
         Ok(topics.first().map(|topic| topic.partitions.len() as u32))
     }
 
-    /// The id of a topic, if there is one of that name: another one when it was deleted and made again.
+    /// Returns a topic's id, if the topic exists. A recreated topic has a new id.
     ///
     /// # Errors
     /// [`ClientError`].
@@ -56,7 +56,7 @@ impl Client {
         Ok(topics.first().map(|topic| topic.topic_id))
     }
 
-    /// The topics that are there: all, or the one of this name.
+    /// Returns the metadata of all topics, or of the named one if it exists.
     async fn metadata(
         &self,
         version: i16,
@@ -77,7 +77,7 @@ impl Client {
         Ok(topics)
     }
 
-    /// Creates a topic that a message for `destination` names, unless there is one. Answers its number of
+    /// Creates a topic on behalf of `destination`, unless it exists. Returns its number of
     /// partitions.
     ///
     /// # Errors
@@ -104,7 +104,7 @@ impl Client {
         let said = answer.topics.first();
         let said = said.ok_or_else(|| self.confused(&format!("{what}: the response is empty")))?;
         if said.error_code == ErrorCode::TopicAlreadyExists.code() {
-            // Somebody was faster.
+            // Another client created it first.
             return Ok(self.topic(name).await?.unwrap_or(partitions));
         }
         ClientError::check(&what, said.error_code, said.error_message.as_deref())?;

@@ -1,38 +1,39 @@
-//! Who reads which partitions.
+//! Server-side partition assignors.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use super::topics::{Partition, Partitions, Topics};
 
-/// Rounds of evening out. One is enough where all read the same topics; what is uneven after so many is a little uneven.
+/// Maximum balancing rounds. One suffices if all members have the same subscription. Any imbalance
+/// left after this many is small.
 const ROUNDS_MAX: usize = 8;
 
-/// How partitions are shared out.
+/// An assignment strategy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Assignor {
-    /// As many for each as can be, and as few changes.
+    /// Balances partition counts while moving as few partitions as possible.
     #[default]
     Uniform,
-    /// Of each topic a stretch for each, so that partitions of the same number in different topics are read by the same
-    /// member.
+    /// Gives each member a contiguous range of each topic, so that one member reads the same
+    /// partition number of different topics.
     Range,
 }
 
-/// A member, for those who share out.
+/// The assignor's view of a member.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
-    /// The topics that it reads.
+    /// Its subscribed topics.
     pub topics: &'a Arc<BTreeSet<Arc<str>>>,
-    /// What it was to have until now.
+    /// Its previous target assignment.
     pub had: &'a Partitions,
 }
 
 impl Assignor {
-    /// All of them, best first.
+    /// All assignors, in order of preference.
     pub const ALL: [Self; 2] = [Self::Uniform, Self::Range];
 
-    /// What Kafka calls it.
+    /// Kafka's name for the assignor.
     pub fn name(self) -> &'static str {
         match self {
             Self::Uniform => "uniform",
@@ -40,7 +41,8 @@ impl Assignor {
         }
     }
 
-    /// What each of `readers` is to have: every partition of a topic that anybody reads has one reader.
+    /// Returns the target assignment of each of `readers`. Every partition of a subscribed topic
+    /// goes to exactly one.
     pub fn share_out(self, topics: &Topics, readers: &[Reader<'_>]) -> Vec<Partitions> {
         match self {
             Self::Uniform => uniform(topics, readers),
@@ -68,7 +70,7 @@ fn range(topics: &Topics, readers: &[Reader<'_>]) -> Vec<Partitions> {
 
 fn uniform(topics: &Topics, readers: &[Reader<'_>]) -> Vec<Partitions> {
     let mut classes = classes(topics, readers);
-    // Those that few can read are given out first.
+    // Assign the topics with the fewest subscribers first.
     classes.sort_by_key(|class| class.members.len());
     let mut had: HashMap<Partition, usize> = HashMap::new();
     for (member, reader) in readers.iter().enumerate() {
@@ -106,9 +108,9 @@ fn uniform(topics: &Topics, readers: &[Reader<'_>]) -> Vec<Partitions> {
     shares
 }
 
-/// Topics that are read by the same members.
+/// Topics with the same set of subscribers.
 struct Class {
-    /// By rising number.
+    /// Member indexes, ascending.
     members: Vec<usize>,
     topics: Vec<(uuid::Uuid, u32)>,
 }
@@ -120,7 +122,7 @@ impl Class {
     }
 }
 
-/// Who has what of a class.
+/// The assignment of one class while it is being balanced.
 #[derive(Default)]
 struct Scale {
     free: Vec<Partition>,
@@ -128,7 +130,8 @@ struct Scale {
 }
 
 impl Scale {
-    /// Gives what is free to those who have least in all, then evens out. Answers how many partitions went to somebody else.
+    /// Gives unassigned partitions to the least loaded members, then balances. Returns the number
+    /// of partitions moved.
     fn settle(&mut self, class: &Class, loads: &mut [usize]) -> usize {
         let mut moved = 0;
         let mut least: BTreeSet<_> = class.members.iter().map(|&m| (loads[m], m)).collect();
@@ -168,14 +171,16 @@ impl Scale {
     }
 }
 
-/// What is read by the same members belongs together. Members that read the same share what says so.
+/// Groups topics by their subscribers. Members with equal subscriptions share one `Arc`, so
+/// pointers are compared.
 fn classes(topics: &Topics, readers: &[Reader<'_>]) -> Vec<Class> {
     let mut subscriptions: BTreeMap<*const BTreeSet<Arc<str>>, Vec<usize>> = BTreeMap::new();
     for (member, reader) in readers.iter().enumerate() {
         let same = subscriptions.entry(Arc::as_ptr(reader.topics));
         same.or_default().push(member);
     }
-    // Of each topic the first members of its subscriptions, by which its class is known.
+    // For each topic, the first member of each subscription that contains it. This list identifies
+    // the topic's class.
     let mut read_by: BTreeMap<&Arc<str>, Vec<usize>> = BTreeMap::new();
     for members in subscriptions.values() {
         for topic in readers[members[0]].topics.iter() {

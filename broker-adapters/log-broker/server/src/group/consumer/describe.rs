@@ -1,4 +1,4 @@
-//! What can be seen of a group.
+//! Read-only descriptions of groups.
 
 use std::sync::Arc;
 
@@ -8,42 +8,42 @@ use super::names::Names;
 use super::topics::{Partition, Partitions};
 use crate::group::{Client, GroupState};
 
-/// A group, looked at closely.
+/// The details of a KIP-848 group.
 #[derive(Clone, Debug)]
 pub struct SharedOut {
-    /// Where it stands.
+    /// The group's state.
     pub state: GroupState,
-    /// How often partitions were shared out.
+    /// The group epoch, which rises with each new target assignment.
     pub epoch: i32,
-    /// How they were the last time.
+    /// The assignor in use.
     pub assignor: Assignor,
     /// Its members.
     pub members: Vec<DescribedReader>,
 }
 
-/// One member, looked at closely.
+/// The details of one member.
 #[derive(Clone, Debug)]
 pub struct DescribedReader {
     /// Its id.
     pub id: Arc<str>,
-    /// Its lasting name, if it has one.
+    /// The group instance id of a static member.
     pub instance: Option<Arc<str>>,
-    /// Who it says it is.
+    /// Its client id and host.
     pub client: Client,
-    /// How far it has come.
+    /// The member epoch.
     pub epoch: i32,
-    /// The topics that it reads by name.
+    /// The topics subscribed to by name.
     pub names: Names,
-    /// The pattern of others.
+    /// The subscription regex.
     pub pattern: Option<Arc<str>>,
-    /// What it may read.
+    /// Its current assignment.
     pub assigned: Partitions,
-    /// What it is to have in the end.
+    /// Its target assignment.
     pub target: Partitions,
 }
 
 impl ConsumerGroup {
-    /// Where it stands.
+    /// The group's state.
     pub fn state(&self) -> GroupState {
         if self.members.is_empty() {
             return GroupState::Empty;
@@ -54,7 +54,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// All that can be seen.
+    /// Describes the group and its members.
     pub fn describe(&self) -> SharedOut {
         let members = self.members.iter().map(|(id, member)| DescribedReader {
             id: id.clone(),
@@ -74,7 +74,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The names of the topics that somebody reads.
+    /// The topics that any member subscribes to.
     pub fn read_topics(&self) -> impl Iterator<Item = String> {
         let names = self.members.values().flat_map(|member| &*member.reads);
         names.map(|name| name.to_string())

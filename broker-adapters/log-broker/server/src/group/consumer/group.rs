@@ -1,7 +1,7 @@
-//! One group whose partitions the coordinator shares out. Its events.
+//! The state machine of one KIP-848 group.
 //!
-//! **A partition has one reader at a time:** from when a member is told to read it until that member has said that it has given
-//! it up, or is given up itself, it is `taken`, and nobody else is told to read it.
+//! **A partition has one owner at a time.** It is `taken` from when it is assigned to a member
+//! until that member acknowledges its revocation or is removed. No other member gets it meanwhile.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -13,48 +13,48 @@ use super::names::{KnownNames, Names};
 use super::topics::{Partition, Partitions, Topic, Topics};
 use crate::group::{Commit, GroupError, GroupOptions, MemberRef, limits};
 
-/// What an event has at hand.
+/// The context of a heartbeat.
 pub struct Scene<'a> {
-    /// Any clock in ms that does not go back.
+    /// Monotonic time, in ms.
     pub now: u64,
     pub options: &'a GroupOptions,
-    /// How many more bytes it may hold.
+    /// How many more bytes the group may use.
     pub room: usize,
-    /// What is known of a topic.
+    /// Looks up a topic by name.
     pub topic: &'a dyn Fn(&str) -> Option<Topic>,
 }
 
 /// One group with its members.
 #[derive(Debug)]
 pub struct ConsumerGroup {
-    /// The user who was the first to join, where users are told apart.
+    /// The user of the first member, if it authenticated as one.
     pub owner: Option<Arc<str>>,
-    /// Rises when members, what they read, or topics change: then partitions are shared out anew.
+    /// Rises with each new target assignment, after members, subscriptions or topics change.
     pub epoch: i32,
     pub members: BTreeMap<Arc<str>, Member>,
-    /// Lasting name → member id.
+    /// Group instance id → member id.
     instances: BTreeMap<Arc<str>, Arc<str>>,
-    /// What members have said that they read.
+    /// The interned subscriptions.
     known: KnownNames,
-    /// Those that somebody reads, as they were when they were looked at last.
+    /// The subscribed topics, as of the last refresh.
     pub topics: Topics,
     looked_ms: u64,
-    /// Whether something has changed since partitions were shared out.
+    /// Whether the target assignment must be recomputed.
     stale: bool,
-    /// They are not before this time.
+    /// The earliest time to recompute it.
     rests_until_ms: u64,
-    /// What somebody may read, or has not given up yet.
+    /// The partitions that are assigned or still being revoked.
     taken: HashSet<Partition>,
-    /// What it holds.
+    /// The group's accounted memory.
     pub bytes: usize,
-    /// No later than the next time at which something is due.
+    /// At or before the next deadline.
     pub wake_ms: Option<u64>,
-    /// When the last member went.
+    /// When the last member left.
     empty_since_ms: u64,
 }
 
 impl ConsumerGroup {
-    /// A group without members. The first one waits until `rests_until_ms` for its share.
+    /// Creates an empty group. Its first assignment waits until `rests_until_ms`.
     pub fn new(now: u64, owner: Option<Arc<str>>, rests_until_ms: u64) -> Self {
         Self {
             owner,
@@ -73,30 +73,32 @@ impl ConsumerGroup {
         }
     }
 
-    /// How many bytes more the group may hold after a heartbeat: none for a member that wants what it wanted before.
+    /// Returns how many bytes a heartbeat can add to the group. Zero if the subscription is
+    /// unchanged.
     pub fn adds(&self, beat: &Beat) -> usize {
         match self.members.get(self.earlier_self(beat)) {
             Some(member) => beat.wanted_bytes().saturating_sub(member.wanted_bytes()),
             None if beat.epoch == JOINS => beat.bytes(),
-            // It is told that nobody knows it.
+            // The heartbeat will fail with UNKNOWN_MEMBER_ID.
             None => 0,
         }
     }
 
-    /// By which id a member is known, who may be back under its lasting name with another one.
+    /// Returns the id under which the member is stored. A restarted static member sends a different
+    /// one.
     fn earlier_self<'a>(&'a self, beat: &'a Beat) -> &'a Arc<str> {
         let named = beat.instance.as_ref().and_then(|i| self.instances.get(i));
         named.unwrap_or(&beat.member)
     }
 
-    /// A member says that it lives, what it wants, and what it has; it is told what to read.
+    /// Handles a heartbeat: updates the member, reconciles it, and returns its assignment.
     pub fn beat(&mut self, beat: Beat, scene: &Scene<'_>) -> Result<Told, GroupError> {
         let joined = match beat.epoch {
             LEAVES | PAUSES => return self.go(&beat, scene.now),
             JOINS => self.admit(&beat, scene)?,
             _ => self.check(&beat).map(|()| false)?,
         };
-        // It need not have got its last answer, or has lost all that it knew.
+        // The member may have missed the last response, or lost its state.
         let lacks = self.members[&beat.member].epoch != beat.epoch || beat.epoch == JOINS;
         let says_all = beat.owned.is_some()
             && beat.rebalance_timeout_ms.is_some()
@@ -122,7 +124,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// A member joins, begins anew, or takes the place of an earlier self. Answers whether there is one more.
+    /// Adds a member, resets a rejoining one, or replaces a static member's previous instance.
+    /// Returns whether the group grew.
     fn admit(&mut self, beat: &Beat, scene: &Scene<'_>) -> Result<bool, GroupError> {
         let id = &beat.member;
         let before = self.earlier_self(beat).clone();
@@ -154,10 +157,11 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a member is who it says it is, and where it says it is.
+    /// Validates the member's identity and epoch.
     fn check(&self, beat: &Beat) -> Result<(), GroupError> {
         let member = self.member(&beat.member, beat.instance.as_ref())?;
-        // A member that has not got its last answer has what it had before, or less.
+        // A member that missed the last response has the previous epoch, and a subset of its
+        // assignment.
         let owned = beat.owned.as_ref();
         let is_behind = beat.epoch == member.previous_epoch
             && owned.is_some_and(|owned| owned.is_subset(&member.assigned));
@@ -176,7 +180,8 @@ impl ConsumerGroup {
         self.members.get(id).ok_or(GroupError::UnknownMember)
     }
 
-    /// Takes over what a member says of itself. Answers whether it reads something else.
+    /// Applies the heartbeat's fields to the member. Returns whether its subscription or assignor
+    /// changed.
     fn update(&mut self, beat: Beat, scene: &Scene<'_>) -> bool {
         let now = scene.now;
         let names = beat.names.map(|names| self.known.shared(names));
@@ -214,13 +219,14 @@ impl ConsumerGroup {
         changed
     }
 
-    /// Whether everybody has what he is to have.
+    /// Whether every member has reached its target assignment.
     pub fn is_settled(&self) -> bool {
         !self.stale && self.members.values().all(|m| m.is_settled(self.epoch))
     }
 
-    /// Looks at the topics now and then, and shares out anew where something has changed. In a large group both take
-    /// milliseconds, in which everybody waits: it rests after them, so that who joins and leaves all the time keeps nobody.
+    /// Refreshes topic metadata periodically, and recomputes the target assignment after a change.
+    /// In a large group both block the coordinator for milliseconds. A backoff follows, so that a
+    /// member that keeps joining and leaving cannot stall the others.
     fn catch_up(&mut self, joins: bool, scene: &Scene<'_>) -> Result<(), GroupError> {
         let due = match self.stale {
             true => self.rests_until_ms,
@@ -230,7 +236,8 @@ impl ConsumerGroup {
             return Ok(());
         }
         let differ = match self.look(scene) {
-            // Members go on with the topics as they were. Who joins may have come for what there is no room for.
+            // Existing members continue with the old metadata. A joining member gets the error,
+            // because its subscription may be what exceeds the limit.
             Err(_) if !joins => false,
             looked => looked?,
         };
@@ -242,7 +249,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Looks at the topics that are read. Answers whether they have changed.
+    /// Refreshes the subscribed topics' metadata. Returns whether it changed.
     fn look(&mut self, scene: &Scene<'_>) -> Result<bool, GroupError> {
         self.looked_ms = scene.now;
         let mut topics = Topics::new();
@@ -268,7 +275,7 @@ impl ConsumerGroup {
         Ok(true)
     }
 
-    /// What members read, each once.
+    /// Returns the distinct subscriptions.
     fn subscriptions(&self) -> Vec<Names> {
         let mut seen = HashSet::new();
         let reads = self.members.values().map(|member| &member.reads);
@@ -276,7 +283,7 @@ impl ConsumerGroup {
         first.cloned().collect()
     }
 
-    /// How most members want it.
+    /// Returns the assignor that most members prefer.
     pub fn assignor(&self) -> Assignor {
         let wanted = |assignor| {
             let members = self.members.values();
@@ -288,7 +295,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// Says anew what each member is to have.
+    /// Recomputes the target assignment.
     fn share_out(&mut self) {
         self.epoch += 1;
         self.stale = false;
@@ -304,8 +311,8 @@ impl ConsumerGroup {
         self.weigh();
     }
 
-    /// Brings a member closer to what it is to have: it gives up first, and takes what is free then. Answers whether what it
-    /// may read has changed.
+    /// Moves a member toward its target: it first revokes partitions, then takes those that are
+    /// free. Returns whether its assignment changed.
     fn reconcile(&mut self, id: &Arc<str>, owned: Option<&Partitions>, now: u64) -> bool {
         let Some(member) = self.members.get_mut(id) else {
             return false;
@@ -318,7 +325,8 @@ impl ConsumerGroup {
         let revokes = !member.revoking.is_empty();
         if revokes {
             member.assigned = &member.assigned & &member.target;
-            // Of what it was told in an answer that got lost it knows nothing, and will never say that it has given it up.
+            // The member never acknowledges revoking partitions that it was assigned in a lost
+            // response, so release those now.
             member.hand_back(owned, &mut self.taken);
         }
         if !member.revoking.is_empty() {
@@ -341,7 +349,7 @@ impl ConsumerGroup {
         revokes || member.assigned.len() != had
     }
 
-    /// A member leaves, for good or for a while.
+    /// Handles a member that leaves, permanently or temporarily.
     fn go(&mut self, beat: &Beat, now: u64) -> Result<Told, GroupError> {
         self.member(&beat.member, beat.instance.as_ref())?;
         match self.members.get_mut(&beat.member) {
@@ -357,7 +365,7 @@ impl ConsumerGroup {
         })
     }
 
-    /// An administrator sends a member away, whom he knows by its id or its lasting name.
+    /// Removes a member on an administrator's request, by member id or group instance id.
     pub fn leave(&mut self, leaver: &MemberRef, now: u64) -> Result<(), GroupError> {
         let named = leaver.instance.as_ref().and_then(|i| self.instances.get(i));
         let id = match leaver.id.is_empty() {
@@ -369,7 +377,7 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// What the member has is the others' once the next of them is heard of.
+    /// Removes a member. Its partitions are reassigned on a later heartbeat of another member.
     fn give_up(&mut self, id: &Arc<str>, now: u64) {
         let Some(mut member) = self.members.remove(id) else {
             return;
@@ -390,12 +398,12 @@ impl ConsumerGroup {
         self.weigh();
     }
 
-    /// Since when nobody is there.
+    /// When the group became empty, or `None` if it has members.
     pub fn empty_since_ms(&self) -> Option<u64> {
         self.members.is_empty().then_some(self.empty_since_ms)
     }
 
-    /// Does what is due. Answers whether the group may be forgotten.
+    /// Handles expired deadlines. Returns whether the group can be dropped.
     pub fn expire(&mut self, now: u64) -> bool {
         let late = self.members.iter().filter(|(_, m)| m.gives_out_ms() <= now);
         let late: Vec<Arc<str>> = late.map(|(id, _)| id.clone()).collect();
@@ -414,7 +422,7 @@ impl ConsumerGroup {
         self.members.is_empty() && kept_until <= now
     }
 
-    /// Says whether somebody may commit offsets now.
+    /// Checks that the client may commit offsets for the group now.
     pub fn check_commit(&self, commit: &Commit) -> Result<(), GroupError> {
         let member = &commit.member;
         let names_nobody = member.id.is_empty() && member.instance.is_none();
@@ -426,14 +434,14 @@ impl ConsumerGroup {
         self.check_epoch(&member.id, commit.generation)
     }
 
-    /// Whether a member is where it says it is.
+    /// Validates the member's identity and epoch.
     pub fn check_epoch(&self, id: &str, epoch: i32) -> Result<(), GroupError> {
         let member = self.member(id, None)?;
         let same = member.epoch == epoch;
         same.then_some(()).ok_or(GroupError::StaleEpoch)
     }
 
-    /// The pattern of a member, when it is time to look which topics match it.
+    /// Returns a member's subscription regex if it is due to be matched again.
     pub fn pattern_due(&self, id: &str, now: u64) -> Option<Arc<str>> {
         let member = self.members.get(id)?;
         let due = member.matched_ms.saturating_add(limits::CONSUMER_MATCH_MS) <= now;
@@ -455,7 +463,8 @@ impl ConsumerGroup {
         self.bytes = names + members + weight(&self.topics);
     }
 
-    /// Counts anew what is otherwise kept count of: no two members have the same partition, nor the same names twice.
+    /// Asserts the invariants: no partition has two owners, `taken` is accurate, and equal
+    /// subscriptions are interned.
     #[cfg(test)]
     pub fn check_books(&self) {
         let mut taken = HashSet::new();
@@ -475,12 +484,12 @@ impl ConsumerGroup {
     }
 }
 
-/// What it takes to know whose partitions are.
+/// The accounted bytes for tracking these topics' partition assignments.
 fn weight(topics: &Topics) -> usize {
     partitions(topics) * limits::SHARED_PARTITION_BYTES
 }
 
-/// How many they have together.
+/// The total number of partitions.
 pub fn partitions(topics: &Topics) -> usize {
     topics.values().map(|topic| topic.partitions as usize).sum()
 }

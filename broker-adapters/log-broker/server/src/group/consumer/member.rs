@@ -1,4 +1,4 @@
-//! One member of a group whose partitions the coordinator shares out.
+//! One member of a KIP-848 group.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -9,38 +9,38 @@ use super::names::Names;
 use super::topics::{Partition, Partitions};
 use crate::group::{Client, limits};
 
-/// A member, and how far it has come on its way from what it reads to what it is to read.
+/// A member, and its progress toward its target assignment.
 #[derive(Clone, Debug)]
 pub struct Member {
     pub instance: Option<Arc<str>>,
     pub client: Client,
-    /// The group's epoch that the member has come to.
+    /// The last group epoch that the member reached.
     pub epoch: i32,
-    /// The one before, by which a member names itself that has not got its last answer.
+    /// The previous epoch, which the member sends if it missed the last response.
     pub previous_epoch: i32,
     pub rebalance_timeout_ms: u64,
     pub names: Names,
     pub pattern: Option<Arc<str>>,
-    /// The topics that matched its pattern when it was looked last.
+    /// The topics that matched its regex at the last check.
     pub matched: Names,
     pub matched_ms: u64,
     /// All topics that it reads: `names` and `matched`.
     pub reads: Names,
     pub assignor: Option<Assignor>,
-    /// What it is to have in the end.
+    /// Its target assignment.
     pub target: Partitions,
-    /// What it was told that it may read.
+    /// Its current assignment.
     pub assigned: Partitions,
-    /// What it was told to give up, and has not said that it has.
+    /// The partitions whose revocation it has not yet acknowledged.
     pub revoking: Partitions,
-    /// The group gives the member up at this time unless it has given these up.
+    /// The member is removed at this time unless it has acknowledged the revocation.
     pub revoke_by_ms: Option<u64>,
-    /// The group gives the member up at this time unless it is heard of.
+    /// The member is removed at this time unless it sends a heartbeat.
     pub expires_ms: u64,
 }
 
 impl Member {
-    /// A member that is nothing but there.
+    /// Creates a member with no subscription or assignment.
     pub fn new(beat: &Beat, now: u64) -> Self {
         Self {
             instance: beat.instance.clone(),
@@ -62,24 +62,24 @@ impl Member {
         }
     }
 
-    /// Whether it will be back under its lasting name.
+    /// Whether it is a static member that has left temporarily.
     pub fn is_away(&self) -> bool {
         self.epoch == PAUSES
     }
 
-    /// Whether it has all that it is to have, and nothing else.
+    /// Whether it has reached its target assignment.
     pub fn is_settled(&self, epoch: i32) -> bool {
         let has_all = self.assigned.len() == self.target.len() && self.revoking.is_empty();
         self.is_away() || (self.epoch == epoch && has_all)
     }
 
-    /// When the member is given up.
+    /// When the member is removed.
     pub fn gives_out_ms(&self) -> u64 {
         let revoke_by = self.revoke_by_ms.unwrap_or(u64::MAX);
         self.expires_ms.min(revoke_by)
     }
 
-    /// What it was told to give up is free for others if it is not among what it says that it reads.
+    /// Completes the revocation if `owned` contains none of the revoked partitions.
     pub fn hand_back(&mut self, owned: Option<&Partitions>, taken: &mut HashSet<Partition>) {
         if owned.is_some_and(|owned| owned.is_disjoint(&self.revoking)) {
             for partition in std::mem::take(&mut self.revoking) {
@@ -89,7 +89,7 @@ impl Member {
         }
     }
 
-    /// Everything that nobody else may read because of it, which it gives up with this.
+    /// Removes and returns all partitions that it is assigned or still revoking.
     pub fn release(&mut self) -> impl Iterator<Item = Partition> + use<> {
         self.revoke_by_ms = None;
         let revoking = std::mem::take(&mut self.revoking);
@@ -98,13 +98,13 @@ impl Member {
             .chain(revoking)
     }
 
-    /// What it wants to read takes so many bytes, as [`Beat::wanted_bytes`] counts them.
+    /// The size of its subscription, as [`Beat::wanted_bytes`] counts it.
     pub fn wanted_bytes(&self) -> usize {
         let names = self.names.iter().chain(&*self.matched);
         text_bytes(names.chain(&self.pattern))
     }
 
-    /// What its strings take, in bytes, but for what it reads.
+    /// Its accounted size in bytes, excluding the subscribed topic names.
     pub fn bytes(&self, id: &str) -> usize {
         let texts = [&self.client.id, &self.client.host].into_iter();
         let texts = texts.chain(&self.instance).chain(&self.pattern);

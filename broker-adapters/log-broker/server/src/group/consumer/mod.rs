@@ -1,12 +1,14 @@
-//! Groups by Kafka's newer protocol (KIP-848): the coordinator shares out, and members come to it one by one.
+//! Groups that use the consumer protocol (KIP-848). The coordinator assigns partitions, and each
+//! member converges independently.
 //!
-//! A group has an epoch, which rises when members, what they read, or topics change. Then [`Assignor`] says what each is to
-//! have. Each member gets there by its own heartbeats: it is told what to give up, says that it has, and gets what is free;
-//! with that it has come to the group's epoch. Nobody waits for all others, and who keeps its partitions notices nothing.
+//! The group epoch rises when members, subscriptions or topics change, and the [`Assignor`]
+//! computes a new target assignment. Each member reconciles through its own heartbeats: it revokes
+//! partitions, acknowledges that, and receives those that are free. It has then reached the group
+//! epoch. There is no group-wide barrier, so a member that keeps its partitions is not interrupted.
 //!
-//! - [`beat`]: what a member says, and what it is told.
-//! - [`group`]: one group, and its events.
-//! - [`assignor`]: who reads which partitions.
+//! - [`heartbeat`]: the request and its response.
+//! - [`group`]: the state machine of one group.
+//! - [`assignor`]: computes the target assignment.
 
 pub mod assignor;
 pub mod beat;

@@ -1,4 +1,5 @@
-//! Members that come, go, get no answers and die, while topics grow: no partition ever has two readers, and in the end each has one.
+//! Members join, leave, lose responses and crash while topics grow. No partition ever has two
+//! owners, and each has one in the end.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,17 +15,17 @@ use crate::group::{Commit, GroupError, GroupOptions, GroupState, Groups, MemberR
 
 const SESSION_MS: u64 = 45_000;
 
-/// What a client does on its side.
+/// The client side of a member.
 #[derive(Clone, Debug, Default)]
 struct Client {
     epoch: i32,
-    /// What it reads.
+    /// The partitions that it currently owns.
     owned: Partitions,
-    /// What it was told last.
+    /// The last assignment that it received.
     told: Partitions,
-    /// Whether it has to say what it reads.
+    /// Whether its next heartbeat must report its partitions.
     says: bool,
-    /// Whether it got no answer, and says everything again.
+    /// Whether it missed a response, and so resends all fields.
     lost: bool,
     reads: BTreeSet<Arc<str>>,
 }
@@ -72,7 +73,7 @@ impl World {
         self.beat(name, true);
     }
 
-    /// A heartbeat, whose answer may get lost.
+    /// Sends a heartbeat, whose response may be lost.
     fn beat(&mut self, name: &str, arrives: bool) {
         let id: Arc<str> = name.into();
         let Some(client) = self.clients.get(&id).cloned() else {
@@ -94,7 +95,7 @@ impl World {
                 client.epoch = told.epoch;
                 (client.says, client.lost) = (false, false);
                 if let Some(assignment) = told.assignment {
-                    // As Java's: it says nothing about what it knew.
+                    // Like the Java client, it does not acknowledge an unchanged assignment.
                     client.says = assignment != client.told;
                     client.told = assignment;
                 }
@@ -107,7 +108,7 @@ impl World {
             }
             Err(error) => panic!("{error}"),
         }
-        // It reads what it was told, and nothing else.
+        // It owns exactly its assignment.
         client.owned = client.told.clone();
         self.check_readers();
     }
@@ -119,12 +120,12 @@ impl World {
                 epoch: LEAVES,
                 ..Beat::default()
             };
-            // It may have been given up already.
+            // It may have been removed already.
             let _ = self.send(leaves);
         }
     }
 
-    /// No partition is read by two.
+    /// Asserts that no partition has two owners.
     fn check_readers(&self) {
         let mut read = BTreeSet::new();
         for (name, client) in &self.clients {
@@ -137,7 +138,7 @@ impl World {
         }
     }
 
-    /// Everybody is heard of, until nothing changes any more.
+    /// Sends heartbeats from all members until the group has converged.
     fn settle(&mut self) {
         for _ in 0..20 {
             self.now += 500;
@@ -173,7 +174,7 @@ fn who_joins_gets_a_part_once_the_others_have_given_it_up_and_they_keep_the_rest
 
 #[test]
 fn what_only_a_lost_answer_gave_to_a_member_is_free_for_others() {
-    // Whichever of the two partitions the one who stays has.
+    // Cover both partitions that the remaining member could own.
     for (stays, leaves) in [("one", "two"), ("two", "one")] {
         let mut world = World::new(&[("a", 2)]);
         world.join("one", &["a"]);
@@ -359,7 +360,7 @@ proptest! {
                 }
                 Event::Join(..) => {}
                 Event::Leave(member) => world.leave(&name(member)),
-                // Its partitions are read by nobody until its session is over.
+                // Its partitions are not consumed until its session times out.
                 Event::Die(member) => drop(world.clients.remove(&*name(member))),
                 Event::Beat(member, arrives) => world.beat(&name(member), arrives),
                 Event::Grow(topic) => {
@@ -368,7 +369,7 @@ proptest! {
                 }
                 Event::Wait(ms) => {
                     world.now += u64::from(ms);
-                    // Nobody who lives is silent for so long.
+                    // Live members send heartbeats before their sessions time out.
                     let names: Vec<Arc<str>> = world.clients.keys().cloned().collect();
                     names.iter().for_each(|name| world.beat(name, true));
                     world.groups.expire(world.now, &mut Vec::new());

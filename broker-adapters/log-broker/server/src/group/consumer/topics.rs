@@ -1,4 +1,4 @@
-//! What there is to be shared out.
+//! The topics and partitions to assign.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,17 +8,17 @@ use uuid::Uuid;
 /// One partition: its topic's id, and its number.
 pub type Partition = (Uuid, u32);
 
-/// Some partitions.
+/// A set of partitions.
 pub type Partitions = BTreeSet<Partition>;
 
 /// Topics by their names.
 pub type Topics = BTreeMap<Arc<str>, Topic>;
 
-/// A topic, as far as it matters here.
+/// The topic metadata that assignment needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// One that is made again under its name has another one.
+    /// A recreated topic has a new id.
     pub id: Uuid,
-    /// How many it has.
+    /// The number of partitions.
     pub partitions: u32,
 }

@@ -1,4 +1,4 @@
-//! Who may do what: commits, administration, bounds.
+//! Commit validation, administration and limits.
 
 use bytes::Bytes;
 
@@ -33,7 +33,7 @@ fn a_consumer_that_uses_offsets_only_commits_while_the_group_has_no_members() {
 #[test]
 fn a_commit_of_an_earlier_generation_or_a_stranger_is_refused() {
     let mut rig = Rig::new();
-    // After a restart of the broker nobody is known.
+    // After a broker restart, all members are unknown.
     assert_eq!(
         rig.check_commit(member("a"), 7),
         Err(GroupError::IllegalGeneration)

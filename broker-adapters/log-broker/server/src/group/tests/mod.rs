@@ -1,4 +1,4 @@
-//! The coordinator's behaviour, event by event, and a model that plays at random.
+//! Tests of individual coordinator events, and a randomized model test.
 
 mod access;
 mod model;

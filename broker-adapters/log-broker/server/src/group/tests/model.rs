@@ -1,4 +1,4 @@
-//! Members that join, sync, beat, leave and die at random, against the promises of a group.
+//! Checks a group's invariants while members join, sync, heartbeat, leave and crash at random.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ enum Op {
     Leave {
         client: usize,
     },
-    /// The process dies and starts anew without a word: it has forgotten who it was.
+    /// The process crashes and restarts, losing its member id.
     Restart {
         client: usize,
     },
@@ -75,9 +75,9 @@ struct Play {
     rig: Rig,
     processes: Vec<Process>,
     ids: usize,
-    /// What each generation is known to be, by everybody's word.
+    /// The protocol and protocol type reported for each generation.
     generations: BTreeMap<i32, (Arc<str>, Arc<str>)>,
-    /// Who was told to share out, for each generation.
+    /// The members that were asked to assign, per generation.
     leaders: BTreeMap<i32, BTreeSet<Arc<str>>>,
     /// Ticket of a sync → member and generation.
     syncs: BTreeMap<Ticket, (Arc<str>, i32)>,
@@ -177,7 +177,7 @@ impl Play {
         }
     }
 
-    /// Asks for a share. A leader gives each member its own id and the generation as a share.
+    /// Sends SyncGroup. A leader assigns each member a string of its id and the generation.
     fn sync(&mut self, client: usize, stale: bool) {
         let process = &self.processes[client];
         let generation = process.generation - i32::from(stale);
@@ -197,7 +197,7 @@ impl Play {
         self.processes[client].waits = Some(ticket);
     }
 
-    /// Hears what was answered since the last time, and holds it against the promises.
+    /// Checks the new responses against the invariants.
     fn hear(&mut self) {
         let answers: Vec<Answer> = self.rig.answered().cloned().collect();
         for answer in answers {
@@ -243,7 +243,8 @@ impl Play {
                     let (id, generation) = &self.syncs[&ticket];
                     let told = (synced.protocol.clone(), synced.protocol_type.clone());
                     assert_eq!(self.generations.get(generation), Some(&told));
-                    // A static member gets the share of its earlier self, whose id had its name.
+                    // A static member inherits the assignment of its previous instance, whose id
+                    // has the same prefix.
                     let share = String::from_utf8(synced.assignment.to_vec()).expect("text");
                     let client = id.split('-').next().expect("a client");
                     let own = share.starts_with(&format!("{client}-"))
@@ -269,7 +270,7 @@ impl Play {
         self.rig.groups.check_books();
     }
 
-    /// When everybody has fallen silent, everything must be over.
+    /// Once all members stop, every request must get a response and the group must expire.
     fn end(&mut self) {
         self.rig
             .advance(3 * limits::NEW_MEMBER_JOIN_MS + limits::EMPTY_GROUP_KEPT_MS);

@@ -1,4 +1,4 @@
-//! Joining, sharing out, and doing it again.
+//! Joining, syncing and rebalancing.
 
 use super::super::answer::{Answer, GroupError};
 use super::super::request::{Join, Sync, Ticket};
@@ -111,7 +111,7 @@ fn a_member_that_does_not_join_again_in_time_is_left_out() {
     let mut rig = Rig::new();
     let generation = rig.stable(&["a", "b"]);
     let a = rig.join("", joining("a"));
-    // It still says that it lives, so it is the rebalance that leaves it out.
+    // b keeps sending heartbeats, so only the rebalance timeout can remove it.
     for _ in 0..REBALANCE_MS / 5_000 {
         assert!(rig.waits(a));
         let _ = rig.heartbeat(&member("b"), generation);
@@ -176,7 +176,7 @@ fn the_protocol_that_most_members_like_best_is_chosen_of_those_that_all_support(
     );
     assert_eq!(rig.refused(alien).error, GroupError::InconsistentProtocol);
     rig.advance(2 * DELAY_MS);
-    // `sticky` is not supported by b, so a's vote goes to what it likes second.
+    // b does not support `sticky`, so a votes for its second choice.
     for ticket in tickets {
         assert_eq!(&*rig.joined(ticket).protocol, "range");
     }

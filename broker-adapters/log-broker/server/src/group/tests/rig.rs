@@ -1,4 +1,4 @@
-//! A coordinator with a clock of its own, and members that are easily told apart.
+//! A coordinator with a simulated clock and readable member ids.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub struct Rig {
     answers: BTreeMap<Ticket, Answer>,
 }
 
-/// A join to build upon.
+/// A join request with default fields.
 pub fn joining(member: &str) -> Join {
     Join {
         ticket: Ticket(0),
@@ -174,7 +174,7 @@ impl Rig {
         self.keep(out);
     }
 
-    /// Lets time go by, with everything that is due at its time.
+    /// Advances the clock, handling each deadline at its time.
     pub fn advance(&mut self, ms: u64) {
         let end = self.now + ms;
         while let Some(at) = self.groups.next_wake().filter(|at| *at <= end) {
@@ -228,7 +228,7 @@ impl Rig {
         self.synced(ticket).expect("a share").assignment
     }
 
-    /// A stable group of these members, of whom the first one leads; answers its generation.
+    /// Builds a stable group led by the first of `names`. Returns its generation.
     pub fn stable(&mut self, names: &[&str]) -> i32 {
         let tickets: Vec<Ticket> = names.iter().map(|n| self.join(n, joining(""))).collect();
         self.advance(2 * DELAY_MS);

@@ -1,4 +1,4 @@
-//! Groups of a user, beside those of others that have grown since.
+//! One user's groups after other users' groups have grown.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ use super::rig::*;
 
 const MIB: usize = 1024 * 1024;
 
-/// A join of a user who says so many bytes of himself.
+/// A join by `user` with `bytes` of metadata.
 fn saying(user: &str, bytes: usize) -> Join {
     let metadata = Bytes::from(vec![0; bytes]);
     let name = "range".into();
@@ -25,7 +25,8 @@ fn saying(user: &str, bytes: usize) -> Join {
     }
 }
 
-/// Others take what they may beside a user who has 12 MiB. His own share is 10 MiB from then on.
+/// Fills two other users' shares next to a user who holds 12 MiB. That user's share shrinks to
+/// 10 MiB.
 fn crowd(rig: &mut Rig) {
     for (user, bytes) in [("mail", 13 * MIB), ("chat", 39 * MIB / 4)] {
         let joined = rig.join_group(user, user, saying(user, bytes - 16 * 1024));
@@ -45,7 +46,7 @@ fn members_that_share_out_take_again_what_they_had_however_others_have_grown() {
     };
     assert_eq!(share_out(&mut rig, generation, 8 * MIB), Ok(8 * MIB));
     crowd(&mut rig);
-    // It says more of itself now that it has something, as cooperative members do.
+    // Like a cooperative member, it sends more metadata now that it owns partitions.
     for (says, gets, outcome) in [
         (5 * MIB, 7 * MIB, Ok(7 * MIB)),
         (5 * MIB, 8 * MIB, Err(GroupError::NoRoom)),
@@ -63,10 +64,10 @@ fn members_that_share_out_take_again_what_they_had_however_others_have_grown() {
     assert_eq!(rig.refused(new).error, GroupError::NoRoom);
 }
 
-/// A member for whom the broker shares out: its epoch, and what it reads.
+/// A KIP-848 member's epoch and partitions.
 type Reader = (i32, Partitions);
 
-/// It says all that it knows. The topic has so many partitions.
+/// Sends a full heartbeat, for a topic with this many `partitions`.
 fn beat(rig: &mut Rig, name: &str, it: &mut Reader, partitions: usize) -> Result<(), GroupError> {
     let beat = Beat {
         member: name.into(),
@@ -105,7 +106,7 @@ fn members_for_whom_the_broker_shares_out_go_on_however_others_have_grown() {
     b.0 = a.0;
     let gone = beat(&mut rig, "b", &mut b, all);
     assert_eq!(gone, Err(GroupError::UnknownMember), "it must know");
-    // There is no room for one more partition, but that keeps nobody from those that there are.
+    // One more partition would exceed the limit, but the existing ones stay assigned.
     rig.now += CONSUMER_LOOK_MS;
     assert_eq!(beat(&mut rig, "a", &mut a, all + 1), Ok(()));
     assert_eq!(a.1.len(), all);

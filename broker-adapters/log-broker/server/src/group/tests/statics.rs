@@ -1,4 +1,4 @@
-//! Members that keep their name over restarts.
+//! Static membership.
 
 use super::super::GroupState;
 use super::super::answer::GroupError;
@@ -12,7 +12,7 @@ fn joining_as(instance: &str, id: &str) -> Join {
     }
 }
 
-/// Two static members, stable; answers the generation.
+/// Builds a stable group of two static members. Returns its generation.
 fn stable_pair(rig: &mut Rig) -> i32 {
     let a = rig.join("a1", joining_as("a", ""));
     let _b = rig.join("b1", joining_as("b", ""));
@@ -52,7 +52,7 @@ fn a_static_leader_that_restarts_is_not_asked_to_share_out() {
     assert_eq!((&*joined.leader, joined.members.len()), ("a1", 0));
     let share = rig.sync(static_member("a2", "a"), generation, &[]);
     assert_eq!(rig.share(share), "A");
-    // It does lead: its next join shares out anew.
+    // It is still the leader, so its next join triggers a rebalance.
     let again = rig.join("", joining_as("a", "a2"));
     rig.join("", joining_as("b", "b1"));
     assert_eq!(rig.joined(again).members.len(), 2);
@@ -118,7 +118,7 @@ fn a_static_member_that_comes_with_another_offer_causes_a_rebalance() {
     assert_eq!(rig.joined(b).generation, generation + 1);
     rig.sync(static_member("a1", "a"), generation + 1, &[]);
     rig.sync(static_member("b1", "b"), generation + 1, &[]);
-    // The next vote would choose another protocol, so the shares cannot stay.
+    // The next vote would choose another protocol, so the group must rebalance.
     let back = rig.join("b2", joining_as("b", ""));
     assert!(rig.waits(back));
     assert_eq!(rig.state(), Some(GroupState::PreparingRebalance));
@@ -170,7 +170,7 @@ fn a_rebalance_keeps_static_members_that_have_not_joined_again() {
     let mut rig = Rig::new();
     let generation = stable_pair(&mut rig);
     let a = rig.join("", joining_as("a", "a1"));
-    // It lives, but is slow to join.
+    // b sends heartbeats, but is slow to rejoin.
     for _ in 0..REBALANCE_MS / 5_000 {
         let _ = rig.heartbeat(&static_member("b1", "b"), generation);
         rig.advance(5_000);

@@ -1,4 +1,4 @@
-//! What time does, and what it leaves alone.
+//! Timeouts and expiry.
 
 use super::super::GroupState;
 use super::super::answer::GroupError;

@@ -1,4 +1,4 @@
-//! Looking at groups, and deleting them.
+//! Listing, describing and deleting groups.
 
 use proto_kafka::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -18,7 +18,7 @@ const NON_EMPTY: i16 = 68;
 const NOT_FOUND: i16 = 69;
 const SUBSCRIBED: i16 = 86;
 
-/// Commits for a topic's first partition, as somebody who uses offsets only.
+/// Commits for a topic's first partition, as a standalone consumer.
 async fn commit(client: &mut Client, group: &str, topic: &str) {
     let partition = OffsetCommitRequestPartition::default().with_committed_offset(1);
     let topic = OffsetCommitRequestTopic::default()
@@ -137,7 +137,7 @@ async fn a_group_is_deleted_with_its_offsets_when_nobody_is_in_it() {
     assert_eq!(list(&mut client, 4, &[]).await, []);
 }
 
-/// Deletes the offset of the first partition. Answers the group's error and the partition's.
+/// Deletes the first partition's offset. Returns the error codes of the group and the partition.
 async fn delete_offset(client: &mut Client, group: &str, topic: &str) -> (i16, Option<i16>) {
     let partition = OffsetDeleteRequestPartition::default();
     let topic = OffsetDeleteRequestTopic::default()

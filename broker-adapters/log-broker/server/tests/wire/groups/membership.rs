@@ -1,4 +1,4 @@
-//! Joining, sharing out, leaving, dying.
+//! Members that join, sync, leave and crash.
 
 use proto_kafka::messages::find_coordinator_request::FindCoordinatorRequest;
 use proto_kafka::messages::leave_group_request::MemberIdentity;
@@ -19,7 +19,7 @@ async fn two_members_share_out_what_there_is() {
     let mut first = Member::alone(&rig).await;
     let mut second = Member::new(&rig).await;
     let waits = second.begin_join().await;
-    // It is told on its next heartbeat, whenever the other's join has arrived.
+    // A heartbeat reports the rebalance once the other member's join has arrived.
     while first.heartbeat().await != REBALANCE {
         tokio::task::yield_now().await;
     }
@@ -159,7 +159,7 @@ async fn a_member_that_falls_silent_makes_room_for_one_that_waits() {
     assert_eq!(joined.error_code, 0);
     drop(dead);
     let mut second = Member::new(&rig).await;
-    // Answered by the clock alone.
+    // Only a timeout can complete this join.
     let joined = second.join().await;
     assert_eq!(joined.members.len(), 1);
 }
@@ -212,7 +212,7 @@ async fn a_static_member_that_restarts_fences_its_earlier_self() {
         .with_group_instance_id(Some(text("one")))
         .with_generation_id(joined.generation_id);
     assert_eq!(old.call(3, &beat).await.error_code, FENCED);
-    // An administrator sends it away by its name.
+    // An administrator removes it by its group instance id.
     let members = [("", "one"), ("", "two"), ("nobody", "")].map(|(id, instance)| {
         let instance = (!instance.is_empty()).then(|| text(instance));
         MemberIdentity::default()

@@ -1,4 +1,4 @@
-//! What groups commit, and find again.
+//! Committing and fetching offsets.
 
 use outbox_log_broker::OffsetCommit;
 use proto_kafka::messages::offset_commit_request::{
@@ -13,7 +13,7 @@ use proto_kafka::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
 use super::rig::*;
 use crate::rig::{Client, Rig, TOPIC, topic_name};
 
-/// Commits as somebody who uses offsets only. (partition, offset, metadata)
+/// A standalone consumer's commit of (partition, offset, metadata) entries.
 pub fn commit_request(offsets: &[(i32, i64, &str)]) -> OffsetCommitRequest {
     let partitions = offsets.iter().map(|&(partition, offset, metadata)| {
         OffsetCommitRequestPartition::default()

@@ -21,7 +21,7 @@ pub const SYNC: i16 = 5;
 pub const HEARTBEAT: i16 = 4;
 pub const LEAVE: i16 = 4;
 
-/// Groups that begin as soon as a member comes, and sessions as short as one likes.
+/// Disables the initial rebalance delay and the minimum session timeout.
 pub fn hasty(options: &mut BrokerOptions) {
     options.groups.initial_rebalance_delay_ms = 0;
     options.groups.session_timeout_min_ms = 1;
@@ -41,7 +41,7 @@ pub fn group() -> GroupId {
     GroupId(text(GROUP))
 }
 
-/// What a consumer of the topic says of itself.
+/// The subscription metadata of a consumer of the topic.
 pub fn subscription() -> Bytes {
     let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, TOPIC.len() as u8];
     bytes.extend(TOPIC.as_bytes());
@@ -82,7 +82,7 @@ pub struct Member {
 }
 
 impl Member {
-    /// A member that was told its id, and has not joined.
+    /// A pending member: it has its id, but has not joined.
     pub async fn new(rig: &Rig) -> Self {
         let mut client = rig.connect().await;
         let told = client.call(JOIN, &join_request("")).await;

@@ -1,4 +1,4 @@
-//! Groups for which the broker shares out.
+//! Groups that use the consumer protocol (KIP-848).
 
 use proto_kafka::messages::consumer_group_heartbeat_request::TopicPartitions;
 use proto_kafka::messages::offset_fetch_request::OffsetFetchRequestGroup;

@@ -1,4 +1,4 @@
-//! Rules.
+//! Authorization by configured rules.
 
 use outbox_broker::client::{Admin, Client};
 use outbox_broker::{Operation, Pattern, Rule};
@@ -31,7 +31,7 @@ fn rule(user: &str, allow: &[Operation]) -> Rule {
 
 const POLICY_VIOLATION: i16 = 44;
 
-/// A topic of `partitions` that a message names.
+/// Auto-creates a topic, as a relay does.
 async fn name_topic(rig: &Rig, user: &str, topic: &str, partitions: u32) -> Result<u32, i16> {
     let client = Client::new(options(rig, user));
     let named = client.create_topic(topic, partitions, "orders").await;

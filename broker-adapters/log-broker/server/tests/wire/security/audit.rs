@@ -1,4 +1,4 @@
-//! Who did what.
+//! The audit log.
 
 use outbox_broker::client::{Admin, Client as RelayClient};
 use outbox_broker::{AuditOptions, Operation, Pattern, Rule};
@@ -18,7 +18,7 @@ use proto_kafka::messages::{
 use super::rig::*;
 use crate::rig::{Client, Rig, TOPIC, batch, topic_name};
 
-/// A broker with the topic, whose audit log lies beside its log.
+/// A broker with the topic, and an audit log next to its data directory.
 async fn audited() -> Rig {
     let rig = guarded(|options| {
         let path = options.log.dir.with_file_name("audit.log");
@@ -29,14 +29,14 @@ async fn audited() -> Rig {
     rig
 }
 
-/// Stops it, and reads that.
+/// Stops the broker and returns its audit log.
 async fn written(rig: Rig) -> String {
     rig.broker.stop().await;
     std::fs::read_to_string(rig.dir.path().join("audit.log")).expect("written")
 }
 
-/// Looks at a transaction whose topic the client may not see, and at which others there are: it asks for nothing that it may
-/// not have.
+/// Describes a transaction whose topic the client may not see, and lists transactions. Neither
+/// request names a forbidden resource.
 async fn see_transactions(rig: &Rig, shop: &mut Client) {
     let log = rig.broker.log();
     for id in ["mail", "shop"] {

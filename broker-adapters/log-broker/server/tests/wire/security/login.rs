@@ -18,7 +18,7 @@ use super::rig::*;
 use crate::rig::{Client, batch, framed, options};
 
 const WRONG: i16 = 58;
-/// Sooner than who waits for his turn is answered.
+/// Shorter than the wait of a login in a nearly full queue.
 const SOON: Duration = Duration::from_secs(1);
 
 async fn is_served(client: &mut Client) {
@@ -87,7 +87,7 @@ fn message(text: String) -> SaslAuthenticateRequest {
     SaslAuthenticateRequest::default().with_auth_bytes(text.into())
 }
 
-/// A client that were told that its password is wrong would give up, and it may be right.
+/// A client would give up after a wrong-password error, although its password may be correct.
 #[tokio::test]
 async fn who_logs_in_amid_too_many_guesses_is_closed_and_told_nothing() {
     let rig = guarded(|_| {}).await;
@@ -110,7 +110,8 @@ async fn who_logs_in_amid_too_many_guesses_is_closed_and_told_nothing() {
         client.send(2, &right).await;
         client
     };
-    // Ten a second are answered, and nobody waits for more than 20 seconds. Whoever comes when it is just not as much waits.
+    // Ten logins complete per second, and none waits more than 20 seconds. A login that arrives
+    // just below that limit is queued, so try several times.
     let (mut refused, mut shut_out) = (false, false);
     for _ in 0..30 {
         let _guessing = join_all((0..200).map(|_| guess())).await;
@@ -136,7 +137,7 @@ async fn a_mechanism_that_is_not_offered_is_refused_with_those_that_are() {
     );
     let old = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("PLAIN"));
     assert_eq!(client.call(0, &old).await.error_code, 35);
-    // Neither spoils the connection.
+    // Neither error closes the connection.
     assert_eq!(plain(&mut client, "shop", PASSWORD).await, 0);
     assert_eq!(
         handshake(&mut client, "PLAIN").await.error_code,
@@ -219,7 +220,7 @@ async fn no_password_is_ever_logged() {
         .with_max_level(tracing::Level::TRACE)
         .with_writer(move || writer.clone())
         .finish();
-    // For the whole program: what other tests log meanwhile is looked at, too.
+    // The subscriber is global, so the output of concurrent tests is checked too.
     tracing::subscriber::set_global_default(subscriber).expect("the only one");
     let rig = guarded(|_| {}).await;
     logged_in(&rig, "shop").await;

@@ -1,4 +1,4 @@
-//! Users and rules that are made while the broker runs.
+//! Users and rules that change while the broker runs.
 
 use outbox_broker::{Broker, BrokerOptions, Operation, Pattern, Rule, SecurityOptions};
 use proto_kafka::messages::alter_user_scram_credentials_request::{
@@ -41,7 +41,7 @@ fn administered(options: &mut BrokerOptions) {
     }];
 }
 
-/// The same log, served again.
+/// Restarts the broker on the same log.
 async fn restart(rig: Rig) -> Rig {
     rig.broker.stop().await;
     let mut options = crate::rig::options(&rig.dir);
@@ -114,7 +114,8 @@ async fn a_user_who_is_made_logs_in_at_once_and_after_a_restart_until_he_is_remo
     is_cut_off(&mut new).await;
 }
 
-/// Whether a client has to log in anew, though it is still connected: refused, it would stay as it is when its user is back.
+/// Asserts that the next request closes the connection. After a mere error, the client would not
+/// log in again when its user is recreated.
 async fn is_cut_off(client: &mut Client) {
     let request = produce_request(-1, &[(0, batch(&["x"]))]);
     client.send(9, &request).await;
@@ -338,7 +339,7 @@ async fn a_configuration_that_asks_less_of_clients_is_not_taken_over_while_they_
         rules: Vec::new(),
         ..configured.security.clone()
     };
-    // As of a file that is missing when it is read.
+    // Simulates a configuration file that is missing during the reload.
     for weaker in [SecurityOptions::default(), without_rules] {
         let refused = rig.broker.reload(weaker).await.expect_err("refused");
         assert!(refused.to_string().contains("restart"), "{refused}");

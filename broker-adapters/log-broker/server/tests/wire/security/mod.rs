@@ -1,4 +1,4 @@
-//! Who clients are, and what they may do.
+//! Authentication and authorization.
 
 mod access;
 mod audit;

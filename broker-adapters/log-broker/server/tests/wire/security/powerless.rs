@@ -1,4 +1,4 @@
-//! A log-in without any right: it changes nothing, learns nothing, and costs others little.
+//! A user without permissions changes nothing, learns nothing, and costs others little.
 
 use std::time::Instant;
 
@@ -42,7 +42,7 @@ fn unequal(options: &mut BrokerOptions) {
     }];
 }
 
-/// Gives `shop` the same rights.
+/// Gives `shop` the same permissions.
 async fn make_equal(rig: &Rig) {
     let mut options = crate::rig::options(&rig.dir);
     unequal(&mut options);
@@ -82,7 +82,8 @@ async fn who_has_a_right_from_another_address_has_none_from_here_and_costs_that_
     }
     let mut there = Client::connect_from([127, 0, 0, 2], rig.broker.local_addr()).await;
     assert_eq!(plain(&mut there, "shop", PASSWORD).await, 0);
-    // Each answer is followed by a silence, which those who had a right would not have outlasted.
+    // A throttle follows each response. The other requests would finish in that time if they were
+    // treated as privileged.
     for _ in 0..3 {
         there.call(9, &empty_produce(1)).await;
     }
@@ -157,7 +158,7 @@ async fn who_has_no_rights_has_little_time_though_no_quota_is_set_and_all_once_h
         assert!(heard < 100, "he is never silent");
     }
     make_equal(&rig).await;
-    // Were he held to it still, he would be told now.
+    // If the limit still applied, these responses would report a throttle time.
     for _ in 0..3 {
         assert_eq!(shop.call(9, &costly).await.throttle_time_ms, 0);
     }
@@ -182,7 +183,7 @@ async fn whoever_asks_for_much_and_does_not_read_it_is_cut_off() {
         client.send(7, &ask).await;
         clients.push(client);
     }
-    // Each has been answered or cut off when something can be read.
+    // Once its socket is readable, each client has a response or was disconnected.
     let mut answered = Vec::new();
     for client in &mut clients {
         answered.push(client.stream.read_i32().await.ok());

@@ -1,4 +1,4 @@
-//! Nobody writes in the place of another user's producer.
+//! A user cannot write with another user's producer id.
 
 use outbox_broker::{Operation, Pattern, Rule};
 
@@ -25,7 +25,7 @@ async fn rig() -> Rig {
     rig
 }
 
-/// The producer of `shop`, for which `mail` writes first.
+/// `mail` tries to write with the producer id of `shop` before `shop` does.
 async fn in_the_place_of(transactional_id: Option<&str>) {
     let rig = rig().await;
     let log = rig.broker.log();
@@ -45,7 +45,7 @@ async fn in_the_place_of(transactional_id: Option<&str>) {
     };
     let mut mail = logged_in(&rig, "mail").await;
     let answer = mail.produce(0, stamped(stamp, &["forged"])).await;
-    // Whether it has a transactional id is not told.
+    // The error does not reveal whether the producer is transactional.
     assert_eq!(answer.error_code, INVALID_PRODUCER_ID_MAPPING);
     let mut shop = logged_in(&rig, "shop").await;
     let answer = shop.produce(0, stamped(stamp, &["real"])).await;

@@ -1,4 +1,4 @@
-//! Who may publish as a relay: what stands beside the records has rights of its own.
+//! Publishing as a relay requires a permission on the publisher.
 
 use bytes::Bytes;
 use outbox_broker::client::{Admin, Client, ClientError, PublishAnswer, PublishRefusal};
@@ -11,7 +11,7 @@ use crate::rig::{Rig, TOPIC, batch};
 
 const PUBLISHER: &str = "incarnation/orders";
 
-/// Publishes one record, another one in each epoch.
+/// Publishes one record, which differs for each epoch.
 async fn publish(
     rig: &Rig,
     user: &str,
@@ -121,7 +121,7 @@ async fn a_user_who_has_as_many_publishers_as_he_may_have_leaves_room_for_others
         .expect("room");
 }
 
-/// In the process, as that user: logging in takes its time.
+/// Publishes in-process as `user`, because logging in is slow.
 async fn rig_publish(rig: &Rig, user: &str, publisher: &str) {
     let buffer = batch(&["published"]).to_vec();
     let append = Append {

@@ -1,4 +1,4 @@
-//! What users may take in a second.
+//! Per-user quotas.
 
 use std::time::{Duration, Instant};
 
@@ -29,14 +29,14 @@ const TOPIC_ALREADY_EXISTS: i16 = 36;
 const INVALID_REQUEST: i16 = 42;
 const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
 
-/// A nanosecond in a second: every request takes more.
+/// One nanosecond per second, which every request exceeds.
 pub const NEXT_TO_NO_TIME: (&str, f64) = ("request_percentage", 0.000_000_1);
 
 fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 
-/// Sets a quota. Answers the error.
+/// Sets a quota, and returns the error code.
 pub async fn alter(client: &mut Client, of: (&str, &str), quota: (&str, f64)) -> i16 {
     let entity = EntityData::default()
         .with_entity_type(text(of.0))
@@ -51,7 +51,7 @@ pub async fn alter(client: &mut Client, of: (&str, &str), quota: (&str, f64)) ->
     client.call(1, &request).await.entries[0].error_code
 }
 
-/// The users with a quota, of those that are asked for.
+/// Returns the quotas of an entity type.
 async fn described(client: &mut Client, entity_type: &str) -> Vec<(Option<String>, f64)> {
     let any = ComponentData::default()
         .with_entity_type(text(entity_type))
@@ -180,7 +180,7 @@ async fn many_connections_give_nobody_more_turns_than_his_quota_of_time() {
     let began = Instant::now();
     let ask = |mut client: Client| async move { name(&mut client, TOPIC).await };
     let mut asking: JoinSet<_> = clients.into_iter().map(ask).collect();
-    // Two are worked on at a time, so that the fifth has waited twice.
+    // Two run at a time, so the fifth has waited twice.
     for _ in 0..5 {
         asking.join_next().await.expect("some").expect("answered");
     }
@@ -222,7 +222,7 @@ async fn batches_are_opened_for_nobody_beyond_his_quota_of_time() {
     rig.create_topic(TOPIC, 3).await;
     let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
     assert_eq!(alter(&mut mail, ("user", "shop"), NEXT_TO_NO_TIME).await, 0);
-    // It says that it is packed by zstd.
+    // The batches claim to be zstd-compressed.
     let large = batch(&[&"x".repeat(PACKED_AT_ONCE_BYTES_MAX)]);
     let batches = [0, 1, 2].map(|partition| (partition, altered(&large, 21, &[0, 4])));
     let began = Instant::now();
@@ -237,14 +237,14 @@ async fn whoever_makes_and_deletes_more_partitions_than_his_quota_waits_and_nobo
     let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
     let quota = ("controller_mutation_rate", 100.0);
     assert_eq!(alter(&mut mail, ("user", "shop"), quota).await, 0);
-    // What he has not taken for a second, and half a second more.
+    // This uses the one-second burst, and half a second more.
     assert_eq!(create(&mut shop, "orders", 150).await, 0);
     let began = Instant::now();
     assert_eq!(create(&mut mail, "others", 150).await, 0);
     assert_eq!(create(&mut shop, "parcels", 1).await, 0);
     let waited = began.elapsed();
     assert!(waited >= Duration::from_millis(300), "waited {waited:?}");
-    // A topic that is there costs nothing, and deleting one what making it did.
+    // Creating an existing topic is free. Deleting a topic costs as much as creating it.
     assert_eq!(
         create(&mut shop, "orders", 1_000).await,
         TOPIC_ALREADY_EXISTS
@@ -258,7 +258,7 @@ async fn whoever_makes_and_deletes_more_partitions_than_his_quota_waits_and_nobo
     assert_eq!(name(&mut shop, "named").await, UNKNOWN_TOPIC_OR_PARTITION);
     assert_eq!(name(&mut mail, "named").await, 0);
     assert_eq!(delete(&mut mail, "wide").await, 0);
-    // Everything else he does as before.
+    // The user's other requests are unaffected.
     assert_eq!(name(&mut shop, "orders").await, 0);
 }
 
@@ -277,7 +277,7 @@ async fn delete(client: &mut Client, topic: &str) -> i16 {
     client.call(6, &request).await.responses[0].error_code
 }
 
-/// Asks where a topic is, which makes it.
+/// Requests a topic's metadata, which auto-creates it.
 async fn name(client: &mut Client, topic: &str) -> i16 {
     let topic = MetadataRequestTopic::default().with_name(Some(TopicName(text(topic))));
     let request = MetadataRequest::default()

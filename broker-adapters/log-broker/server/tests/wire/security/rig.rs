@@ -31,7 +31,7 @@ pub async fn guarded(change: impl FnOnce(&mut BrokerOptions)) -> Rig {
     .await
 }
 
-/// How a client of ours logs in.
+/// Options that log the project's own client in as `user`.
 pub fn options(rig: &Rig, user: &str) -> ClientOptions {
     let mut options = ClientOptions::new(rig.broker.local_addr().to_string());
     options.login = Some(ClientLogin {
@@ -53,7 +53,7 @@ pub async fn authenticate(client: &mut Client, message: &[u8]) -> SaslAuthentica
     client.call(2, &request).await
 }
 
-/// Logs in by PLAIN. Answers the error.
+/// Logs in with PLAIN, and returns the error code.
 pub async fn plain(client: &mut Client, user: &str, password: &str) -> i16 {
     assert_eq!(handshake(client, "PLAIN").await.error_code, 0);
     let message = format!("\0{user}\0{password}");
@@ -101,7 +101,7 @@ impl Scram {
         hmac::sign(&key, text.as_bytes()).as_ref().to_vec()
     }
 
-    /// Logs in, and checks that the broker knows the password too. Answers the error.
+    /// Logs in and verifies the broker's proof. Returns the error code.
     pub async fn log_in(&self, client: &mut Client, user: &str, password: &str) -> i16 {
         let shaken = handshake(client, self.mechanism).await;
         assert_eq!(shaken.error_code, 0);

@@ -22,7 +22,7 @@ use tokio_rustls::TlsConnector;
 use super::rig::*;
 use crate::rig::{Client, Rig, TOPIC, batch, options, values};
 
-/// An authority, and what it has signed for the broker and for a client.
+/// A CA, and its certificates for the broker and for clients.
 struct Papers {
     dir: tempfile::TempDir,
 }
@@ -32,7 +32,7 @@ impl Papers {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let key = KeyPair::generate().expect("a key");
-        // Two of one name could not be told apart.
+        // Two CAs with the same name would be confused.
         let name = uuid::Uuid::now_v7().to_string();
         params.distinguished_name.push(DnType::CommonName, name);
         let authority = CertifiedIssuer::self_signed(params, key).expect("an authority");
@@ -96,7 +96,7 @@ impl Papers {
         TlsConnector::from(Arc::new(config))
     }
 
-    /// A place that takes plain connections and leads them, encrypted, to the broker.
+    /// Starts a proxy that forwards plaintext connections to the broker over TLS.
     async fn tunnel(&self, broker: SocketAddr, certified: bool) -> SocketAddr {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a tunnel");
         let addr = listener.local_addr().expect("an address");
@@ -281,7 +281,7 @@ async fn a_certificate_that_clients_refuse_takes_no_valid_ones_place() {
         let refused = refused.expect_err("refused").to_string();
         assert!(refused.contains(why), "{refused}");
     }
-    // Who starts with it is warned, for it may be all that he has.
+    // At startup this is only a warning, since the operator may have no other certificate.
     let rig = Rig::start_with(|broker| broker.security = security(&options)).await;
     let same = rig.broker.reload(security(&options)).await;
     same.expect("no worse than before");
@@ -345,7 +345,7 @@ async fn who_is_connected_is_cut_off_when_an_authority_goes_and_not_when_one_com
     client.call(9, &ask).await;
     let own = rig.broker.reload(trust(&[&papers])).await;
     own.expect("taken over");
-    // Whose certificate he has shown is not kept: he shows it again.
+    // The broker does not record a connection's CA, so the client must reconnect.
     client.send(9, &ask).await;
     client.expect_closed().await;
     Client::connect(tunnel).await.call(9, &ask).await;
