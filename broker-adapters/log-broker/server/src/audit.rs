@@ -24,7 +24,7 @@ use crate::limits::{
     AUDIT_CHANGES_EVERY, AUDIT_CHANGES_MAX, AUDIT_FILE_BYTES, AUDIT_PLACES, AUDIT_QUEUE,
     AUDIT_REPEATED_EVERY, AUDIT_REPEATED_MAX, AUDIT_TEXT_MAX,
 };
-use crate::places::network;
+use crate::slots::network;
 
 /// The location and format of the audit log.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,22 +11,22 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+use crate::admission::Rest;
 use crate::api::{self, Api, Call, Opened};
-use crate::aside::aside_if;
+use crate::blocking::aside_if;
 use crate::codec::{ApiKey, Frame, FrameReader, ProduceRequest, Reply, RequestHead, TakenRoom};
 use crate::error::ConnectionError;
 use crate::limits::{
     ANSWER_BYTES_FREE, ANSWER_BYTES_OF_ONE_MAX, BYTES_WITHOUT_TURN, FIRST_REQUEST_MAX,
     LOOK_BYTES_FREE, LOOK_SEND_MAX, QUOTA_LOOK, READ_BYTES, RECEIVE_TIME_MAX,
 };
-use crate::pace::Rest;
 use crate::pipeline::{InFlight, Pipeline};
 use crate::quotas::{First, Taken, timed};
 use crate::security;
 use crate::session::Session;
 use crate::shared::Shared;
 use crate::tenant::Held;
-use crate::wire::{Wire, send_reply};
+use crate::transport::{Wire, send_reply};
 
 /// Initial buffer capacity, enough for a few Produce responses.
 const ANSWER_BYTES_USUAL: usize = 512;

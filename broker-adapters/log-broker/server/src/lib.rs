@@ -37,31 +37,31 @@ pub mod limits;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 
+mod admission;
 mod api;
-mod aside;
 mod audit;
+mod blocking;
 mod broker;
 mod codec;
 mod connection;
 mod descriptors;
 mod error;
 mod filter;
-mod gate;
+mod flood;
 mod group;
 mod options;
-mod pace;
 mod pipeline;
-mod places;
 mod quotas;
+mod scheduler;
 mod security;
 mod server;
 mod session;
 mod shared;
+mod slots;
 mod telemetry;
 mod tenant;
 mod topic_config;
-mod turns;
-mod wire;
+mod transport;
 
 pub use audit::AuditOptions;
 pub use broker::Broker;

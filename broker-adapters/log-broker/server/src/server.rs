@@ -13,6 +13,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::task::TaskTracker;
 
+use crate::admission::Rest;
 use crate::audit::Event;
 use crate::connection::Connection;
 use crate::error::ConnectionError;
@@ -21,12 +22,11 @@ use crate::limits::{
     ACCEPT_PAUSE, ACCEPT_QUEUE, CLOSED_REST, CLOSED_WITHOUT_REST, FIRST_REQUEST_MAX, FLOOD_PACE,
     KEEPALIVE, NEWCOMER_PACE, NEWCOMER_PACE_TLS, REFUSALS_SAID_EVERY,
 };
-use crate::pace::Rest;
-use crate::places::{Full, Place};
 use crate::security::Principal;
 use crate::security::limits::LOGIN_TIME_MAX;
 use crate::session::Session;
 use crate::shared::Shared;
+use crate::slots::{Full, Place};
 
 /// The first byte of a TLS handshake. Any other first byte is cheap to reject.
 const TLS_HANDSHAKE: u8 = 0x16;

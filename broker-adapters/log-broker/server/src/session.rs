@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::limits::POWERLESS_STEP_TIME;
-use crate::places::{Full, Place, network};
 use crate::quotas::{Meter, Taken, UserMeters};
 use crate::security::{Login, Principal, Security};
+use crate::slots::{Full, Place, network};
 use crate::tenant::Tenant;
 
 /// One connection's client.

@@ -6,21 +6,21 @@ use outbox_log_broker::Log;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
+use crate::admission::{KnownAddresses, Pace};
 use crate::api::APIS;
 use crate::audit::Audit;
 use crate::codec::{StrBytes, frame_room};
 use crate::descriptors::Descriptors;
-use crate::gate::Gate;
+use crate::flood::Gate;
 use crate::group::Coordinator;
 use crate::limits;
 use crate::options::{Advertised, BrokerOptions};
-use crate::pace::{KnownAddresses, Pace};
-use crate::places::Places;
 use crate::quotas::Quotas;
+use crate::scheduler::Turns;
 use crate::security::Security;
+use crate::slots::Places;
 use crate::telemetry::Meters;
 use crate::tenant::Room;
-use crate::turns::Turns;
 
 /// The state of one broker.
 pub(crate) struct Shared {

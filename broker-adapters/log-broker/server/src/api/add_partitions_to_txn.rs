@@ -1,8 +1,8 @@
 //! AddPartitionsToTxn: partitions become part of a transaction, all of them or none.
 
 use super::Call;
+use super::dedup::Once;
 use super::group::{code, name};
-use super::once::Once;
 use super::transaction::{check_id, fenced, producer, transaction_error};
 use crate::codec::ErrorCode;
 use crate::codec::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;

@@ -3,9 +3,9 @@
 use outbox_log_broker::TopicOptions;
 
 use super::Call;
+use super::dedup::counted;
 use super::describe_configs::{self, BROKER, TOPIC, check_node};
 use super::error::{no_right, topic_error};
-use super::once::counted;
 use crate::codec::messages::alter_configs_response::AlterConfigsResourceResponse;
 use crate::codec::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use crate::codec::{ErrorCode, NO_ERROR, StrBytes};

@@ -1,8 +1,8 @@
 //! AlterPartitionReassignments: a single-node broker has nowhere to move a partition.
 
 use super::Call;
+use super::dedup::Once;
 use super::elect_leaders::is_there;
-use super::once::Once;
 use crate::codec::messages::alter_partition_reassignments_request::ReassignablePartition;
 use crate::codec::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,

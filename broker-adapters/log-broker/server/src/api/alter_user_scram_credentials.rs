@@ -11,7 +11,7 @@ use crate::codec::messages::alter_user_scram_credentials_request::ScramCredentia
 use crate::codec::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use crate::codec::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
 use crate::codec::{ErrorCode, NO_ERROR, StrBytes};
-use crate::security::{Hash, Operation, Resource, Verifier, made};
+use crate::security::{Hash, Operation, Resource, Verifier, stored_users};
 
 /// One user's new verifiers by mechanism. `None` deletes the credential.
 type Changes = Vec<(Hash, Option<Verifier>)>;
@@ -91,7 +91,7 @@ async fn alter(call: &Call<'_>, name: &str, changes: Changes) -> Result<(), Refu
     }
     let notes = changes.into_iter().map(|(hash, new)| {
         let text = new.map(|verifier| Arc::from(verifier.to_text()));
-        (made::key(name, hash), text)
+        (stored_users::key(name, hash), text)
     });
     note(call, notes.collect()).await?;
     let is_here = call.shared.security.rules().users.get(name).is_some();

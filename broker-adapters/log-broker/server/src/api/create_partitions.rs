@@ -3,9 +3,9 @@
 use outbox_log_broker::{TopicError, TopicOptions};
 
 use super::Call;
+use super::dedup::counted;
 use super::error::{no_right, topic_error};
-use super::made_for::whoever_ordered_it;
-use super::once::counted;
+use super::topic_owner::whoever_ordered_it;
 use crate::codec::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::codec::messages::create_partitions_response::CreatePartitionsTopicResult;
 use crate::codec::messages::{BrokerId, CreatePartitionsRequest, CreatePartitionsResponse};

@@ -6,9 +6,9 @@ use outbox_log_broker::{TopicOptions, check_topic_name};
 
 use super::Call;
 use super::alter_configs::differences;
+use super::dedup::counted;
 use super::error::{Refusal, no_right, topic_error};
-use super::made_for::{whoever_named_it, whoever_ordered_it};
-use super::once::counted;
+use super::topic_owner::{whoever_named_it, whoever_ordered_it};
 use crate::codec::messages::create_topics_request::CreatableTopic;
 use crate::codec::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use crate::codec::messages::{CreateTopicsRequest, CreateTopicsResponse};

@@ -3,8 +3,8 @@
 use outbox_log_broker::Cleanup;
 
 use super::Call;
+use super::dedup::Once;
 use super::error::append_error;
-use super::once::Once;
 use crate::codec::messages::delete_records_request::DeleteRecordsPartition;
 use crate::codec::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,

@@ -1,7 +1,7 @@
 //! DescribeLogDirs: the single log directory, and the size of each partition.
 
 use super::Call;
-use super::once::Once;
+use super::dedup::Once;
 use crate::codec::messages::describe_log_dirs_request::DescribableLogDirTopic;
 use crate::codec::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,

@@ -3,9 +3,9 @@
 use outbox_log_broker::ProducerDescription;
 
 use super::Call;
+use super::dedup::Once;
 use super::error::fetch_error;
 use super::group::code;
-use super::once::Once;
 use crate::codec::ErrorCode;
 use crate::codec::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Call;
 use super::alter_user_scram_credentials::{check, mechanism};
-use super::once::counted;
+use super::dedup::counted;
 use crate::codec::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };

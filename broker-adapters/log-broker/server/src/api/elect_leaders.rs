@@ -1,7 +1,7 @@
 //! ElectLeaders: does nothing, because this broker always leads every partition.
 
 use super::Call;
-use super::once::Once;
+use super::dedup::Once;
 use crate::codec::ErrorCode;
 use crate::codec::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use crate::codec::messages::{ElectLeadersRequest, ElectLeadersResponse};

@@ -8,9 +8,9 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use uuid::Uuid;
 
 use super::Call;
+use super::dedup::{Once, name_of};
 use super::error::fetch_error;
-use super::once::{Once, name_of};
-use crate::aside::{aside_if, thread_time};
+use crate::blocking::{aside_if, thread_time};
 use crate::codec::messages::{FetchRequest, TopicName};
 use crate::codec::{
     ErrorCode, FetchAnswer, FetchedPartition, FetchedTopic, NO_ERROR, StrBytes, TOPIC_IDS,
@@ -21,9 +21,9 @@ use crate::limits::{
     FETCH_WAKING, PARTITIONS_WITHOUT_TURN,
 };
 use crate::quotas::Taken;
+use crate::scheduler::Turn;
 use crate::security::{Operation, Resource};
 use crate::tenant::Held;
-use crate::turns::Turn;
 
 /// The isolation level that leaves out open and aborted transactions.
 pub(super) const READ_COMMITTED: i8 = 1;

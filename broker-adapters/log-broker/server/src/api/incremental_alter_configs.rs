@@ -4,7 +4,7 @@ use outbox_log_broker::TopicOptions;
 
 use super::Call;
 use super::alter_configs::{alter, outcome};
-use super::once::counted;
+use super::dedup::counted;
 use crate::codec::messages::incremental_alter_configs_request::AlterableConfig;
 use crate::codec::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use crate::codec::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Call;
 use super::group::{check_access, client, group_error, name, text};
-use crate::aside::aside_if;
+use crate::blocking::aside_if;
 use crate::codec::messages::join_group_response::JoinGroupResponseMember;
 use crate::codec::messages::{JoinGroupRequest, JoinGroupResponse};
 use crate::codec::{ErrorCode, StrBytes};

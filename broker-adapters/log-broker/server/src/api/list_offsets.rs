@@ -3,9 +3,9 @@
 use outbox_log_broker::OffsetAtTime;
 
 use super::Call;
+use super::dedup::Once;
 use super::error::fetch_error;
 use super::fetch::READ_COMMITTED;
-use super::once::Once;
 use crate::codec::ErrorCode;
 use crate::codec::messages::list_offsets_request::ListOffsetsPartition;
 use crate::codec::messages::list_offsets_response::{

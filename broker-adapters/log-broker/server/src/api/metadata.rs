@@ -9,9 +9,9 @@ use uuid::Uuid;
 
 use super::Call;
 use super::authorized::{NOT_ASKED, allowed_on_cluster, allowed_on_topic};
+use super::dedup::name_of;
 use super::error::topic_error;
-use super::made_for::whoever_named_it;
-use super::once::name_of;
+use super::topic_owner::whoever_named_it;
 use crate::codec::messages::metadata_request::MetadataRequestTopic;
 use crate::codec::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,

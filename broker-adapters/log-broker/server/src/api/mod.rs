@@ -23,6 +23,7 @@ mod consumer_group_heartbeat;
 mod create_acls;
 mod create_partitions;
 mod create_topics;
+mod dedup;
 mod delete_acls;
 mod delete_groups;
 mod delete_records;
@@ -52,18 +53,17 @@ mod list_groups;
 mod list_offsets;
 mod list_partition_reassignments;
 mod list_transactions;
-mod made_for;
 mod metadata;
 mod offset_commit;
 mod offset_delete;
 mod offset_fetch;
 mod offset_for_leader_epoch;
-mod once;
 mod publishers;
 mod records;
 mod sasl_authenticate;
 mod sasl_handshake;
 mod sync_group;
+mod topic_owner;
 mod transaction;
 mod txn_offset_commit;
 
@@ -73,16 +73,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
-use crate::aside::aside_if;
 use crate::audit::Event;
+use crate::blocking::aside_if;
 use crate::codec::{self, Answer, ApiKey, ErrorCode, Reply, RequestHead, messages};
 use crate::error::ConnectionError;
 use crate::limits::{PARTITIONS_WITHOUT_TURN, SILENCE_MAX};
+use crate::scheduler::Turn;
 use crate::security::{Operation, Principal, Resource};
 use crate::session::Session;
 use crate::shared::Shared;
 use crate::tenant::Held;
-use crate::turns::Turn;
 use error::Refusal;
 
 /// A Kafka API and its supported versions.

@@ -1,8 +1,8 @@
 //! OffsetForLeaderEpoch: where the records of an epoch end. There is one epoch, 0.
 
 use super::Call;
+use super::dedup::Once;
 use super::error::fetch_error;
-use super::once::Once;
 use crate::codec::ErrorCode;
 use crate::codec::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use crate::codec::messages::offset_for_leader_epoch_response::{

@@ -11,7 +11,7 @@ use outbox_log_broker::{Append, Slice};
 use super::error::{Refusal, append_error, append_text, batch_error};
 use super::records::RequestRecords;
 use super::{Call, publish};
-use crate::aside::aside_if;
+use crate::blocking::aside_if;
 use crate::codec::{ErrorCode, PartitionOutcome, PartitionRecords, ProduceRequest};
 use crate::limits::BYTES_AT_ONCE_MAX;
 use crate::pipeline::InFlight;

@@ -4,8 +4,8 @@ use super::Call;
 use crate::audit::Event;
 use crate::codec::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use crate::codec::{ErrorCode, StrBytes};
-use crate::places::Full;
 use crate::security::{LoginError, Principal, Step};
+use crate::slots::Full;
 
 pub(super) async fn handle(
     call: &Call<'_>,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Call;
 use super::group::{check_access, group_error, member, name, text};
-use crate::aside::aside_if;
+use crate::blocking::aside_if;
 use crate::codec::ErrorCode;
 use crate::codec::messages::{SyncGroupRequest, SyncGroupResponse};
 use crate::group::{Sync, Ticket};

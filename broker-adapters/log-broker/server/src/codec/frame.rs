@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::skim::{KEPT_BYTES_MAX, Skim, Skimmed};
 use super::{ApiKey, CodecError};
-use crate::aside::aside_if;
+use crate::blocking::aside_if;
 use crate::error::ConnectionError;
 use crate::group::limits::GROUP_BYTES_MAX;
 use crate::limits::{

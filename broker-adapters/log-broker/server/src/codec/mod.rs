@@ -8,7 +8,7 @@
 mod consumer;
 mod fetch;
 mod frame;
-mod head;
+mod header;
 mod members;
 mod produce;
 mod publication;
@@ -23,7 +23,7 @@ pub(crate) use consumer::{
 };
 pub(crate) use fetch::{FetchAnswer, FetchedPartition, FetchedTopic, TOPIC_IDS};
 pub(crate) use frame::{Frame, FrameReader, TakenRoom, frame_room};
-pub(crate) use head::RequestHead;
+pub(crate) use header::RequestHead;
 pub(crate) use produce::{PartitionOutcome, PartitionRecords, ProduceAnswer, ProduceRequest};
 pub(crate) use proto_kafka::ResponseError as ErrorCode;
 pub(crate) use proto_kafka::messages::{self, ApiKey};
@@ -39,7 +39,7 @@ pub(crate) use skim::Skimmed;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::aside::aside_if;
+use crate::blocking::aside_if;
 use crate::limits::BYTES_AT_ONCE_MAX;
 
 /// The result of an encoder.

@@ -241,7 +241,7 @@ pub(super) fn unsigned_varint(out: &mut BytesMut, mut value: u32) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::aside::thread_time;
+    use crate::blocking::thread_time;
 
     #[test]
     fn a_long_name_is_not_paid_for_with_each_of_its_partitions() {

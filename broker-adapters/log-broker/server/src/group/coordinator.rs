@@ -7,11 +7,11 @@ use tokio::sync::{Notify, RwLockReadGuard, oneshot};
 use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::answer::{Answer, GroupError, JoinRefused, Joined, Synced};
 use super::commits::Commits;
 use super::consumer::{Beat, SharedOut, Told, Topic};
 use super::describe::{Described, Listed, Subscribed};
 use super::request::{Commit, Join, Leaver, MemberRef, Sync, Ticket};
+use super::response::{Answer, GroupError, JoinRefused, Joined, Synced};
 use super::state::GroupState;
 use super::{GroupOptions, Groups};
 

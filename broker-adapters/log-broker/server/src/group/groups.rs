@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use outbox_log_broker::{Shares, Taken, share_of};
 
-use super::answer::{Answer, GroupError, JoinRefused};
 use super::any::AnyGroup;
-use super::consumer::beat::JOINS;
 use super::consumer::group::{ConsumerGroup, Scene, partitions};
+use super::consumer::heartbeat::JOINS;
 use super::consumer::{Beat, SharedOut, Told, Topic};
 use super::describe::{Described, Listed, Subscribed};
 use super::request::{Commit, Join, Leaver, MemberRef, Sync, Ticket};
+use super::response::{Answer, GroupError, JoinRefused};
 use super::state::{Context, Group, GroupState};
 use super::{GroupOptions, join, limits};
 

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::answer::{Answer, GroupError, Joined};
 use super::limits;
 use super::member::Member;
 use super::request::{Join, MemberRef, Ticket};
+use super::response::{Answer, GroupError, Joined};
 use super::state::{Context, Group, Phase};
 
 impl Group {

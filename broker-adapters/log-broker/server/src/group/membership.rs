@@ -1,7 +1,7 @@
 //! Heartbeat, LeaveGroup and commit validation for classic groups.
 
-use super::answer::GroupError;
 use super::request::{Commit, Leaver, MemberRef};
+use super::response::GroupError;
 use super::state::{Context, Group, Phase};
 
 impl Group {

@@ -16,12 +16,12 @@
 //! so after a broker restart members get UNKNOWN_MEMBER_ID and rejoin. Committed offsets are
 //! durable in the log.
 
-pub mod answer;
 pub mod consumer;
 pub mod groups;
 pub mod limits;
 pub mod options;
 pub mod request;
+pub mod response;
 
 mod any;
 mod commits;
@@ -41,10 +41,10 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub use answer::{GroupError, JoinedMember};
 pub(crate) use coordinator::Coordinator;
 pub use describe::{Described, DescribedMember, Listed, Subscribed};
 pub use groups::Groups;
 pub use options::GroupOptions;
 pub use request::{Client, Commit, Join, Leaver, MemberRef, Protocol, Sync, Ticket};
+pub use response::{GroupError, JoinedMember};
 pub use state::GroupState;

@@ -79,7 +79,7 @@ mod tests {
     use super::*;
     use crate::group::GroupOptions;
     use crate::group::consumer::Beat;
-    use crate::group::consumer::beat::{JOINS, LEAVES};
+    use crate::group::consumer::heartbeat::{JOINS, LEAVES};
 
     const DAY: Duration = Duration::from_secs(24 * 60 * 60);
     const EXPIRY: Duration = Duration::from_secs(7 * 24 * 60 * 60);

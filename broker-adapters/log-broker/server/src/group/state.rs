@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::answer::{Answer, GroupError, JoinRefused, Joined, JoinedMember, Synced};
 use super::limits;
 use super::member::Member;
 use super::offers::Offers;
 use super::options::GroupOptions;
 use super::request::{MemberRef, Ticket};
+use super::response::{Answer, GroupError, JoinRefused, Joined, JoinedMember, Synced};
 
 /// A group's state, as reported to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::answer::{Answer, GroupError};
 use super::limits;
 use super::request::Sync;
+use super::response::{Answer, GroupError};
 use super::state::{Context, Group, Phase};
 
 impl Group {

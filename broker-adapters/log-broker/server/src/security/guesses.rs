@@ -11,7 +11,7 @@ use std::sync::{Mutex, PoisonError};
 use tokio::time::{Instant, sleep_until};
 
 use super::limits::{FAILED_LOGIN_PAUSE, FAILED_LOGINS_WAIT_MAX, GUESS_SLOTS};
-use crate::places::network;
+use crate::slots::network;
 
 /// The earliest time for the next login result. It is indexed by a hash of user and address, so
 /// that invented names use no memory.

@@ -19,8 +19,8 @@ mod certificate;
 mod guesses;
 pub(crate) mod limits;
 mod login;
-pub(crate) mod made;
 mod scram;
+pub(crate) mod stored_users;
 mod tls;
 mod users;
 mod verifier;
@@ -45,14 +45,14 @@ use access::Access;
 use acls::Acls;
 use guesses::Guesses;
 use limits::{FAILED_HASH_REST, FAILED_LOGIN_PAUSE, HASHING_MAX};
-pub(crate) use made::{forget_replaced, keep_secret};
+pub(crate) use stored_users::{forget_replaced, keep_secret};
 pub(crate) use tls::{check_name, told as tls_told};
 use users::Users;
 pub(crate) use users::nonce;
 pub(crate) use verifier::{Hash, Verifier, is_same};
 
-use crate::aside::thread_time;
-use crate::pace::{KnownAddresses, Pace};
+use crate::admission::{KnownAddresses, Pace};
+use crate::blocking::thread_time;
 
 /// The security of a running broker.
 pub(crate) struct Security {
@@ -105,8 +105,8 @@ impl Rules {
     ) -> Result<Self, SecurityError> {
         options.check()?;
         let known = before.map(|before| &*before.users);
-        let users = Users::new(&options.users, known, made::secret(log)?)?;
-        let made = made::load(log);
+        let users = Users::new(&options.users, known, stored_users::secret(log)?)?;
+        let made = stored_users::load(log);
         if !options.authenticates() && !made.is_empty() {
             tracing::warn!(
                 "the broker log stores users, but authentication is disabled, so every client has \
@@ -224,7 +224,7 @@ impl Rules {
     /// Returns a copy with the users and ACLs reloaded from the log.
     fn renewed(&self, log: &Log) -> Self {
         Self {
-            users: Arc::new(self.users.with(made::load(log))),
+            users: Arc::new(self.users.with(stored_users::load(log))),
             access: Access::new(&self.configured, Acls::load(log)),
             tls: self.tls.clone(),
             valid: self.valid.clone(),

@@ -1,10 +1,10 @@
 //! Topic options under Kafka's config names and value syntax.
 
-mod kept;
+mod inert;
 
 use outbox_log_broker::{Cleanup, Flush, Timestamps, TopicOptions, limits};
 
-pub(crate) use kept::{KEPT, Kept};
+pub(crate) use inert::{KEPT, Kept};
 
 /// One setting of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

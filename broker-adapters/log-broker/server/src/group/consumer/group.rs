@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use super::assignor::{Assignor, Reader};
-use super::beat::{Beat, JOINS, LEAVES, PAUSES, Told};
+use super::heartbeat::{Beat, JOINS, LEAVES, PAUSES, Told};
 use super::member::Member;
 use super::names::{KnownNames, Names};
 use super::topics::{Partition, Partitions, Topic, Topics};

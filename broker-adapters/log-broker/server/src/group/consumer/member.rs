@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::assignor::Assignor;
-use super::beat::{Beat, JOINS, PAUSES, text_bytes};
+use super::heartbeat::{Beat, JOINS, PAUSES, text_bytes};
 use super::names::Names;
 use super::topics::{Partition, Partitions};
 use crate::group::{Client, limits};

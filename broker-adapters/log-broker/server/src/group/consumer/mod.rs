@@ -11,9 +11,9 @@
 //! - [`assignor`]: computes the target assignment.
 
 pub mod assignor;
-pub mod beat;
 mod describe;
 pub mod group;
+pub mod heartbeat;
 mod member;
 mod names;
 pub mod topics;
@@ -22,6 +22,6 @@ pub mod topics;
 mod tests;
 
 pub use assignor::Assignor;
-pub use beat::{Beat, Told};
 pub use describe::{DescribedReader, SharedOut, by_topic};
+pub use heartbeat::{Beat, Told};
 pub use topics::{Partitions, Topic};

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::assignor::{Assignor, Reader};
-use super::beat::{Beat, JOINS, LEAVES, PAUSES, Told};
+use super::heartbeat::{Beat, JOINS, LEAVES, PAUSES, Told};
 use super::topics::{Partitions, Topic, Topics};
 use crate::group::limits::CONSUMER_LOOK_MS;
 use crate::group::{Commit, GroupError, GroupOptions, GroupState, Groups, MemberRef};

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 
-use super::super::answer::GroupError;
 use super::super::request::{Commit, Join, Protocol};
+use super::super::response::GroupError;
 use super::super::{GroupOptions, GroupState, Subscribed, limits};
 use super::rig::*;
 

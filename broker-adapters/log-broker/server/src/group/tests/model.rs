@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 
-use super::super::answer::{Answer, GroupError};
 use super::super::request::{Join, MemberRef, Ticket};
+use super::super::response::{Answer, GroupError};
 use super::super::{GroupOptions, limits};
 use super::rig::*;
 

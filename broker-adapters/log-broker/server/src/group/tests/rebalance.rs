@@ -1,7 +1,7 @@
 //! Joining, syncing and rebalancing.
 
-use super::super::answer::{Answer, GroupError};
 use super::super::request::{Join, Sync, Ticket};
+use super::super::response::{Answer, GroupError};
 use super::super::{GroupOptions, GroupState};
 use super::rig::*;
 

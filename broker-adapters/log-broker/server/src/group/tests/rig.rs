@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::super::answer::{Answer, GroupError, JoinRefused, Joined, Synced};
 use super::super::request::{Client, Commit, Join, MemberRef, Protocol, Sync, Ticket};
+use super::super::response::{Answer, GroupError, JoinRefused, Joined, Synced};
 use super::super::{GroupOptions, GroupState, Groups};
 
 pub const GROUP: &str = "billing";

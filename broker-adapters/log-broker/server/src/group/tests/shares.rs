@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::super::answer::GroupError;
-use super::super::consumer::beat::{JOINS, LEAVES};
+use super::super::consumer::heartbeat::{JOINS, LEAVES};
 use super::super::consumer::{Beat, Partitions, Topic};
 use super::super::limits::{CONSUMER_LOOK_MS, SHARED_PARTITION_BYTES};
 use super::super::request::{Join, Protocol};
+use super::super::response::GroupError;
 use super::rig::*;
 
 const MIB: usize = 1024 * 1024;

@@ -1,8 +1,8 @@
 //! Static membership.
 
 use super::super::GroupState;
-use super::super::answer::GroupError;
 use super::super::request::{Join, Ticket};
+use super::super::response::GroupError;
 use super::rig::*;
 
 fn joining_as(instance: &str, id: &str) -> Join {

@@ -1,9 +1,9 @@
 //! Timeouts and expiry.
 
 use super::super::GroupState;
-use super::super::answer::GroupError;
 use super::super::limits;
 use super::super::request::Join;
+use super::super::response::GroupError;
 use super::rig::*;
 
 #[test]

@@ -1,7 +1,7 @@
 //! Consumer groups, as clients see them.
 
 mod admin;
+mod consumer_protocol;
 mod membership;
 pub mod offsets;
 pub mod rig;
-mod shared_out;

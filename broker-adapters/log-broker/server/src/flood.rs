@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use crate::admission::KnownAddresses;
 use crate::filter::Filter;
 use crate::limits::{FLOOD_ADDRESSES_MAX, FLOOD_BURST, FLOOD_OF_KNOWN_MAX, FLOOD_PACE};
-use crate::pace::KnownAddresses;
-use crate::places::network;
+use crate::slots::network;
 
 /// The interval at which the per-address counts of a flood are reset.
 const ROUND: Duration = Duration::from_secs(1);

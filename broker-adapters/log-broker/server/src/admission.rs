@@ -18,7 +18,7 @@ use tokio::task::AbortHandle;
 use tokio::time::sleep;
 
 use crate::limits::{KNOWN_ADDRESSES_MAX, TICKET_REST_MAX};
-use crate::places::network;
+use crate::slots::network;
 use crate::tenant::{Held, Room, Tenant};
 
 /// Per-address tokens cool down this many times longer than common tokens, so that a flood leaves
