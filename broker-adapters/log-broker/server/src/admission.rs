@@ -19,21 +19,21 @@ use tokio::time::sleep;
 
 use crate::limits::{KNOWN_ADDRESSES_MAX, TICKET_REST_MAX};
 use crate::slots::network;
-use crate::tenant::{Held, Room, Tenant};
+use crate::tenant::{Budget, Permit, Tenant};
 
 /// Per-address tokens cool down this many times longer than common tokens, so that a flood leaves
 /// some common tokens to other addresses.
-const OWN_REST: u32 = 2;
+const OWN_COOLDOWN: u32 = 2;
 
 /// The addresses from which a client with some permission has connected.
 #[derive(Default)]
 pub(crate) struct KnownAddresses(Mutex<HashSet<IpAddr>>);
 
 /// The tokens for one kind of work.
-pub(crate) struct Pace {
-    known: Room,
-    unknown: Room,
-    resting: Arc<Counts>,
+pub(crate) struct TokenPool {
+    known: Budget,
+    unknown: Budget,
+    cooling: Arc<Counts>,
 }
 
 /// The number of tokens that are cooling down.
@@ -44,18 +44,18 @@ struct Counts {
 }
 
 /// Allows one unit of work. Dropping the token returns it without a cooldown.
-pub(crate) struct Ticket {
-    held: Option<Held>,
+pub(crate) struct Token {
+    held: Option<Permit>,
     is_known: bool,
-    resting: Arc<Counts>,
+    cooling: Arc<Counts>,
 }
 
 /// A handle to a token's cooldown. Dropping the handle does not cancel it.
-pub(crate) struct Rest(AbortHandle);
+pub(crate) struct Cooldown(AbortHandle);
 
 /// A token that is counted as cooling down until this is dropped.
-struct Resting {
-    _ticket: OwnedSemaphorePermit,
+struct Cooling {
+    _token: OwnedSemaphorePermit,
     count: Arc<AtomicU32>,
 }
 
@@ -84,78 +84,78 @@ impl KnownAddresses {
     }
 }
 
-impl Pace {
+impl TokenPool {
     /// Creates `in_use_max` tokens for known addresses, and as many for unknown ones. A known
     /// address can hold `of_known` tokens, and an unknown address one.
     pub fn new(in_use_max: usize, of_known: usize) -> Self {
         Self {
-            known: Room::new(in_use_max, of_known),
-            unknown: Room::new(in_use_max, 1),
-            resting: Arc::default(),
+            known: Budget::new(in_use_max, of_known),
+            unknown: Budget::new(in_use_max, 1),
+            cooling: Arc::default(),
         }
     }
 
     /// Waits for a token.
-    pub async fn take(&self, ip: IpAddr, known: &KnownAddresses) -> Ticket {
+    pub async fn take(&self, ip: IpAddr, known: &KnownAddresses) -> Token {
         let address = || Tenant::Address(network(ip));
-        let ticket = |held, is_known| Ticket {
+        let token = |held, is_known| Token {
             held,
             is_known,
-            resting: self.resting.clone(),
+            cooling: self.cooling.clone(),
         };
         if !known.has(ip) {
             let held = self.unknown.of(address()).take().await;
             // Check again. Clients behind a proxy connect together, and need not go one by one once
             // the first has made the address known.
             if !known.has(ip) {
-                return ticket(held, false);
+                return token(held, false);
             }
         }
-        ticket(self.known.of(address()).take().await, true)
+        token(self.known.of(address()).take().await, true)
     }
 }
 
-impl Ticket {
+impl Token {
     /// Starts a cooldown so long that, across all addresses, at most one token returns per `each`.
-    pub fn rest(self, each: Duration) -> Rest {
-        let (own, common) = self.held.map(Held::into_parts).unzip();
+    pub fn cooldown(self, each: Duration) -> Cooldown {
+        let (own, common) = self.held.map(Permit::into_parts).unzip();
         let common = common.filter(|_| !self.is_known);
-        let own = rest(own, &self.resting.own, OWN_REST * each);
-        let common = rest(common, &self.resting.common, each);
+        let own = cooldown(own, &self.cooling.own, OWN_COOLDOWN * each);
+        let common = cooldown(common, &self.cooling.common, each);
         let task = tokio::spawn(async { tokio::join!(own, common) });
-        Rest(task.abort_handle())
+        Cooldown(task.abort_handle())
     }
 }
 
 /// Holds a token for `each` times the number of cooling tokens, including this one.
-fn rest(
-    ticket: Option<OwnedSemaphorePermit>,
+fn cooldown(
+    token: Option<OwnedSemaphorePermit>,
     count: &Arc<AtomicU32>,
     each: Duration,
 ) -> impl Future<Output = ()> + use<> {
-    let resting = ticket.map(|ticket| {
+    let cooling = token.map(|token| {
         let time = each * (count.fetch_add(1, Ordering::Relaxed) + 1);
-        let resting = Resting {
-            _ticket: ticket,
+        let cooling = Cooling {
+            _token: token,
             count: count.clone(),
         };
-        (resting, sleep(time.min(TICKET_REST_MAX)))
+        (cooling, sleep(time.min(TICKET_REST_MAX)))
     });
     async {
-        if let Some((_resting, over)) = resting {
+        if let Some((_cooling, over)) = cooling {
             over.await;
         }
     }
 }
 
-impl Rest {
+impl Cooldown {
     /// Returns the token now, because the work was not wasted.
     pub fn end(self) {
         self.0.abort();
     }
 }
 
-impl Drop for Resting {
+impl Drop for Cooling {
     fn drop(&mut self) {
         self.count.fetch_sub(1, Ordering::Relaxed);
     }
@@ -182,17 +182,17 @@ mod tests {
     /// Lets addresses 1 to `addresses` fail as fast as they can. Returns the number of failures,
     /// and how long address 0 then waits for a token.
     async fn flood(addresses: u32, known: &KnownAddresses) -> (u32, Duration) {
-        let (pace, failed) = (Pace::new(IN_USE, 4), Cell::new(0));
+        let (pool, failed) = (TokenPool::new(IN_USE, 4), Cell::new(0));
         let fail = async |number| {
             loop {
-                pace.take(ip(number), known).await.rest(EACH);
+                pool.take(ip(number), known).await.cooldown(EACH);
                 failed.set(failed.get() + 1);
             }
         };
         let honest = async {
             sleep(LENGTH * EACH).await;
             let (failed, began) = (failed.get(), Instant::now());
-            pace.take(ip(0), known).await;
+            pool.take(ip(0), known).await;
             (failed, began.elapsed())
         };
         tokio::select! {
@@ -229,12 +229,12 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn clients_of_one_address_log_in_side_by_side_once_the_first_is_known() {
-        let (pace, known) = (Pace::new(IN_USE, 4), KnownAddresses::default());
+        let (pool, known) = (TokenPool::new(IN_USE, 4), KnownAddresses::default());
         let log_in = async |_| {
-            let rest = pace.take(ip(0), &known).await.rest(EACH);
+            let cooldown = pool.take(ip(0), &known).await.cooldown(EACH);
             sleep(EACH).await;
             known.add(ip(0));
-            rest.end();
+            cooldown.end();
         };
         let began = Instant::now();
         join_all((0..=40).map(log_in)).await;
@@ -242,10 +242,12 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn rests_and_known_addresses_are_bounded() {
-        let (pace, known) = (Pace::new(1, 1), KnownAddresses::default());
-        pace.take(ip(0), &known).await.rest(100 * TICKET_REST_MAX);
-        let back = timeout(TICKET_REST_MAX + EACH, pace.take(ip(0), &known)).await;
+    async fn cooldowns_and_known_addresses_are_bounded() {
+        let (pool, known) = (TokenPool::new(1, 1), KnownAddresses::default());
+        pool.take(ip(0), &known)
+            .await
+            .cooldown(100 * TICKET_REST_MAX);
+        let back = timeout(TICKET_REST_MAX + EACH, pool.take(ip(0), &known)).await;
         assert!(back.is_ok());
         (0..=KNOWN_ADDRESSES_MAX as u32).for_each(|number| known.add(ip(number)));
         assert_eq!(known.lock().len(), 1);

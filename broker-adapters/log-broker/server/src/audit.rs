@@ -134,7 +134,7 @@ impl Audit {
     }
 
     /// Records an event.
-    pub fn note(&self, event: &Event<'_>) {
+    pub fn record(&self, event: &Event<'_>) {
         let Some(files) = &self.files else {
             return;
         };
@@ -171,7 +171,7 @@ impl Audit {
     /// Like [`Audit::record`], for events that a client can repeat without any permission. An
     /// identical event is written once a minute, and each user and address gets at most
     /// [`AUDIT_REPEATED_MAX`] lines a minute.
-    pub fn note_repeated(&self, event: &Event<'_>) {
+    pub fn record_repeated(&self, event: &Event<'_>) {
         let Some(files) = &self.files else {
             return;
         };
@@ -191,9 +191,9 @@ impl Audit {
     fn line(&self, event: &Event<'_>) -> String {
         let time = Utc::now().to_rfc3339_opts(SecondsFormat::Millis, true);
         let event = &Event {
-            user: cut(event.user),
-            on: cut(event.on),
-            detail: cut(event.detail),
+            user: truncate(event.user),
+            on: truncate(event.on),
+            detail: truncate(event.detail),
             ..event.clone()
         };
         if self.json {
@@ -243,12 +243,12 @@ fn client<'a>(event: &Event<'a>) -> (&'a str, IpAddr) {
 
 /// Increments and returns a client's count in the current window of length `time`. Clients whose
 /// hashes collide share a counter.
-fn counted(places: &mut [Option<(Instant, usize)>], client: u64, time: Duration) -> usize {
+fn counted(buckets: &mut [Option<(Instant, usize)>], client: u64, time: Duration) -> usize {
     let now = Instant::now();
-    let place = &mut places[client as usize % AUDIT_PLACES];
-    let held = place.filter(|(since, _)| now - *since < time);
+    let bucket = &mut buckets[client as usize % AUDIT_PLACES];
+    let held = bucket.filter(|(since, _)| now - *since < time);
     let (since, count) = held.unwrap_or((now, 0));
-    *place = Some((since, count + 1));
+    *bucket = Some((since, count + 1));
     count + 1
 }
 
@@ -259,7 +259,7 @@ fn with_end(path: &Path, end: &str) -> PathBuf {
 }
 
 /// Truncates `text` to [`AUDIT_TEXT_MAX`] characters.
-fn cut(text: &str) -> &str {
+fn truncate(text: &str) -> &str {
     let end = text.char_indices().nth(AUDIT_TEXT_MAX);
     end.map_or(text, |(end, _)| &text[..end])
 }
@@ -267,8 +267,8 @@ fn cut(text: &str) -> &str {
 impl Repeated {
     fn is_new(&mut self, event: u64, client: u64) -> bool {
         let (now, minute) = (Instant::now(), AUDIT_REPEATED_EVERY);
-        let place = |hash: u64| hash as usize % AUDIT_PLACES;
-        let written = &mut self.events[place(event)];
+        let bucket = |hash: u64| hash as usize % AUDIT_PLACES;
+        let written = &mut self.events[bucket(event)];
         if written.is_some_and(|(hash, at)| hash == event && now - at < minute) {
             return false;
         }
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn who_changes_much_pushes_nobody_elses_lines_out() {
+    fn a_busy_client_does_not_rotate_out_other_clients_lines() {
         let dir = tempfile::tempdir().expect("a folder");
         let path = dir.path().join("audit");
         let json = false;
@@ -381,7 +381,7 @@ mod tests {
         };
         let audit = Audit::start(Some(&options)).expect("opens");
         for n in 0..AUDIT_CHANGES_MAX + 5 {
-            audit.note(&event("group_deleted", &n.to_string()));
+            audit.record(&event("group_deleted", &n.to_string()));
             if n % 1_000 == 0 {
                 // Let the writer thread keep up.
                 std::thread::yield_now();
@@ -391,7 +391,7 @@ mod tests {
             user: "mail",
             ..event("topic_created", "orders")
         };
-        audit.note(&other);
+        audit.record(&other);
         drop(audit);
         let lines = |path: &Path| std::fs::read_to_string(path).expect("written");
         let (all, busy) = (lines(&path), lines(&with_end(&path, ".busy")));
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn who_moves_the_file_away_finds_what_comes_later_in_a_new_one() {
+    fn external_rotation_starts_a_new_file() {
         let dir = tempfile::tempdir().expect("a folder");
         let (path, moved) = (dir.path().join("audit"), dir.path().join("moved"));
         let options = AuditOptions {
@@ -409,12 +409,12 @@ mod tests {
         };
         let audit = Audit::start(Some(&options)).expect("opens");
         let read = |path: &Path| std::fs::read_to_string(path).unwrap_or_default();
-        audit.note(&event("topic_created", "early"));
+        audit.record(&event("topic_created", "early"));
         while read(&path).is_empty() {
             std::thread::yield_now();
         }
         std::fs::rename(&path, &moved).expect("moved");
-        audit.note(&event("topic_created", "late"));
+        audit.record(&event("topic_created", "late"));
         drop(audit);
         let holds =
             [&moved, &path].map(|path| (read(path).contains("early"), read(path).contains("late")));
@@ -431,11 +431,11 @@ mod tests {
                 json,
             };
             let audit = Audit::start(Some(&options)).expect("opens");
-            audit.note(&event("topic_created", "a\nb"));
-            audit.note(&event("refused", &"\0".repeat(10_000_000)));
-            (0..100).for_each(|_| audit.note_repeated(&event("refused", "secrets")));
+            audit.record(&event("topic_created", "a\nb"));
+            audit.record(&event("refused", &"\0".repeat(10_000_000)));
+            (0..100).for_each(|_| audit.record_repeated(&event("refused", "secrets")));
             for n in 0..10 * AUDIT_REPEATED_MAX {
-                audit.note_repeated(&event("refused", &n.to_string()));
+                audit.record_repeated(&event("refused", &n.to_string()));
             }
             drop(audit);
             let written = std::fs::read_to_string(&path).expect("written");

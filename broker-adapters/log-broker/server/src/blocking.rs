@@ -9,9 +9,9 @@ use tokio::task::block_in_place;
 /// Runs `work` on the current thread. If it is `expensive`, the thread's other tasks first move to
 /// another thread, so that one client's request delays no others. The handover takes a few
 /// microseconds.
-pub(crate) fn aside_if<T>(much: bool, work: impl FnOnce() -> T) -> T {
+pub(crate) fn block_in_place_if<T>(expensive: bool, work: impl FnOnce() -> T) -> T {
     let flavor = || Handle::try_current().map(|runtime| runtime.runtime_flavor());
-    match much && matches!(flavor(), Ok(RuntimeFlavor::MultiThread)) {
+    match expensive && matches!(flavor(), Ok(RuntimeFlavor::MultiThread)) {
         true => block_in_place(work),
         // A current-thread runtime has no other thread to take the tasks.
         false => work(),

@@ -14,7 +14,7 @@ use crate::group;
 use crate::limits::STOP_TIME_MAX;
 use crate::options::{Advertised, BrokerOptions};
 use crate::security::options::SecurityOptions;
-use crate::security::{Security, forget_replaced, keep_secret};
+use crate::security::{Security, delete_replaced, ensure_salt_secret};
 use crate::server;
 use crate::shared::Shared;
 
@@ -99,7 +99,7 @@ impl Broker {
     /// whole server again, which takes minutes.
     #[inline(never)]
     fn serve(shared: Arc<Shared>, listener: TcpListener, local_addr: SocketAddr) -> Self {
-        tokio::spawn(shared.groups.clone().keep_time(shared.stop.clone()));
+        tokio::spawn(shared.groups.clone().run_timer(shared.stop.clone()));
         let connections = TaskTracker::new();
         // Tracked, because the task keeps the log open.
         connections.spawn(group::offsets::expire(shared.clone()));
@@ -137,7 +137,7 @@ impl Broker {
         let shared = self.shared.clone();
         let _one = self.shared.security.altering.lock().await;
         if !options.security.users.is_empty() {
-            keep_secret(&self.shared.log).await;
+            ensure_salt_secret(&self.shared.log).await;
         }
         let users = options.security.users.clone();
         let reload = move || shared.security.reload(&options.security, &shared.log);
@@ -145,10 +145,10 @@ impl Broker {
         let reloaded =
             reloaded.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
         let changes = reloaded?;
-        forget_replaced(&self.shared.log, &users).await;
+        delete_replaced(&self.shared.log, &users).await;
         for (event, on) in &changes {
             tracing::info!(event, on, "applied a configuration change");
-            self.shared.audit.note(&Event {
+            self.shared.audit.record(&Event {
                 user: "",
                 peer: self.local_addr,
                 event,
@@ -207,12 +207,12 @@ fn warn_of_risks(options: &BrokerOptions) {
 /// Sets up security on a blocking thread, because that hashes passwords and reads files.
 async fn security(options: &SecurityOptions, log: &Arc<Log>) -> Result<Security, StartError> {
     if !options.users.is_empty() {
-        keep_secret(log).await;
+        ensure_salt_secret(log).await;
     }
     let (own, held) = (options.clone(), log.clone());
     let made = tokio::task::spawn_blocking(move || Security::new(&own, &held)).await;
     let made = made.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
-    forget_replaced(log, &options.users).await;
+    delete_replaced(log, &options.users).await;
     Ok(made)
 }
 

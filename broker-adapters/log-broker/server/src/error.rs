@@ -98,11 +98,11 @@ pub(crate) enum ConnectionError {
     #[error("a Produce request with acks=0 failed: {0}")]
     Unanswered(String),
     /// The client does not use TLS, uses an incompatible version, or lacks a valid certificate.
-    #[error("no encrypted connection: {}", crate::security::tls_told(.0))]
+    #[error("no encrypted connection: {}", crate::security::explain_tls(.0))]
     Tls(#[source] io::Error),
     /// The client's certificate does not name a user.
     #[error(transparent)]
-    Nameless(#[from] crate::security::Nameless),
+    NoCommonName(#[from] crate::security::NoCommonName),
     /// The user has reached the per-user connection limit.
     #[error("this user has {0} connections, which is the most that one may have")]
     TooMany(usize),
@@ -114,7 +114,7 @@ pub(crate) enum ConnectionError {
     NoLogin(usize),
     /// The connection was still pending, and another client needed its slot.
     #[error("this unauthenticated or unused connection was evicted to admit another client")]
-    GaveWay,
+    Evicted,
     /// The broker is stopping before it has accepted the current request.
     #[error("the broker is shutting down")]
     Stopping,
@@ -129,7 +129,7 @@ pub(crate) enum ConnectionError {
         "the client disconnected while queued after other requests of its user, which has no \
          permissions"
     )]
-    LeftLine,
+    LeftQueue,
     /// The request did not arrive in time.
     #[error("a request was still incomplete after {0:?}")]
     ReceiveStalled(Duration),
@@ -149,7 +149,7 @@ impl ConnectionError {
     pub fn is_usual(&self) -> bool {
         matches!(
             self,
-            Self::Io(_) | Self::GaveWay | Self::LeftLine | Self::Stopping
+            Self::Io(_) | Self::Evicted | Self::LeftQueue | Self::Stopping
         )
     }
 }

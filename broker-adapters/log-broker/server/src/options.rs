@@ -93,8 +93,11 @@ impl BrokerOptions {
     pub(crate) fn check_name(&self) {
         if let Some(tls) = &self.security.tls {
             let listen = || self.listen.ip().to_string();
-            let told = self.advertised.as_ref().map(|told| told.host.clone());
-            crate::security::check_name(tls, &told.unwrap_or_else(listen));
+            let advertised_host = self
+                .advertised
+                .as_ref()
+                .map(|advertised_host| advertised_host.host.clone());
+            crate::security::check_name(tls, &advertised_host.unwrap_or_else(listen));
         }
     }
 

@@ -13,18 +13,18 @@ use outbox_log_broker::{AppendError, Appended, Submitted};
 use crate::api;
 use crate::api::error::{append_error, append_text};
 use crate::codec::{
-    NO_ERROR, PartitionOutcome, ProduceAnswer, PublicationVersion, Published, Skimmed,
+    NO_ERROR, PartitionOutcome, ProduceReply, PublicationVersion, Published, Skimmed,
 };
 use crate::error::ConnectionError;
 use crate::limits;
 use crate::shared::Shared;
-use crate::tenant::Held;
+use crate::tenant::Permit;
 
 /// The in-flight requests, oldest first.
 #[derive(Default)]
 pub(crate) struct Pipeline {
     /// Each request, with the permit for its partitions.
-    waiting: VecDeque<(InFlight, Option<Held>)>,
+    waiting: VecDeque<(InFlight, Option<Permit>)>,
     bytes: usize,
     partitions: usize,
 }
@@ -64,7 +64,7 @@ impl Pipeline {
     }
 
     /// Whether another request may be started.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.waiting.len() < limits::PIPELINE_REQUESTS_MAX
             && self.bytes < limits::PIPELINE_BYTES_MAX
     }
@@ -74,10 +74,10 @@ impl Pipeline {
         self.partitions + partitions <= limits::PIPELINE_PARTITIONS_FREE
     }
 
-    pub fn push(&mut self, request: InFlight, room: Option<Held>) {
+    pub fn push(&mut self, request: InFlight, budget: Option<Permit>) {
         self.bytes += request.bytes;
         self.partitions += request.outcomes.len();
-        self.waiting.push_back((request, room));
+        self.waiting.push_back((request, budget));
     }
 
     /// Waits until the oldest request is done.
@@ -93,7 +93,7 @@ impl Pipeline {
     ///
     /// # Errors
     /// When a request with `acks=0` failed.
-    pub fn answer_done(
+    pub fn write_completed(
         &mut self,
         shared: &Shared,
         out: &mut BytesMut,
@@ -151,7 +151,7 @@ impl InFlight {
 
     fn answer(&self, out: &mut BytesMut) -> Result<(), ConnectionError> {
         if self.answered {
-            ProduceAnswer {
+            ProduceReply {
                 correlation_id: self.correlation_id,
                 version: self.version,
                 throttle_ms: self.throttle_ms,

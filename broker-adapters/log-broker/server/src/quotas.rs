@@ -56,15 +56,15 @@ const READ: usize = 1;
 const WORKED: usize = 2;
 
 /// The maximum throttle time for each of [`Meter::rates`].
-const SILENCES_MAX: [Duration; 3] = [SILENCE_MAX, SILENCE_MAX, SILENCE_FOR_WORK_MAX];
+const THROTTLES_MAX: [Duration; 3] = [SILENCE_MAX, SILENCE_MAX, SILENCE_FOR_WORK_MAX];
 
 /// The meters of one user. A user can have permissions from one address and none from another.
 /// Usage from the second address does not throttle the first.
 #[derive(Clone)]
 pub(crate) struct UserMeters {
-    pub with_rights: Arc<Meter>,
+    pub privileged: Arc<Meter>,
     /// Limited to [`POWERLESS_PERCENTAGE`].
-    pub powerless: Arc<Meter>,
+    pub unprivileged: Arc<Meter>,
 }
 
 /// One user's usage across all privileged connections, or across all unprivileged ones.
@@ -81,11 +81,11 @@ pub(crate) struct Meter {
 }
 
 /// Blocks an unprivileged user's other requests until it is dropped.
-pub(crate) type First = OwnedMutexGuard<()>;
+pub(crate) type QueueGuard = OwnedMutexGuard<()>;
 
 /// Usage that is charged to a quota.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) enum Taken {
+pub(crate) enum Usage {
     /// Bytes of records that were written.
     Written(usize),
     /// Bytes of records that were read.
@@ -155,7 +155,7 @@ impl Quotas {
             false => table.remove(&user),
         };
         for (user, meters) in &*lock(&self.meters) {
-            meters.set(&in_force(&table, user));
+            meters.set(&effective(&table, user));
         }
         Ok(())
     }
@@ -170,19 +170,19 @@ impl Quotas {
         // Prune the meters of disconnected users who have no debt.
         let now = Instant::now();
         let is_needed = |meter: &Arc<Meter>| Arc::strong_count(meter) > 1 || !meter.is_settled(now);
-        all.retain(|_, meters| is_needed(&meters.with_rights) || is_needed(&meters.powerless));
+        all.retain(|_, meters| is_needed(&meters.privileged) || is_needed(&meters.unprivileged));
         let meters = UserMeters {
-            with_rights: Arc::default(),
-            powerless: Arc::default(),
+            privileged: Arc::default(),
+            unprivileged: Arc::default(),
         };
-        meters.set(&in_force(&table, user));
+        meters.set(&effective(&table, user));
         all.insert(user.clone(), meters.clone());
         meters
     }
 }
 
 /// Returns a user's quota, with unset fields taken from the default.
-fn in_force(table: &Table, user: &Arc<str>) -> Quota {
+fn effective(table: &Table, user: &Arc<str>) -> Quota {
     let of = |user: Option<Arc<str>>| table.get(&user).copied().unwrap_or_default();
     let (own, others) = (of(Some(user.clone())), of(None));
     Quota {
@@ -197,9 +197,9 @@ fn in_force(table: &Table, user: &Arc<str>) -> Quota {
 
 impl UserMeters {
     fn set(&self, quota: &Quota) {
-        self.with_rights.set(quota);
+        self.privileged.set(quota);
         let percent = quota.request_percentage.unwrap_or(POWERLESS_PERCENTAGE);
-        self.powerless.set(&Quota {
+        self.unprivileged.set(&Quota {
             request_percentage: Some(percent.min(POWERLESS_PERCENTAGE)),
             ..*quota
         });
@@ -208,16 +208,16 @@ impl UserMeters {
 
 impl Meter {
     /// Delays an unprivileged user's request until all earlier ones are done and paid for, or until
-    /// `has_rights` returns true. Throttling is not enough: each connection gets one request
+    /// `has_permissions` returns true. Throttling is not enough: each connection gets one request
     /// through when its throttle ends, and a user can have thousands.
     ///
     /// Cancellation removes the request from the queue.
-    pub async fn stand_in_line(&self, has_rights: impl Fn() -> bool) -> Option<First> {
+    pub async fn wait_in_queue(&self, has_permissions: impl Fn() -> bool) -> Option<QueueGuard> {
         let first = self.line.clone().lock_owned().await;
-        while !has_rights() {
+        while !has_permissions() {
             let debt = self.debt();
             if debt.is_zero() {
-                self.take(Taken::Worked(POWERLESS_STEP_TIME));
+                self.take(Usage::Worked(POWERLESS_STEP_TIME));
                 return Some(first);
             }
             sleep(debt.min(QUOTA_LOOK)).await;
@@ -245,9 +245,9 @@ impl Meter {
     pub fn debt(&self) -> Duration {
         let now = Instant::now();
         let debts = lock(&self.rates).map(|rate| rate.debt(now));
-        let silences = debts.into_iter().zip(SILENCES_MAX);
-        let silences = silences.map(|(debt, most)| debt.min(most));
-        silences.max().unwrap_or_default()
+        let delays = debts.into_iter().zip(THROTTLES_MAX);
+        let delays = delays.map(|(debt, most)| debt.min(most));
+        delays.max().unwrap_or_default()
     }
 
     /// Whether the meter is equivalent to a new one.
@@ -260,39 +260,39 @@ impl Meter {
     }
 
     /// Charges usage and returns the throttle time.
-    pub fn take(&self, taken: Taken) -> Duration {
+    pub fn take(&self, taken: Usage) -> Duration {
         if !self.is_bounded.load(Ordering::Relaxed) {
             return Duration::ZERO;
         }
         let (index, amount) = match taken {
-            Taken::Written(bytes) => (WRITTEN, bytes as f64),
-            Taken::Read(bytes) => (READ, bytes as f64),
-            Taken::Worked(time) => (WORKED, time.as_secs_f64()),
+            Usage::Written(bytes) => (WRITTEN, bytes as f64),
+            Usage::Read(bytes) => (READ, bytes as f64),
+            Usage::Worked(time) => (WORKED, time.as_secs_f64()),
         };
-        let silence = lock(&self.rates)[index].take(amount, Instant::now());
-        silence.min(SILENCES_MAX[index])
+        let delay = lock(&self.rates)[index].take(amount, Instant::now());
+        delay.min(THROTTLES_MAX[index])
     }
 
     /// Whether the produce debt exceeds the maximum throttle time. While it does, the user's writes
     /// are held back, because each of thousands of connections would otherwise get one request
     /// through per throttle.
-    pub fn has_written_too_much(&self) -> bool {
+    pub fn is_produce_overdrawn(&self) -> bool {
         self.is_overdrawn(WRITTEN)
     }
 
     /// Whether the fetch debt exceeds the maximum throttle time. While it does, the user gets no
     /// records.
-    pub fn has_read_too_much(&self) -> bool {
+    pub fn is_fetch_overdrawn(&self) -> bool {
         self.is_overdrawn(READ)
     }
 
     fn is_overdrawn(&self, index: usize) -> bool {
         self.is_bounded.load(Ordering::Relaxed)
-            && lock(&self.rates)[index].debt(Instant::now()) > SILENCES_MAX[index]
+            && lock(&self.rates)[index].debt(Instant::now()) > THROTTLES_MAX[index]
     }
 
     /// Charges a CPU turn that lasted `time`.
-    pub fn had_turn(&self, time: Duration) {
+    pub fn charge_turn(&self, time: Duration) {
         lock(&self.turns).take(time.as_secs_f64(), Instant::now());
     }
 
@@ -307,11 +307,11 @@ impl Meter {
     /// mutations to be paid off.
     ///
     /// # Errors
-    /// The wait, if it exceeds `patience`. Nothing is charged in that case.
-    pub fn mutate(&self, partitions: u32, patience: Duration) -> Result<Duration, Duration> {
+    /// The wait, if it exceeds `time_limit`. Nothing is charged in that case.
+    pub fn mutate(&self, partitions: u32, time_limit: Duration) -> Result<Duration, Duration> {
         let (mut rate, now) = (lock(&self.mutations), Instant::now());
         let debt = rate.debt(now);
-        if debt > patience {
+        if debt > time_limit {
             return Err(debt);
         }
         rate.take(f64::from(partitions), now);
@@ -374,7 +374,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_goes_away_and_comes_back_still_owes() {
+    fn debt_survives_a_reconnect() {
         let quota = Quota {
             controller_mutation_rate: Some(1.0),
             ..Quota::default()
@@ -385,17 +385,17 @@ mod tests {
             altering: tokio::sync::Mutex::default(),
         };
         let [shop, mail, chat] = ["shop", "mail", "chat"].map(Arc::<str>::from);
-        let taken = quotas.meters(&shop).with_rights.mutate(50, Duration::ZERO);
+        let taken = quotas.meters(&shop).privileged.mutate(50, Duration::ZERO);
         assert_eq!(taken, Ok(Duration::ZERO));
         drop(quotas.meters(&mail));
         drop(quotas.meters(&chat));
-        let refused = quotas.meters(&shop).with_rights.mutate(1, Duration::ZERO);
+        let refused = quotas.meters(&shop).privileged.mutate(1, Duration::ZERO);
         assert!(refused.is_err(), "{refused:?}");
         assert!(!lock(&quotas.meters).contains_key(&mail), "he owed nothing");
     }
 
     #[test]
-    fn whoever_works_too_much_is_heard_often_enough_to_stay_in_his_groups() {
+    fn request_time_throttling_leaves_time_for_heartbeats() {
         let meter = Meter::default();
         meter.set(&Quota {
             producer_byte_rate: Some(1.0),
@@ -403,15 +403,15 @@ mod tests {
             ..Quota::default()
         });
         for _ in 0..3 {
-            let silence = meter.take(Taken::Worked(Duration::from_secs(10)));
-            assert_eq!(silence, SILENCE_FOR_WORK_MAX);
+            let delay = meter.take(Usage::Worked(Duration::from_secs(10)));
+            assert_eq!(delay, SILENCE_FOR_WORK_MAX);
         }
         assert_eq!(meter.debt(), SILENCE_FOR_WORK_MAX, "on a new connection");
-        assert_eq!(meter.take(Taken::Written(1_000)), SILENCE_MAX);
+        assert_eq!(meter.take(Usage::Written(1_000)), SILENCE_MAX);
     }
 
     #[test]
-    fn whoever_takes_more_than_his_rate_is_silent_until_it_is_paid() {
+    fn usage_above_the_rate_is_throttled_until_paid_off() {
         let mut rate = Rate {
             per_second: Some(100.0),
             paid_at: None,

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 use crate::quotas::Meter;
-use crate::tenant::{Room, Tenant};
+use crate::tenant::{Budget, Tenant};
 
 /// The half-life of a tenant's recorded usage.
 const HALF_LIFE: Duration = Duration::from_secs(1);
@@ -20,22 +20,22 @@ const HALF_LIFE: Duration = Duration::from_secs(1);
 const REMEMBERED: usize = 1_024;
 
 /// Grants CPU turns to tenants.
-pub(crate) struct Turns {
+pub(crate) struct Scheduler {
     /// One permit per tenant.
-    own: Room,
+    own: Budget,
     queue: Arc<Mutex<Queue>>,
 }
 
 struct Queue {
     /// The number of free thread slots.
     free: usize,
-    waiting: Vec<(Tenant, oneshot::Sender<Place>)>,
-    taken: HashMap<Tenant, Taken>,
+    waiting: Vec<(Tenant, oneshot::Sender<Slot>)>,
+    taken: HashMap<Tenant, Usage>,
 }
 
 /// A tenant's decaying usage in seconds, as of `at`.
 #[derive(Clone, Copy)]
-struct Taken {
+struct Usage {
     seconds: f64,
     at: Instant,
 }
@@ -43,19 +43,19 @@ struct Taken {
 /// A CPU turn, which ends on drop.
 pub(crate) struct Turn {
     /// `None` if the turn holds only the tenant's permit, and no thread slot.
-    place: Option<Place>,
+    slot: Option<Slot>,
     _own: Option<OwnedSemaphorePermit>,
     /// The quota meter to charge.
     meter: Option<Arc<Meter>>,
 }
 
-struct Place {
+struct Slot {
     queue: Arc<Mutex<Queue>>,
     tenant: Tenant,
     since: Instant,
 }
 
-impl Turns {
+impl Scheduler {
     /// Allows `count` concurrent turns.
     pub fn new(count: usize) -> Self {
         let queue = Queue {
@@ -64,7 +64,7 @@ impl Turns {
             taken: HashMap::new(),
         };
         Self {
-            own: Room::new(Semaphore::MAX_PERMITS, 1),
+            own: Budget::new(Semaphore::MAX_PERMITS, 1),
             queue: Arc::new(Mutex::new(queue)),
         }
     }
@@ -92,11 +92,11 @@ impl Turns {
                 }
             }
         };
-        let place = match waits {
-            None => Some(Place::new(&self.queue, tenant)),
+        let slot = match waits {
+            None => Some(Slot::new(&self.queue, tenant)),
             Some(waits) => waits.await.ok(),
         };
-        Turn::new(place, own)
+        Turn::new(slot, own)
     }
 
     /// Waits for the tenant's permit, and takes a thread slot only if one is free.
@@ -105,39 +105,39 @@ impl Turns {
         Turn::new(self.free(&tenant), own)
     }
 
-    fn free(&self, tenant: &Tenant) -> Option<Place> {
+    fn free(&self, tenant: &Tenant) -> Option<Slot> {
         let mut queue = lock(&self.queue);
         queue.free = queue.free.checked_sub(1)?;
-        Some(Place::new(&self.queue, tenant.clone()))
+        Some(Slot::new(&self.queue, tenant.clone()))
     }
 }
 
 impl Turn {
-    fn new(place: Option<Place>, own: Option<OwnedSemaphorePermit>) -> Self {
+    fn new(slot: Option<Slot>, own: Option<OwnedSemaphorePermit>) -> Self {
         Self {
-            place,
+            slot,
             _own: own,
             meter: None,
         }
     }
 
     /// Charges the turn's duration to `meter`.
-    pub fn counting_for(mut self, meter: Option<Arc<Meter>>) -> Self {
+    pub fn charged_to(mut self, meter: Option<Arc<Meter>>) -> Self {
         self.meter = meter;
         self
     }
 
     /// Whether the turn holds a thread slot as well as the tenant's permit.
-    pub fn is_whole(&self) -> bool {
-        self.place.is_some()
+    pub fn has_slot(&self) -> bool {
+        self.slot.is_some()
     }
 }
 
 impl Drop for Turn {
     fn drop(&mut self) {
         // Charged before the tenant's next request computes its pause.
-        if let (Some(meter), Some(place)) = (&self.meter, &self.place) {
-            meter.had_turn(place.since.elapsed());
+        if let (Some(meter), Some(slot)) = (&self.meter, &self.slot) {
+            meter.charge_turn(slot.since.elapsed());
         }
     }
 }
@@ -154,11 +154,11 @@ impl Queue {
             self.taken.retain(|_, taken| taken.left(now) > 0.001);
         }
         self.taken
-            .insert(tenant.clone(), Taken { seconds, at: now });
+            .insert(tenant.clone(), Usage { seconds, at: now });
     }
 
     /// Removes and returns the waiter with the least usage. Frees the slot if there is none.
-    fn next(&mut self) -> Option<(Tenant, oneshot::Sender<Place>)> {
+    fn next(&mut self) -> Option<(Tenant, oneshot::Sender<Slot>)> {
         self.waiting.retain(|(_, waits)| !waits.is_closed());
         let now = Instant::now();
         let taken = self.waiting.iter().map(|(of, _)| self.has_taken(of, now));
@@ -174,14 +174,14 @@ impl Queue {
     }
 }
 
-impl Taken {
+impl Usage {
     fn left(&self, now: Instant) -> f64 {
         let half_lives = now.duration_since(self.at).as_secs_f64() / HALF_LIFE.as_secs_f64();
         self.seconds * 0.5_f64.powf(half_lives)
     }
 }
 
-impl Place {
+impl Slot {
     fn new(queue: &Arc<Mutex<Queue>>, tenant: Tenant) -> Self {
         Self {
             queue: queue.clone(),
@@ -191,7 +191,7 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
         let next = {
             let mut queue = lock(&self.queue);
@@ -218,14 +218,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_has_taken_least_comes_next_and_who_has_gone_passes_it_on() {
-        let turns = Turns::new(1);
+    fn the_lightest_tenant_runs_next_and_a_cancelled_waiter_passes_its_turn_on() {
+        let turns = Scheduler::new(1);
         let user = |name: &str| Tenant::User(name.into());
         let take = |name| turns.take(user(name), async {});
         let eve = take("eve").now_or_never().expect("it is free");
         assert!(take("eve").now_or_never().is_none(), "one at a time");
         let own = turns.take_own(user("bob")).now_or_never();
-        assert!(!own.expect("nobody else's").is_whole());
+        assert!(!own.expect("nobody else's").has_slot());
         lock(&turns.queue).note(&user("bob"), Duration::from_secs(9));
         let (mut bob, mut gone, mut shop) = (
             pin!(take("bob")),

@@ -13,7 +13,7 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::task::TaskTracker;
 
-use crate::admission::Rest;
+use crate::admission::Cooldown;
 use crate::audit::Event;
 use crate::connection::Connection;
 use crate::error::ConnectionError;
@@ -26,7 +26,7 @@ use crate::security::Principal;
 use crate::security::limits::LOGIN_TIME_MAX;
 use crate::session::Session;
 use crate::shared::Shared;
-use crate::slots::{Full, Place};
+use crate::slots::{Full, Slot};
 
 /// The first byte of a TLS handshake. Any other first byte is cheap to reject.
 const TLS_HANDSHAKE: u8 = 0x16;
@@ -74,15 +74,15 @@ async fn accept_all(
     connections: &TaskTracker,
     flooded: &Notify,
 ) {
-    let (mut said, mut closed) = (None, 0);
+    let (mut warned_at, mut closed) = (None, 0);
     loop {
         match accept(shared, listener).await {
-            Ok((peer, Ok((stream, place)))) => {
-                connections.spawn(serve(shared.clone(), stream, peer, place));
+            Ok((peer, Ok((stream, slot)))) => {
+                connections.spawn(serve(shared.clone(), stream, peer, slot));
             }
             Ok((peer, Err(why))) => {
                 shared.meters.refused.increment(1);
-                if is_due(&mut said) {
+                if is_due(&mut warned_at) {
                     tracing::warn!(%peer, "closing connections: {why}");
                 }
                 closed = (closed + 1) % CLOSED_WITHOUT_REST;
@@ -101,14 +101,14 @@ async fn accept_all(
 
 /// Makes the kernel drop what the flood guard would reject, one round at a time. Never returns.
 async fn filter_floods(shared: &Shared, listener: &TcpListener, flooded: &Notify) {
-    let mut said = None;
+    let mut warned_at = None;
     loop {
         flooded.notified().await;
         let mut attached = None;
-        while let Some((filter, until)) = shared.gate.shut_out(&shared.known) {
+        while let Some((filter, until)) = shared.flood_guard.blocked(&shared.known) {
             if attached.as_ref() != Some(&filter)
                 && let Err(error) = filter.attach(listener.into())
-                && is_due(&mut said)
+                && is_due(&mut warned_at)
             {
                 tracing::warn!(
                     %error,
@@ -129,22 +129,22 @@ async fn filter_floods(shared: &Shared, listener: &TcpListener, flooded: &Notify
 async fn accept(
     shared: &Shared,
     listener: &TcpListener,
-) -> io::Result<(SocketAddr, Result<(TcpStream, Place), Closed>)> {
+) -> io::Result<(SocketAddr, Result<(TcpStream, Slot), Closed>)> {
     let (stream, peer) = listener.accept().await?;
     let is_known = shared.known.has(peer.ip());
-    if !shared.gate.lets_in(peer.ip(), is_known) {
+    if !shared.flood_guard.admit(peer.ip(), is_known) {
         return Ok((peer, Err(Closed::Flood)));
     }
-    let place = shared.places.take(peer.ip(), is_known).await;
-    let taken = place.map(|place| (stream, place));
+    let slot = shared.slots.take(peer.ip(), is_known).await;
+    let taken = slot.map(|slot| (stream, slot));
     Ok((peer, taken.map_err(Closed::Full)))
 }
 
 /// Rate-limits a recurring warning. Returns whether it is due, and if so records the time.
-fn is_due(said: &mut Option<Instant>) -> bool {
-    let is_due = said.is_none_or(|at| at.elapsed() > REFUSALS_SAID_EVERY);
+fn is_due(warned_at: &mut Option<Instant>) -> bool {
+    let is_due = warned_at.is_none_or(|at| at.elapsed() > REFUSALS_SAID_EVERY);
     if is_due {
-        *said = Some(Instant::now());
+        *warned_at = Some(Instant::now());
     }
     is_due
 }
@@ -158,7 +158,7 @@ impl Drop for Counted {
     }
 }
 
-async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: Place) {
+async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, slot: Slot) {
     tracing::debug!(%peer, "connected");
     shared.meters.accepted.increment(1);
     shared.meters.connections.increment(1.0);
@@ -166,11 +166,17 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
     // Taken before reading the rules, so that any later change applies to this connection.
     let since = Instant::now();
     let rules = shared.security.rules();
-    let (tls, newcomer) = (rules.tls.clone(), rules.newcomer());
+    let (tls, initial_principal) = (rules.tls.clone(), rules.initial_principal());
     drop(rules);
-    let session = Arc::new(Session::new(peer, since, tls.is_some(), newcomer, place));
+    let session = Arc::new(Session::new(
+        peer,
+        since,
+        tls.is_some(),
+        initial_principal,
+        slot,
+    ));
     let talk = async {
-        let Some(rest) = Box::pin(admit(&shared, &stream, peer, tls.is_some())).await else {
+        let Some(cooldown) = Box::pin(admit(&shared, &stream, peer, tls.is_some())).await else {
             return Ok(());
         };
         // Deferred until admission to save system calls: most connections of a flood are evicted
@@ -178,20 +184,27 @@ async fn serve(shared: Arc<Shared>, stream: TcpStream, peer: SocketAddr, place: 
         prepare(&stream)?;
         match tls {
             None => {
-                Connection::new(shared, session.clone(), stream, rest)
+                Connection::new(shared, session.clone(), stream, cooldown)
                     .run()
                     .await
             }
             // Boxed, or every connection would use as much memory as a TLS connection.
             Some(tls) => {
-                Box::pin(serve_encrypted(shared, session.clone(), tls, stream, rest)).await
+                Box::pin(serve_encrypted(
+                    shared,
+                    session.clone(),
+                    tls,
+                    stream,
+                    cooldown,
+                ))
+                .await
             }
         }
     };
     // Dropping a connection that has not authenticated, or has sent no request, loses no work.
     let served = tokio::select! {
         ended = talk => ended,
-        () = session.given_up() => Err(ConnectionError::GaveWay),
+        () = session.evicted() => Err(ConnectionError::Evicted),
         () = overdue(&session) => Err(ConnectionError::LoginStalled(LOGIN_TIME_MAX)),
     };
     match served {
@@ -211,18 +224,18 @@ async fn admit(
     stream: &TcpStream,
     peer: SocketAddr,
     is_tls: bool,
-) -> Option<Rest> {
+) -> Option<Cooldown> {
     let admitted = async {
-        let patience = shared.options.idle_time.min(FIRST_REQUEST_MAX);
+        let time_limit = shared.options.idle_time.min(FIRST_REQUEST_MAX);
         let mut first = [0];
-        let Ok(Ok(1..)) = timeout(patience, stream.peek(&mut first)).await else {
+        let Ok(Ok(1..)) = timeout(time_limit, stream.peek(&mut first)).await else {
             return None;
         };
         // Continue even if the client has disconnected, since it may have sent complete requests.
-        let ticket = shared.newcomers.take(peer.ip(), &shared.known).await;
+        let token = shared.admission.take(peer.ip(), &shared.known).await;
         // The cooldown starts now, so a client that stalls its login is charged too, and cannot
         // hold the token indefinitely.
-        Some(ticket.rest(match is_tls && first == [TLS_HANDSHAKE] {
+        Some(token.cooldown(match is_tls && first == [TLS_HANDSHAKE] {
             true => NEWCOMER_PACE_TLS,
             false => NEWCOMER_PACE,
         }))
@@ -235,15 +248,17 @@ async fn serve_encrypted(
     session: Arc<Session>,
     tls: TlsAcceptor,
     stream: TcpStream,
-    rest: Rest,
+    cooldown: Cooldown,
 ) -> Result<(), ConnectionError> {
     let shaken = timeout(LOGIN_TIME_MAX, tls.accept(stream));
     let shaken = shared.stop.run_until_cancelled(shaken).await;
     match shaken.ok_or(ConnectionError::Stopping)? {
         Ok(Ok(stream)) => {
             let identified = identify(&shared, &session, &stream);
-            identified.inspect_err(|error| note_refused(&shared, &session, error))?;
-            Connection::new(shared, session, stream, rest).run().await
+            identified.inspect_err(|error| record_denied(&shared, &session, error))?;
+            Connection::new(shared, session, stream, cooldown)
+                .run()
+                .await
         }
         Ok(Err(error)) => {
             let cause = error
@@ -255,7 +270,7 @@ async fn serve_encrypted(
             );
             let error = ConnectionError::Tls(error);
             if is_of_certificate {
-                note_refused(&shared, &session, &error);
+                record_denied(&shared, &session, &error);
             }
             Err(error)
         }
@@ -264,9 +279,9 @@ async fn serve_encrypted(
 }
 
 /// Counts and audits a failed certificate authentication.
-fn note_refused(shared: &Shared, session: &Session, error: &ConnectionError) {
+fn record_denied(shared: &Shared, session: &Session, error: &ConnectionError) {
     shared.meters.failed_logins.increment(1);
-    shared.audit.note_repeated(&Event {
+    shared.audit.record_repeated(&Event {
         user: "",
         peer: session.peer,
         event: "login_failed",
@@ -288,10 +303,10 @@ fn identify(
     let Some(user) = user else {
         return Ok(());
     };
-    let is_now = session.is_now(Principal::Certified(user.clone()));
-    is_now.map_err(|full| ConnectionError::TooMany(full.limit))?;
-    session.measure(shared.quotas.meters(&user), &shared.security);
-    shared.audit.note_repeated(&Event {
+    let authenticate_as = session.authenticate_as(Principal::Certified(user.clone()));
+    authenticate_as.map_err(|full| ConnectionError::TooMany(full.limit))?;
+    session.attach_meters(shared.quotas.meters(&user), &shared.security);
+    shared.audit.record_repeated(&Event {
         user: &user,
         peer: session.peer,
         event: "logged_in",

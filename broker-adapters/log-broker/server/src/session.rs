@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::limits::POWERLESS_STEP_TIME;
-use crate::quotas::{Meter, Taken, UserMeters};
+use crate::quotas::{Meter, Usage, UserMeters};
 use crate::security::{Login, Principal, Security};
-use crate::slots::{Full, Place, network};
+use crate::slots::{Full, Slot, network};
 use crate::tenant::Tenant;
 
 /// One connection's client.
@@ -23,16 +23,16 @@ pub(crate) struct Session {
     pub private: bool,
     /// The client's identity. It never changes once it is set.
     principal: OnceLock<Principal>,
-    place: Place,
+    slot: Slot,
     /// The user's quota meters. Unset if the client has no user name.
     meters: OnceLock<UserMeters>,
     /// The client had no permissions at the last check.
-    is_powerless: AtomicBool,
+    is_unprivileged: AtomicBool,
     /// The connection is not read until this time.
-    silent_until: Mutex<Option<Instant>>,
+    throttled_until: Mutex<Option<Instant>>,
     login: Mutex<LoginState>,
     /// The client is fetching a backlog rather than tailing the log.
-    reads_much: AtomicBool,
+    reads_backlog: AtomicBool,
 }
 
 #[derive(Default)]
@@ -51,7 +51,7 @@ impl Session {
         since: std::time::Instant,
         encrypted: bool,
         principal: Option<Principal>,
-        place: Place,
+        slot: Slot,
     ) -> Self {
         let known = OnceLock::new();
         if let Some(principal) = principal {
@@ -62,12 +62,12 @@ impl Session {
             since,
             private: encrypted || peer.ip().is_loopback(),
             principal: known,
-            place,
+            slot,
             meters: OnceLock::new(),
-            is_powerless: AtomicBool::new(true),
-            silent_until: Mutex::default(),
+            is_unprivileged: AtomicBool::new(true),
+            throttled_until: Mutex::default(),
             login: Mutex::default(),
-            reads_much: AtomicBool::new(false),
+            reads_backlog: AtomicBool::new(false),
         }
     }
 
@@ -85,9 +85,9 @@ impl Session {
     }
 
     /// Called on the first request. Establishes the connection if it needs no authentication.
-    pub fn begins(&self) {
+    pub fn establish(&self) {
         if self.principal().is_some() {
-            self.place.keep();
+            self.slot.establish();
         }
     }
 
@@ -95,9 +95,9 @@ impl Session {
     ///
     /// # Errors
     /// When the user has reached the per-user connection limit.
-    pub fn is_now(&self, user: Principal) -> Result<(), Full> {
+    pub fn authenticate_as(&self, user: Principal) -> Result<(), Full> {
         if let Some(name) = user.owner() {
-            self.place.keep_for(&name)?;
+            self.slot.establish_for(&name)?;
         }
         let _ = self.principal.set(user);
         Ok(())
@@ -105,72 +105,75 @@ impl Session {
 
     /// Attaches the user's quota meters. Debt from the user's other connections throttles this one
     /// too.
-    pub fn measure(&self, meters: UserMeters, security: &Security) {
-        self.check_rights(security);
+    pub fn attach_meters(&self, meters: UserMeters, security: &Security) {
+        self.refresh_permissions(security);
         let _ = self.meters.set(meters);
-        self.be_silent(self.meter().map(|meter| meter.debt()).unwrap_or_default());
+        self.throttle(self.meter().map(|meter| meter.debt()).unwrap_or_default());
     }
 
     /// Rechecks whether the client has any permission, and switches to the matching meter.
-    pub fn check_rights(&self, security: &Security) -> bool {
+    pub fn refresh_permissions(&self, security: &Security) -> bool {
         let who = self.principal();
-        let has_rights = who.is_some_and(|who| security.lets_anything(who, self.peer.ip()));
-        self.is_powerless.store(!has_rights, Ordering::Relaxed);
-        has_rights
+        let has_permissions = who.is_some_and(|who| security.allows_anything(who, self.peer.ip()));
+        self.is_unprivileged
+            .store(!has_permissions, Ordering::Relaxed);
+        has_permissions
     }
 
     /// Whether the client had no permissions at the last check.
-    pub fn is_powerless(&self) -> bool {
-        self.is_powerless.load(Ordering::Relaxed)
+    pub fn is_unprivileged(&self) -> bool {
+        self.is_unprivileged.load(Ordering::Relaxed)
     }
 
     /// Whether the last Fetch response was larger than a caught-up consumer would get.
-    pub fn reads_much(&self) -> bool {
-        self.reads_much.load(Ordering::Relaxed)
+    pub fn reads_backlog(&self) -> bool {
+        self.reads_backlog.load(Ordering::Relaxed)
     }
 
     /// Records for the next Fetch whether the client is reading a backlog.
-    pub fn set_reads_much(&self, much: bool) {
-        self.reads_much.store(much, Ordering::Relaxed);
+    pub fn set_reads_backlog(&self, backlog: bool) {
+        self.reads_backlog.store(backlog, Ordering::Relaxed);
     }
 
     /// Charges usage to the user's quota. Returns the throttle time in ms.
-    pub fn takes(&self, taken: Taken) -> i32 {
+    pub fn charge(&self, taken: Usage) -> i32 {
         let Some(meter) = self.meter() else {
             return 0;
         };
-        let silence = meter.take(taken);
-        self.be_silent(silence);
+        let delay = meter.take(taken);
+        self.throttle(delay);
         // Report 0 to unprivileged clients, so as not to reveal how long their requests took.
-        match self.is_powerless() {
+        match self.is_unprivileged() {
             true => 0,
-            false => silence.as_millis() as i32,
+            false => delay.as_millis() as i32,
         }
     }
 
     /// Charges `times` socket reads, if the user is unprivileged.
-    pub fn is_read(&self, times: usize) {
-        if self.is_powerless() {
-            self.takes(Taken::Worked(POWERLESS_STEP_TIME * times as u32));
+    pub fn charge_reads(&self, times: usize) {
+        if self.is_unprivileged() {
+            self.charge(Usage::Worked(POWERLESS_STEP_TIME * times as u32));
         }
     }
 
-    /// See [`Meter::has_written_too_much`].
-    pub fn has_written_too_much(&self) -> bool {
-        self.meter().is_some_and(|m| m.has_written_too_much())
+    /// See [`Meter::is_produce_overdrawn`].
+    pub fn is_produce_overdrawn(&self) -> bool {
+        self.meter().is_some_and(|m| m.is_produce_overdrawn())
     }
 
-    /// See [`Meter::has_read_too_much`].
-    pub fn has_read_too_much(&self) -> bool {
-        self.meter().is_some_and(|m| m.has_read_too_much())
+    /// See [`Meter::is_fetch_overdrawn`].
+    pub fn is_fetch_overdrawn(&self) -> bool {
+        self.meter().is_some_and(|m| m.is_fetch_overdrawn())
     }
 
     /// The current quota meter, or `None` if the client has no user name.
     pub fn meter(&self) -> Option<&Arc<Meter>> {
-        self.meters.get().map(|meters| match self.is_powerless() {
-            true => &meters.powerless,
-            false => &meters.with_rights,
-        })
+        self.meters
+            .get()
+            .map(|meters| match self.is_unprivileged() {
+                true => &meters.unprivileged,
+                false => &meters.privileged,
+            })
     }
 
     /// See [`Meter::until_next_turn`].
@@ -180,7 +183,7 @@ impl Session {
     }
 
     /// Waits until the user's quota allows another CPU turn.
-    pub async fn pay_for_turns(&self) {
+    pub async fn wait_for_cpu_quota(&self) {
         let wait = self.until_next_turn();
         if !wait.is_zero() {
             tokio::time::sleep(wait).await;
@@ -188,35 +191,35 @@ impl Session {
     }
 
     /// Charges the creation or deletion of partitions. See [`Meter::mutate`].
-    pub fn mutates(&self, partitions: u32, patience: Duration) -> Result<Duration, Duration> {
+    pub fn mutates(&self, partitions: u32, time_limit: Duration) -> Result<Duration, Duration> {
         let meter = self.meter();
         meter.map_or(Ok(Duration::ZERO), |meter| {
-            meter.mutate(partitions, patience)
+            meter.mutate(partitions, time_limit)
         })
     }
 
     /// Stops reading the connection for at least this long.
-    pub fn be_silent(&self, silence: Duration) {
-        if !silence.is_zero() {
-            let until = Some(Instant::now() + silence);
-            let mut silent_until = self.silence();
-            *silent_until = until.max(*silent_until);
+    pub fn throttle(&self, delay: Duration) {
+        if !delay.is_zero() {
+            let until = Some(Instant::now() + delay);
+            let mut throttled_until = self.lock_throttle();
+            *throttled_until = until.max(*throttled_until);
         }
     }
 
     /// When the current throttle ends, if there is one.
-    pub fn silent_until(&self) -> Option<Instant> {
-        self.silence().filter(|until| *until > Instant::now())
+    pub fn throttled_until(&self) -> Option<Instant> {
+        self.lock_throttle().filter(|until| *until > Instant::now())
     }
 
-    fn silence(&self) -> MutexGuard<'_, Option<Instant>> {
-        let silent_until = self.silent_until.lock();
-        silent_until.unwrap_or_else(PoisonError::into_inner)
+    fn lock_throttle(&self) -> MutexGuard<'_, Option<Instant>> {
+        let throttled_until = self.throttled_until.lock();
+        throttled_until.unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Completes when the pending connection is evicted.
-    pub async fn given_up(&self) {
-        self.place.given_up.cancelled().await;
+    pub async fn evicted(&self) {
+        self.slot.evicted.cancelled().await;
     }
 
     /// Marks authentication as failed.

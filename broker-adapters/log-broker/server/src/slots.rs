@@ -16,7 +16,7 @@ use tokio_util::sync::CancellationToken;
 use crate::limits::{CONNECTIONS_LEAST, NEWCOMERS_OF_ONE_MAX};
 
 /// The connection slots of one broker.
-pub(crate) struct Places {
+pub(crate) struct Slots {
     /// Maximum concurrent connections.
     pub max: usize,
     taken: Mutex<Taken>,
@@ -28,32 +28,32 @@ pub(crate) struct Places {
 struct Taken {
     count: usize,
     /// The number of pending connections that have not been evicted.
-    newcomers: usize,
+    pending: usize,
     next: u64,
-    addresses: HashMap<IpAddr, FromOne>,
+    addresses: HashMap<IpAddr, AddressSlots>,
     users: HashMap<Arc<str>, usize>,
 }
 
 /// The connections from one address. Those of authenticated users are excluded, so that a user with
 /// many connections does not lock out other users at that address.
 #[derive(Default)]
-struct FromOne {
+struct AddressSlots {
     count: usize,
     /// The eviction signals of the pending connections, oldest first.
-    newcomers: BTreeMap<u64, CancellationToken>,
+    pending: BTreeMap<u64, CancellationToken>,
     /// A client with some permission has connected from this address.
     is_known: bool,
 }
 
 /// The slot of one connection, released on drop.
-pub(crate) struct Place {
-    places: Arc<Places>,
+pub(crate) struct Slot {
+    slots: Arc<Slots>,
     number: u64,
     address: IpAddr,
     /// The user, once the client has authenticated as one.
     user: OnceLock<Arc<str>>,
     /// Cancelled when the connection is evicted.
-    pub given_up: CancellationToken,
+    pub evicted: CancellationToken,
 }
 
 /// No slot is available.
@@ -63,7 +63,7 @@ pub(crate) struct Full {
     pub limit: usize,
 }
 
-impl Places {
+impl Slots {
     /// Allows `max` concurrent connections.
     pub fn new(max: usize) -> Self {
         Self {
@@ -75,42 +75,42 @@ impl Places {
 
     /// Returns a slot for a client at `ip`, evicting a pending connection if necessary. The victim
     /// is the oldest one from the same address if that address is at its limit, and otherwise from
-    /// the address that [has the most](FromOne::crowd). Only one task may call this.
+    /// the address that [has the most](AddressSlots::eviction_rank). Only one task may call this.
     ///
     /// # Cancellation
     /// An eviction that was already signalled still happens.
-    pub async fn take(self: &Arc<Self>, ip: IpAddr, is_known: bool) -> Result<Place, Full> {
+    pub async fn take(self: &Arc<Self>, ip: IpAddr, is_known: bool) -> Result<Slot, Full> {
         let address = network(ip);
         loop {
-            if let Some(place) = self.try_take(address, is_known) {
-                return Ok(place);
+            if let Some(slot) = self.try_take(address, is_known) {
+                return Ok(slot);
             }
             // This can repeat, if the address is above a limit that has since shrunk.
-            self.lock().make_way(address, self.max)?;
+            self.lock().evict_for(address, self.max)?;
             // The wait is short, because an evicted connection is dropped immediately.
             self.freed.notified().await;
         }
     }
 
-    fn try_take(self: &Arc<Self>, address: IpAddr, is_known: bool) -> Option<Place> {
+    fn try_take(self: &Arc<Self>, address: IpAddr, is_known: bool) -> Option<Slot> {
         let mut taken = self.lock();
         if taken.count >= self.max || taken.is_full(address, self.max) {
             return None;
         }
-        let (number, given_up) = (taken.next, CancellationToken::new());
+        let (number, evicted) = (taken.next, CancellationToken::new());
         taken.next += 1;
         taken.count += 1;
-        taken.newcomers += 1;
+        taken.pending += 1;
         let from = taken.addresses.entry(address).or_default();
         from.count += 1;
         from.is_known = is_known;
-        from.newcomers.insert(number, given_up.clone());
-        Some(Place {
-            places: self.clone(),
+        from.pending.insert(number, evicted.clone());
+        Some(Slot {
+            slots: self.clone(),
             number,
             address,
             user: OnceLock::new(),
-            given_up,
+            evicted,
         })
     }
 
@@ -124,83 +124,83 @@ impl Taken {
     /// other established connections leave. However many clients take their full share, slots
     /// remain for the next.
     fn limit(&self, max: usize, own: usize) -> usize {
-        let others = self.count.saturating_sub(own + self.newcomers);
+        let others = self.count.saturating_sub(own + self.pending);
         share_of(max, others, 2).max(CONNECTIONS_LEAST).min(max)
     }
 
     /// Whether an address has reached its limit.
     fn is_full(&self, address: IpAddr, max: usize) -> bool {
         self.addresses.get(&address).is_some_and(|from| {
-            let begun = from.count.saturating_sub(from.newcomers.len());
+            let begun = from.count.saturating_sub(from.pending.len());
             from.count >= self.limit(max, begun)
         })
     }
 
     /// Evicts a pending connection to free a slot for `address`.
-    fn make_way(&mut self, address: IpAddr, max: usize) -> Result<(), Full> {
+    fn evict_for(&mut self, address: IpAddr, max: usize) -> Result<(), Full> {
         let held = self.addresses.get(&address).map_or(0, |from| from.count);
         let (limit, from) = match self.is_full(address, max) {
             true => (held, self.addresses.get_mut(&address)),
             false => {
                 let most = self.addresses.values_mut();
-                (max, most.max_by_key(|from| from.crowd()))
+                (max, most.max_by_key(|from| from.eviction_rank()))
             }
         };
-        let oldest = from.and_then(|from| from.newcomers.pop_first());
-        let (_, given_up) = oldest.ok_or(Full { limit })?;
-        self.newcomers -= 1;
-        given_up.cancel();
+        let oldest = from.and_then(|from| from.pending.pop_first());
+        let (_, evicted) = oldest.ok_or(Full { limit })?;
+        self.pending -= 1;
+        evicted.cancel();
         Ok(())
     }
 
-    fn keep(&mut self, place: &Place) {
-        if let Some(from) = self.addresses.get_mut(&place.address)
-            && from.newcomers.remove(&place.number).is_some()
+    fn establish(&mut self, slot: &Slot) {
+        if let Some(from) = self.addresses.get_mut(&slot.address)
+            && from.pending.remove(&slot.number).is_some()
         {
-            self.newcomers -= 1;
+            self.pending -= 1;
         }
     }
 
     /// Stops counting a slot against its address.
-    fn leave(&mut self, place: &Place) {
-        self.keep(place);
-        if let Some(from) = self.addresses.get_mut(&place.address) {
+    fn leave(&mut self, slot: &Slot) {
+        self.establish(slot);
+        if let Some(from) = self.addresses.get_mut(&slot.address) {
             from.count -= 1;
             if from.count == 0 {
-                self.addresses.remove(&place.address);
+                self.addresses.remove(&slot.address);
             }
         }
     }
 }
 
-impl FromOne {
+impl AddressSlots {
     /// The address with the highest value loses a connection. Compares pending connections per
     /// admission token, then the age of the oldest. Without the age, a flood from changing
     /// addresses would make each new connection evict the previous one.
-    fn crowd(&self) -> (usize, Option<Reverse<u64>>) {
+    fn eviction_rank(&self) -> (usize, Option<Reverse<u64>>) {
         let weight = match self.is_known {
             true => 1,
             false => NEWCOMERS_OF_ONE_MAX,
         };
-        let oldest = self.newcomers.keys().next().copied();
-        (weight * self.newcomers.len(), oldest.map(Reverse))
+        let oldest = self.pending.keys().next().copied();
+        (weight * self.pending.len(), oldest.map(Reverse))
     }
 }
 
-impl Place {
+impl Slot {
     /// Marks the connection as established, so that it cannot be evicted.
-    pub fn keep(&self) {
-        self.places.lock().keep(self);
+    pub fn establish(&self) {
+        self.slots.lock().establish(self);
     }
 
-    /// As [`Place::keep`], for a user.
+    /// As [`Slot::establish`], for a user.
     ///
     /// # Errors
     /// When the user has reached the per-user connection limit.
-    pub fn keep_for(&self, user: &Arc<str>) -> Result<(), Full> {
-        let mut taken = self.places.lock();
+    pub fn establish_for(&self, user: &Arc<str>) -> Result<(), Full> {
+        let mut taken = self.slots.lock();
         let held = taken.users.get(user).copied().unwrap_or_default();
-        let limit = taken.limit(self.places.max, held);
+        let limit = taken.limit(self.slots.max, held);
         if held >= limit {
             return Err(Full { limit });
         }
@@ -212,9 +212,9 @@ impl Place {
     }
 }
 
-impl Drop for Place {
+impl Drop for Slot {
     fn drop(&mut self) {
-        let mut taken = self.places.lock();
+        let mut taken = self.slots.lock();
         taken.count -= 1;
         match self.user.get() {
             None => taken.leave(self),
@@ -228,7 +228,7 @@ impl Drop for Place {
             }
         }
         drop(taken);
-        self.places.freed.notify_one();
+        self.slots.freed.notify_one();
     }
 }
 
@@ -255,17 +255,17 @@ mod tests {
     }
 
     /// Returns `None` if taking a slot would wait.
-    fn take(places: &Arc<Places>, from: u8) -> Option<Result<Place, Full>> {
-        places.take(ip(from), false).now_or_never()
+    fn take(slots: &Arc<Slots>, from: u8) -> Option<Result<Slot, Full>> {
+        slots.take(ip(from), false).now_or_never()
     }
 
-    fn taken(places: &Arc<Places>, from: u8) -> Place {
-        take(places, from).expect("at once").expect("a place")
+    fn taken(slots: &Arc<Slots>, from: u8) -> Slot {
+        take(slots, from).expect("at once").expect("a place")
     }
 
     #[test]
     fn an_address_and_a_user_have_half_of_what_others_left_at_most() {
-        let places = Arc::new(Places::new(1_000));
+        let slots = Arc::new(Slots::new(1_000));
         for users in [false, true] {
             let mut all = Vec::new();
             for (one, limit) in (0..).zip([500, 250, 125, 62]) {
@@ -274,15 +274,15 @@ mod tests {
                 let from = if users { 9 } else { one };
                 let user: Arc<str> = one.to_string().into();
                 let refused = loop {
-                    let place = match take(&places, from).expect("at once") {
-                        Ok(place) => place,
+                    let slot = match take(&slots, from).expect("at once") {
+                        Ok(slot) => slot,
                         Err(full) => break full,
                     };
-                    if users && let Err(full) = place.keep_for(&user) {
+                    if users && let Err(full) = slot.establish_for(&user) {
                         break full;
                     }
-                    place.keep();
-                    all.push(place);
+                    slot.establish();
+                    all.push(slot);
                 };
                 assert_eq!((all.len() - held, refused.limit), (limit, limit));
             }
@@ -290,54 +290,54 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_newcomer_of_whoever_has_most_gives_way_and_nobody_who_has_begun() {
-        let places = Arc::new(Places::new(100));
-        let mut silent: Vec<Place> = (0..49).map(|_| taken(&places, 1)).collect();
-        let honest: Vec<Place> = (0..51).map(|n| taken(&places, 2 + n)).collect();
-        for place in &honest[1..] {
-            place.keep();
+    fn eviction_takes_the_oldest_pending_connection_of_the_busiest_address() {
+        let slots = Arc::new(Slots::new(100));
+        let mut silent: Vec<Slot> = (0..49).map(|_| taken(&slots, 1)).collect();
+        let honest: Vec<Slot> = (0..51).map(|n| taken(&slots, 2 + n)).collect();
+        for slot in &honest[1..] {
+            slot.establish();
         }
-        assert!(take(&places, 99).is_none(), "until the other one is gone");
-        assert!(silent[0].given_up.is_cancelled());
-        assert!(!silent[1].given_up.is_cancelled() && !honest[0].given_up.is_cancelled());
+        assert!(take(&slots, 99).is_none(), "until the other one is gone");
+        assert!(silent[0].evicted.is_cancelled());
+        assert!(!silent[1].evicted.is_cancelled() && !honest[0].evicted.is_cancelled());
         silent.remove(0);
-        let new = taken(&places, 99);
-        for place in silent.iter().chain([&new, &honest[0]]) {
-            place.keep();
+        let new = taken(&slots, 99);
+        for slot in silent.iter().chain([&new, &honest[0]]) {
+            slot.establish();
         }
-        let full = take(&places, 98).expect("at once").err();
+        let full = take(&slots, 98).expect("at once").err();
         assert_eq!(full, Some(Full { limit: 100 }));
     }
 
     #[test]
-    fn among_ever_new_addresses_the_oldest_gives_way_and_not_those_of_a_known_one() {
-        let places = Arc::new(Places::new(100));
-        let known = |_| places.take(ip(0), true).now_or_never()?.ok();
-        let known: Vec<Place> = (1..NEWCOMERS_OF_ONE_MAX).filter_map(known).collect();
+    fn changing_addresses_evict_their_oldest_and_spare_known_ones() {
+        let slots = Arc::new(Slots::new(100));
+        let known = |_| slots.take(ip(0), true).now_or_never()?.ok();
+        let known: Vec<Slot> = (1..NEWCOMERS_OF_ONE_MAX).filter_map(known).collect();
         let mut addresses = 1..=u8::MAX;
         let first = addresses.by_ref().take(100 - known.len());
-        let mut flood: Vec<Place> = first.map(|from| taken(&places, from)).collect();
+        let mut flood: Vec<Slot> = first.map(|from| taken(&slots, from)).collect();
         for from in addresses {
-            let mut new = Box::pin(places.take(ip(from), false));
+            let mut new = Box::pin(slots.take(ip(from), false));
             assert!(new.as_mut().now_or_never().is_none(), "until one is gone");
-            assert!(flood.remove(0).given_up.is_cancelled(), "for {from}");
+            assert!(flood.remove(0).evicted.is_cancelled(), "for {from}");
             flood.push(new.now_or_never().expect("at once").expect("a place"));
         }
         drop((known, flood));
-        assert_eq!(places.lock().newcomers, 0);
+        assert_eq!(slots.lock().pending, 0);
     }
 
     #[test]
-    fn as_many_give_way_as_have_to_when_others_have_begun_since() {
-        let places = Arc::new(Places::new(100));
-        let mut silent: Vec<Place> = (0..45).map(|_| taken(&places, 1)).collect();
-        let begun: Vec<Place> = (0..50).map(|_| taken(&places, 2)).collect();
-        begun.iter().for_each(Place::keep);
-        let mut new = Box::pin(places.take(ip(1), false));
+    fn an_address_over_its_shrunken_limit_loses_all_excess_connections() {
+        let slots = Arc::new(Slots::new(100));
+        let mut silent: Vec<Slot> = (0..45).map(|_| taken(&slots, 1)).collect();
+        let begun: Vec<Slot> = (0..50).map(|_| taken(&slots, 2)).collect();
+        begun.iter().for_each(Slot::establish);
+        let mut new = Box::pin(slots.take(ip(1), false));
         let mut gone = 0;
         while new.as_mut().now_or_never().is_none() {
             let before = silent.len();
-            silent.retain(|place| !place.given_up.is_cancelled());
+            silent.retain(|slot| !slot.evicted.is_cancelled());
             assert!(silent.len() < before, "nobody was told to go");
             gone += before - silent.len();
         }

@@ -14,9 +14,9 @@ pub(crate) enum Tenant {
 }
 
 /// A semaphore with a global limit and a limit per tenant.
-pub(crate) struct Room {
+pub(crate) struct Budget {
     all: Arc<Semaphore>,
-    of_one_max: usize,
+    per_tenant_max: usize,
     /// The semaphores of the active tenants.
     shares: Mutex<HashMap<Tenant, Weak<Semaphore>>>,
 }
@@ -32,17 +32,17 @@ pub(crate) struct Share {
 
 /// An amount acquired from a budget, released on drop.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct Permit {
     own: OwnedSemaphorePermit,
     all: OwnedSemaphorePermit,
 }
 
-impl Room {
-    /// Allows `all` units in total, and `of_one_max` per tenant.
-    pub fn new(all: usize, of_one_max: usize) -> Self {
+impl Budget {
+    /// Allows `all` units in total, and `per_tenant_max` per tenant.
+    pub fn new(all: usize, per_tenant_max: usize) -> Self {
         Self {
             all: Arc::new(Semaphore::new(all)),
-            of_one_max,
+            per_tenant_max,
             shares: Mutex::default(),
         }
     }
@@ -54,14 +54,14 @@ impl Room {
         let own = known.unwrap_or_else(|| {
             // Prune inactive tenants.
             shares.retain(|_, share| share.strong_count() > 0);
-            let share = Arc::new(Semaphore::new(self.of_one_max));
+            let share = Arc::new(Semaphore::new(self.per_tenant_max));
             shares.insert(tenant, Arc::downgrade(&share));
             share
         });
         Share {
             own,
             all: self.all.clone(),
-            own_max: self.of_one_max,
+            own_max: self.per_tenant_max,
         }
     }
 }
@@ -73,48 +73,48 @@ impl Share {
     }
 
     /// Waits for one unit.
-    pub async fn take(self) -> Option<Held> {
+    pub async fn take(self) -> Option<Permit> {
         self.take_after(async {}).await
     }
 
     /// Like [`Share::take`], but awaits `pause` between the tenant's permit and the global one, so
     /// that the pause blocks no other tenant.
-    pub async fn take_after(self, pause: impl Future<Output = ()>) -> Option<Held> {
-        self.take_much(1, pause).await
+    pub async fn take_after(self, pause: impl Future<Output = ()>) -> Option<Permit> {
+        self.take_many(1, pause).await
     }
 
     /// Like [`Share::take_after`], for an `amount` no larger than the tenant's limit.
-    pub async fn take_much(self, much: usize, pause: impl Future<Output = ()>) -> Option<Held> {
-        let own = self.own.acquire_many_owned(much as u32).await.ok()?;
+    pub async fn take_many(self, amount: usize, pause: impl Future<Output = ()>) -> Option<Permit> {
+        let own = self.own.acquire_many_owned(amount as u32).await.ok()?;
         pause.await;
-        let all = self.all.acquire_many_owned(much as u32).await.ok()?;
-        Some(Held { own, all })
+        let all = self.all.acquire_many_owned(amount as u32).await.ok()?;
+        Some(Permit { own, all })
     }
 
     /// Acquires `amount` if it is available now.
-    pub fn try_take(self, much: usize) -> Option<Held> {
-        let own = self.own.try_acquire_many_owned(much as u32).ok()?;
-        let all = self.all.try_acquire_many_owned(much as u32).ok()?;
-        Some(Held { own, all })
+    pub fn try_take(self, amount: usize) -> Option<Permit> {
+        let own = self.own.try_acquire_many_owned(amount as u32).ok()?;
+        let all = self.all.try_acquire_many_owned(amount as u32).ok()?;
+        Some(Permit { own, all })
     }
 
     /// Like [`Share::try_take`], but always succeeds for a tenant that holds nothing, whatever the
     /// amount and the global usage. Every tenant can thus make progress, one item at a time.
-    pub fn try_take_whole(self, much: usize) -> Option<Held> {
-        let own = self.own.clone().try_acquire_many_owned(much as u32);
-        let all = self.all.clone().try_acquire_many_owned(much as u32);
+    pub fn try_take_or_overdraw(self, amount: usize) -> Option<Permit> {
+        let own = self.own.clone().try_acquire_many_owned(amount as u32);
+        let all = self.all.clone().try_acquire_many_owned(amount as u32);
         if let (Ok(own), Ok(all)) = (own, all) {
-            return Some(Held { own, all });
+            return Some(Permit { own, all });
         }
         let own = self.own.try_acquire_many_owned(self.own_max as u32).ok()?;
         let all = self.all.try_acquire_many_owned(0).ok()?;
-        Some(Held { own, all })
+        Some(Permit { own, all })
     }
 }
 
-impl Held {
+impl Permit {
     /// Releases the global permit and keeps the tenant's, which unblocks other tenants.
-    pub fn let_others(&mut self) {
+    pub fn release_global(&mut self) {
         drop(self.all.split(self.all.num_permits()));
     }
 
@@ -124,9 +124,9 @@ impl Held {
     }
 
     /// Releases everything above `amount`.
-    pub fn keep(&mut self, much: usize) {
+    pub fn keep(&mut self, amount: usize) {
         for permit in [&mut self.all, &mut self.own] {
-            let unused = permit.num_permits().saturating_sub(much);
+            let unused = permit.num_permits().saturating_sub(amount);
             drop(permit.split(unused));
         }
     }
@@ -138,29 +138,29 @@ mod tests {
 
     #[test]
     fn each_has_one_share_for_as_long_as_it_is_here() {
-        let room = Room::new(3, 2);
+        let budget = Budget::new(3, 2);
         let user = |name: &str| Tenant::User(name.into());
-        let mut held = room.of(user("shop")).try_take(2).expect("free");
-        assert!(room.of(user("shop")).try_take(1).is_none(), "his share");
-        let other = room.of(user("mail")).try_take(1).expect("free");
-        assert!(room.of(user("mail")).try_take(1).is_none(), "all of it");
+        let mut held = budget.of(user("shop")).try_take(2).expect("free");
+        assert!(budget.of(user("shop")).try_take(1).is_none(), "his share");
+        let other = budget.of(user("mail")).try_take(1).expect("free");
+        assert!(budget.of(user("mail")).try_take(1).is_none(), "all of it");
         held.keep(1);
-        assert_eq!(room.of(user("shop")).taken(), 1);
-        assert!(room.of(user("mail")).try_take(1).is_some());
-        assert!(room.of(user("shop")).try_take(1).is_some());
-        held.let_others();
-        assert!(room.of(user("mail")).try_take(2).is_none(), "his share");
-        assert!(room.of(user("shop")).try_take(2).is_none(), "still his");
-        assert!(room.of(user("mail")).try_take_whole(3).is_none());
+        assert_eq!(budget.of(user("shop")).taken(), 1);
+        assert!(budget.of(user("mail")).try_take(1).is_some());
+        assert!(budget.of(user("shop")).try_take(1).is_some());
+        held.release_global();
+        assert!(budget.of(user("mail")).try_take(2).is_none(), "his share");
+        assert!(budget.of(user("shop")).try_take(2).is_none(), "still his");
+        assert!(budget.of(user("mail")).try_take_or_overdraw(3).is_none());
         drop(other);
-        let whole = room
+        let whole = budget
             .of(user("mail"))
-            .try_take_whole(9)
+            .try_take_or_overdraw(9)
             .expect("one at a time");
-        assert!(room.of(user("mail")).try_take_whole(1).is_none());
+        assert!(budget.of(user("mail")).try_take_or_overdraw(1).is_none());
         drop((held, whole));
-        let _ = room.of(user("else"));
-        assert_eq!(room.shares.lock().expect("no panic").len(), 1);
-        assert_eq!(room.all.available_permits(), 3);
+        let _ = budget.of(user("else"));
+        assert_eq!(budget.shares.lock().expect("no panic").len(), 1);
+        assert_eq!(budget.all.available_permits(), 3);
     }
 }

@@ -21,7 +21,7 @@ use crate::limits::SEND_FILE_BYTES;
 use crate::limits::{CLOSE_LOOK, SEND_READ_BYTES, SEND_STALL_MAX};
 
 /// A stream that can detect a disconnect without being read, and can send file ranges.
-pub(crate) trait Wire: AsyncRead + AsyncWrite + Unpin + Send + Sized {
+pub(crate) trait Transport: AsyncRead + AsyncWrite + Unpin + Send + Sized {
     /// Waits until the peer closes the connection. With unread data, detection takes up to a
     /// second.
     ///
@@ -49,7 +49,7 @@ pub(crate) trait Wire: AsyncRead + AsyncWrite + Unpin + Send + Sized {
     }
 }
 
-impl Wire for TcpStream {
+impl Transport for TcpStream {
     async fn closed(&self) {
         while let Ok(1..) = self.peek(&mut [0]).await {
             let ready = self.ready(Interest::READABLE).await;
@@ -90,23 +90,23 @@ impl Wire for TcpStream {
     }
 }
 
-impl Wire for TlsStream<TcpStream> {
+impl Transport for TlsStream<TcpStream> {
     async fn closed(&self) {
-        Wire::closed(self.get_ref().0).await;
+        Transport::closed(self.get_ref().0).await;
     }
 }
 
 /// Sends the whole response. Fails if the client reads nothing for [`SEND_STALL_MAX`].
 pub(crate) async fn send_reply(
-    wire: &mut impl Wire,
+    transport: &mut impl Transport,
     mut reply: Reply,
 ) -> Result<(), ConnectionError> {
     while let Some(front) = reply.front() {
         let sent = timeout(SEND_STALL_MAX, async {
             match front {
-                Front::Last(mut run) => wire.write_buf(&mut run).await,
-                Front::Ahead(piece) => wire.send_ahead(piece).await,
-                Front::File(range) => wire.send_file(range).await,
+                Front::Last(mut run) => transport.write_buf(&mut run).await,
+                Front::Ahead(piece) => transport.send_ahead(piece).await,
+                Front::File(range) => transport.send_file(range).await,
             }
         });
         match sent.await {
@@ -117,7 +117,7 @@ pub(crate) async fn send_reply(
         }
     }
     // TLS may still buffer data, and nothing else would flush it.
-    match timeout(SEND_STALL_MAX, wire.flush()).await {
+    match timeout(SEND_STALL_MAX, transport.flush()).await {
         Ok(flushed) => Ok(flushed?),
         Err(_) => Err(ConnectionError::SendStalled(SEND_STALL_MAX)),
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::Call;
 use super::describe_client_quotas::{PARTS, USER};
-use super::error::{Refusal, append_error, append_text, no_right};
+use super::error::{Refusal, append_error, append_text, no_permission};
 use crate::codec::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use crate::codec::messages::alter_client_quotas_response as answer;
 use crate::codec::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
@@ -39,7 +39,7 @@ pub(super) async fn handle(
 
 async fn alter(call: &Call<'_>, entry: &EntryData, validate_only: bool) -> Result<(), Refusal> {
     if !call.authorize(Operation::AlterConfigs, Resource::Cluster) {
-        let text = no_right("change quotas", Operation::AlterConfigs, "cluster");
+        let text = no_permission("change quotas", Operation::AlterConfigs, "cluster");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     let user = user(&entry.entity)?;
@@ -57,13 +57,13 @@ async fn alter(call: &Call<'_>, entry: &EntryData, validate_only: bool) -> Resul
         .await
         .map_err(|error| (append_error(&error), append_text(&error)))?;
     tracing::info!(user = user.as_deref(), "changed a quota");
-    let told = |op: &OpData| match op.remove {
+    let describe_op = |op: &OpData| match op.remove {
         true => format!("no {}", &*op.key),
         false => format!("{}={}", &*op.key, op.value),
     };
-    let detail: Vec<String> = entry.ops.iter().map(told).collect();
+    let detail: Vec<String> = entry.ops.iter().map(describe_op).collect();
     let of = user.as_deref().unwrap_or("all others");
-    call.note("quota_altered", of, &detail.join(", "));
+    call.record("quota_altered", of, &detail.join(", "));
     Ok(())
 }
 

@@ -5,7 +5,7 @@ use outbox_log_broker::TopicOptions;
 use super::Call;
 use super::dedup::counted;
 use super::describe_configs::{self, BROKER, TOPIC, check_node};
-use super::error::{no_right, topic_error};
+use super::error::{no_permission, topic_error};
 use crate::codec::messages::alter_configs_response::AlterConfigsResourceResponse;
 use crate::codec::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use crate::codec::{ErrorCode, NO_ERROR, StrBytes};
@@ -71,7 +71,7 @@ pub(super) async fn alter(
     match resource_type {
         TOPIC if call.authorize(Operation::AlterConfigs, Resource::Topic(name)) => {}
         TOPIC => {
-            let text = no_right(
+            let text = no_permission(
                 "change this topic's configuration",
                 Operation::AlterConfigs,
                 "topic",
@@ -129,7 +129,7 @@ pub(super) async fn alter(
         return Ok(());
     }
     tracing::info!(topic = name, changes, "changed a topic's configuration");
-    call.note("topic_altered", name, &changes);
+    call.record("topic_altered", name, &changes);
     Ok(())
 }
 

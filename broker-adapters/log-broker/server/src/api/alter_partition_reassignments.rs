@@ -2,7 +2,7 @@
 
 use super::Call;
 use super::dedup::Once;
-use super::elect_leaders::is_there;
+use super::elect_leaders::partition_exists;
 use crate::codec::messages::alter_partition_reassignments_request::ReassignablePartition;
 use crate::codec::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -47,7 +47,7 @@ fn refused(
     topic: &str,
     partition: &ReassignablePartition,
 ) -> Option<(ErrorCode, &'static str)> {
-    if !is_there(call, topic, partition.partition_index) {
+    if !partition_exists(call, topic, partition.partition_index) {
         return Some((ErrorCode::UnknownTopicOrPartition, "no such partition"));
     }
     let Some(replicas) = &partition.replicas else {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::Call;
 use super::create_acls::note;
-use super::error::{Refusal, no_right};
+use super::error::{Refusal, no_permission};
 use crate::codec::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use crate::codec::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use crate::codec::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
@@ -101,18 +101,18 @@ async fn alter(call: &Call<'_>, name: &str, changes: Changes) -> Result<(), Refu
         (true, false) => "user_removed",
     };
     tracing::info!(user = name, event, "changed a user's credentials");
-    call.note(event, name, "");
+    call.record(event, name, "");
     Ok(())
 }
 
 /// Checks that the client may describe or alter users, and that SASL is enabled.
 pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal> {
     if !call.authorize(operation, Resource::Cluster) {
-        let text = no_right("access this broker's users", operation, "cluster");
+        let text = no_permission("access this broker's users", operation, "cluster");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     if call.shared.security.rules().users.is_empty() {
-        let text = match call.shared.security.newcomer() {
+        let text = match call.shared.security.initial_principal() {
             None => {
                 "this broker identifies users by certificate (common_name_is_user), so users have \
                  no passwords"

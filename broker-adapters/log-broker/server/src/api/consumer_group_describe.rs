@@ -11,7 +11,7 @@ use crate::codec::messages::{
     ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse, GroupId, TopicName,
 };
 use crate::codec::{ErrorCode, StrBytes};
-use crate::group::consumer::{DescribedReader, Partitions, by_topic};
+use crate::group::consumer::{DescribedConsumer, Partitions, by_topic};
 use crate::limits::GROUPS_ANSWER_BYTES_MAX;
 use crate::security::{Operation, Resource};
 
@@ -46,7 +46,7 @@ fn describe(
     left: &mut usize,
 ) -> Result<DescribedGroup, ErrorCode> {
     check_access(call, Operation::Describe, group)?;
-    let group = call.shared.groups.describe_shared_out(group);
+    let group = call.shared.groups.describe_consumer_group(group);
     let group = group.ok_or(ErrorCode::GroupIdNotFound)?;
     let members = group.members.iter().map(|m| member(call, m, left));
     Ok(DescribedGroup::default()
@@ -59,7 +59,7 @@ fn describe(
 
 fn member(
     call: &Call<'_>,
-    member: &DescribedReader,
+    member: &DescribedConsumer,
     left: &mut usize,
 ) -> Result<Member, ErrorCode> {
     let names = member.names.iter();

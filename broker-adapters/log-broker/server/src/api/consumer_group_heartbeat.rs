@@ -9,13 +9,13 @@ use regex::bytes::{Regex, RegexBuilder};
 use super::Call;
 use super::error::Refusal;
 use super::group::{check_access, client, group_error, name, text};
-use crate::blocking::{aside_if, thread_time};
+use crate::blocking::{block_in_place_if, thread_time};
 use crate::codec::messages::consumer_group_heartbeat_request::TopicPartitions as Owned;
 use crate::codec::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use crate::codec::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use crate::codec::{ErrorCode, StrBytes};
 use crate::group::consumer::heartbeat::{JOINS, PAUSES};
-use crate::group::consumer::{Assignor, Beat, Partitions, Told, Topic, by_topic};
+use crate::group::consumer::{Assignor, Heartbeat, HeartbeatOutcome, Partitions, Topic, by_topic};
 use crate::group::limits::NAME_BYTES_MAX;
 use crate::limits::PATTERN_TIME_MAX;
 use crate::security::{Operation, Resource};
@@ -32,12 +32,12 @@ pub(super) async fn handle(
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     let group = name(&request.group_id);
-    match tell(call, &group, request).await {
-        Ok((member, told)) => {
-            if told.assignment.is_some() {
+    match process(call, &group, request).await {
+        Ok((member, outcome)) => {
+            if outcome.assignment.is_some() {
                 call.shared.groups.commits_settled(&group).await;
             }
-            answer(&member, &told)
+            answer(&member, &outcome)
         }
         Err((error, text)) => ConsumerGroupHeartbeatResponse::default()
             .with_error_code(error.code())
@@ -45,11 +45,11 @@ pub(super) async fn handle(
     }
 }
 
-async fn tell(
+async fn process(
     call: &Call<'_>,
     group: &Arc<str>,
     request: ConsumerGroupHeartbeatRequest,
-) -> Result<(Arc<str>, Told), Refusal> {
+) -> Result<(Arc<str>, HeartbeatOutcome), Refusal> {
     // Authorize before any lookup, so that timing does not reveal what exists.
     let names = subscribed(call, group, &request)?;
     check(call, &request)?;
@@ -63,7 +63,7 @@ async fn tell(
     let read = read
         .filter_map(|name| topic(name))
         .map(|topic| topic.partitions as usize);
-    let shared = read.sum::<usize>().max(groups.shared_partitions(group));
+    let shared = read.sum::<usize>().max(groups.assigned_partitions(group));
     let pattern = request.subscribed_topic_regex.as_ref().map(name);
     let pattern = pattern.or_else(|| groups.pattern_due(group, &request.member_id));
     let matched = match pattern {
@@ -77,13 +77,13 @@ async fn tell(
     let turn = call.turn(shared).await;
     let beat = beat(call, names, matched, request)?;
     let member = beat.member.clone();
-    let told = aside_if(turn.is_some(), || groups.beat(group, beat, &topic));
-    let told = told.map_err(|error| (group_error(error), error.to_string()))?;
-    Ok((member, told))
+    let outcome = block_in_place_if(turn.is_some(), || groups.beat(group, beat, &topic));
+    let outcome = outcome.map_err(|error| (group_error(error), error.to_string()))?;
+    Ok((member, outcome))
 }
 
-fn answer(member: &Arc<str>, told: &Told) -> ConsumerGroupHeartbeatResponse {
-    let assignment = told.assignment.as_ref().map(|partitions| {
+fn answer(member: &Arc<str>, outcome: &HeartbeatOutcome) -> ConsumerGroupHeartbeatResponse {
+    let assignment = outcome.assignment.as_ref().map(|partitions| {
         let topics = by_topic(partitions).into_iter().map(|(id, partitions)| {
             TopicPartitions::default()
                 .with_topic_id(id)
@@ -93,8 +93,8 @@ fn answer(member: &Arc<str>, told: &Told) -> ConsumerGroupHeartbeatResponse {
     });
     ConsumerGroupHeartbeatResponse::default()
         .with_member_id(Some(text(member)))
-        .with_member_epoch(told.epoch)
-        .with_heartbeat_interval_ms(told.interval_ms as i32)
+        .with_member_epoch(outcome.epoch)
+        .with_heartbeat_interval_ms(outcome.interval_ms as i32)
         .with_assignment(assignment)
 }
 
@@ -122,12 +122,12 @@ fn beat(
     names: Option<BTreeSet<Arc<str>>>,
     matched: Option<BTreeSet<Arc<str>>>,
     request: ConsumerGroupHeartbeatRequest,
-) -> Result<Beat, Refusal> {
+) -> Result<Heartbeat, Refusal> {
     let member = match request.member_id.is_empty() {
         true => uuid::Uuid::now_v7().to_string().into(),
         false => name(&request.member_id),
     };
-    Ok(Beat {
+    Ok(Heartbeat {
         epoch: request.member_epoch,
         instance: request.instance_id.as_ref().map(name),
         client: client(call),
@@ -211,14 +211,14 @@ fn matched(
     whole: &Regex,
     topics: impl Iterator<Item = Arc<str>>,
     may_see: impl Fn(&str) -> bool,
-    patience: Duration,
+    time_limit: Duration,
 ) -> Result<BTreeSet<Arc<str>>, Refusal> {
     let seen: Vec<_> = topics.filter(|name| may_see(name)).collect();
     let (began, mut found) = (thread_time(), BTreeSet::new());
     for names in seen.chunks(NAMES_AT_ONCE) {
-        if thread_time().saturating_sub(began) > patience {
+        if thread_time().saturating_sub(began) > time_limit {
             let text = format!(
-                "matching the pattern against {} topics takes more than {patience:?}. Hint: use a \
+                "matching the pattern against {} topics takes more than {time_limit:?}. Hint: use a \
                  pattern with fewer repetitions",
                 seen.len()
             );

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Call;
-use super::error::{Refusal, append_error, append_text, no_right};
+use super::error::{Refusal, append_error, append_text, no_permission};
 use crate::codec::messages::create_acls_request::AclCreation;
 use crate::codec::messages::create_acls_response::AclCreationResult;
 use crate::codec::messages::{CreateAclsRequest, CreateAclsResponse};
@@ -49,7 +49,7 @@ async fn create(call: &Call<'_>, wanted: &[AclCreation]) -> Result<(), Refusal> 
     note(call, notes.collect()).await?;
     for acl in &acls {
         tracing::info!(rule = %describe(acl), "created an ACL");
-        call.note("rule_created", &describe(acl), "");
+        call.record("rule_created", &describe(acl), "");
     }
     Ok(())
 }
@@ -57,7 +57,7 @@ async fn create(call: &Call<'_>, wanted: &[AclCreation]) -> Result<(), Refusal> 
 /// Checks that the client may describe or alter ACLs, and that authorization is enabled.
 pub(super) fn check(call: &Call<'_>, operation: Operation) -> Result<(), Refusal> {
     if !call.authorize(operation, Resource::Cluster) {
-        let text = no_right("access this broker's ACLs", operation, "cluster");
+        let text = no_permission("access this broker's ACLs", operation, "cluster");
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     if call.shared.security.rules().access.open {
@@ -118,8 +118,8 @@ pub(super) fn describe(acl: &Acl) -> String {
         if acl.prefixed { "*" } else { "" },
     );
     let name_of = |names: &[&'static str], number: i8| {
-        let place = usize::try_from(number).unwrap_or_default();
-        names.get(place).copied().unwrap_or("unknown")
+        let position = usize::try_from(number).unwrap_or_default();
+        names.get(position).copied().unwrap_or("unknown")
     };
     format!(
         "{word} user {:?} from {} to {} {} {:?}{star}",

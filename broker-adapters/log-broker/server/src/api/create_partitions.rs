@@ -4,8 +4,8 @@ use outbox_log_broker::{TopicError, TopicOptions};
 
 use super::Call;
 use super::dedup::counted;
-use super::error::{no_right, topic_error};
-use super::topic_owner::whoever_ordered_it;
+use super::error::{no_permission, topic_error};
+use super::topic_owner::created_owner;
 use crate::codec::messages::create_partitions_request::CreatePartitionsTopic;
 use crate::codec::messages::create_partitions_response::CreatePartitionsTopicResult;
 use crate::codec::messages::{BrokerId, CreatePartitionsRequest, CreatePartitionsResponse};
@@ -48,7 +48,7 @@ async fn grow(
 ) -> Result<(), (ErrorCode, String)> {
     let name = &topic.name;
     if !call.authorize(Operation::Alter, Resource::Topic(name)) {
-        let text = no_right("change this topic", Operation::Alter, "topic");
+        let text = no_permission("change this topic", Operation::Alter, "topic");
         return Err((ErrorCode::TopicAuthorizationFailed, text));
     }
     let refuse = |e: TopicError| (topic_error(&e), e.to_string());
@@ -74,7 +74,7 @@ async fn grow(
             return Err((ErrorCode::InvalidReplicaAssignment, text));
         }
     }
-    let made_for = whoever_ordered_it(call);
+    let made_for = created_owner(call);
     if validate_only {
         let options = TopicOptions {
             partitions: wanted,
@@ -93,6 +93,6 @@ async fn grow(
         partitions = wanted,
         "added partitions to a topic"
     );
-    call.note("topic_altered", name, &format!("{wanted} partitions"));
+    call.record("topic_altered", name, &format!("{wanted} partitions"));
     Ok(())
 }

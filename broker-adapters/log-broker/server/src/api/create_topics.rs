@@ -7,8 +7,8 @@ use outbox_log_broker::{TopicOptions, check_topic_name};
 use super::Call;
 use super::alter_configs::differences;
 use super::dedup::counted;
-use super::error::{Refusal, no_right, topic_error};
-use super::topic_owner::{whoever_named_it, whoever_ordered_it};
+use super::error::{Refusal, no_permission, topic_error};
+use super::topic_owner::{auto_created_owner, created_owner};
 use crate::codec::messages::create_topics_request::CreatableTopic;
 use crate::codec::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use crate::codec::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -19,8 +19,8 @@ use crate::topic_config;
 pub(super) async fn handle(call: &Call<'_>, request: CreateTopicsRequest) -> CreateTopicsResponse {
     let mut named = counted(request.topics.iter().map(|topic| topic.name.clone()));
     let made_for = match request.unknown_tagged_fields.get(&MADE_FOR) {
-        Some(destination) => Some(whoever_named_it(call, Some(destination))),
-        None => whoever_ordered_it(call),
+        Some(destination) => Some(auto_created_owner(call, Some(destination))),
+        None => created_owner(call),
     };
     let mut results = Vec::with_capacity(named.len());
     for topic in &request.topics {
@@ -51,7 +51,7 @@ async fn create(
     let allowed = call.may(Operation::Create, Resource::Cluster)
         || call.authorize(Operation::Create, Resource::Topic(name));
     if !allowed {
-        let text = no_right("create this topic", Operation::Create, "topic");
+        let text = no_permission("create this topic", Operation::Create, "topic");
         return Err((ErrorCode::TopicAuthorizationFailed, text));
     }
     let refuse = |e| (topic_error(&e), e.to_string());
@@ -78,7 +78,7 @@ async fn create(
         drop(turn);
         result.topic_id = id.map_err(refuse)?;
         tracing::info!(topic = &***name, "created a topic");
-        call.note("topic_created", name, detail.trim_end());
+        call.record("topic_created", name, detail.trim_end());
     }
     Ok(result)
 }

@@ -16,7 +16,7 @@ pub(super) async fn handle(call: &Call<'_>, request: DeleteAclsRequest) -> Delet
     for filter in &request.filters {
         let result = DeleteAclsFilterResult::default();
         results.push(match delete(call, filter).await {
-            Ok(gone) => result.with_matching_acls(gone.iter().map(told).collect()),
+            Ok(gone) => result.with_matching_acls(gone.iter().map(matching_acl).collect()),
             Err((error, text)) => result
                 .with_error_code(error.code())
                 .with_error_message(Some(StrBytes::from_string(text))),
@@ -42,12 +42,12 @@ async fn delete(call: &Call<'_>, filter: &DeleteAclsFilter) -> Result<Vec<Acl>, 
     note(call, found.iter().map(|acl| (acl.key(), None)).collect()).await?;
     for acl in &found {
         tracing::info!(rule = %describe(acl), "deleted an ACL");
-        call.note("rule_deleted", &describe(acl), "");
+        call.record("rule_deleted", &describe(acl), "");
     }
     Ok(found)
 }
 
-fn told(acl: &Acl) -> DeleteAclsMatchingAcl {
+fn matching_acl(acl: &Acl) -> DeleteAclsMatchingAcl {
     let (pattern, permission) = numbers(acl);
     DeleteAclsMatchingAcl::default()
         .with_resource_type(acl.kind)

@@ -38,7 +38,7 @@ async fn delete(call: &Call<'_>, group: &str) -> Result<(), ErrorCode> {
     let had_offsets = had_offsets.map_err(|error| offsets_error(&error))?;
     match known || had_offsets {
         true => {
-            call.note("group_deleted", group, "");
+            call.record("group_deleted", group, "");
             Ok(())
         }
         false => Err(ErrorCode::GroupIdNotFound),

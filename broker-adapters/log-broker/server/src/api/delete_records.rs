@@ -74,7 +74,7 @@ async fn delete(
     let first = trimmed.map_err(|error| append_error(&error))?;
     if first > before {
         let detail = format!("partition {index} before offset {first}");
-        call.note("records_deleted", topic, &detail);
+        call.record("records_deleted", topic, &detail);
     }
     Ok(first)
 }

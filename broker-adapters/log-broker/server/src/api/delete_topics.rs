@@ -6,7 +6,7 @@ use outbox_log_broker::TopicError;
 use uuid::Uuid;
 
 use super::Call;
-use super::error::{Refusal, no_right, topic_error};
+use super::error::{Refusal, no_permission, topic_error};
 use crate::codec::messages::delete_topics_request::DeleteTopicState;
 use crate::codec::messages::delete_topics_response::DeletableTopicResult;
 use crate::codec::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
@@ -47,7 +47,7 @@ async fn delete(call: &Call<'_>, topic: DeleteTopicState) -> DeletableTopicResul
         return result.with_name(None).with_error_code(error);
     };
     if !call.authorize(Operation::Delete, Resource::Topic(&name)) {
-        let text = no_right("delete this topic", Operation::Delete, "topic");
+        let text = no_permission("delete this topic", Operation::Delete, "topic");
         return result
             .with_name(Some(name))
             .with_error_code(ErrorCode::TopicAuthorizationFailed.code())
@@ -81,6 +81,6 @@ async fn delete_named(call: &Call<'_>, name: &TopicName, id: Uuid) -> Result<(),
         (code, error.to_string())
     })?;
     tracing::info!(topic = &***name, "deleted a topic");
-    call.note("topic_deleted", name, "");
+    call.record("topic_deleted", name, "");
     Ok(())
 }

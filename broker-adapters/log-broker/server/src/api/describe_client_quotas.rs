@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Call;
-use super::error::no_right;
+use super::error::no_permission;
 use crate::codec::messages::describe_client_quotas_request::ComponentData;
 use crate::codec::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use crate::codec::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -38,7 +38,7 @@ pub(super) async fn handle(
 ) -> DescribeClientQuotasResponse {
     let response = DescribeClientQuotasResponse::default();
     if !call.authorize(Operation::DescribeConfigs, Resource::Cluster) {
-        let text = no_right("describe quotas", Operation::DescribeConfigs, "cluster");
+        let text = no_permission("describe quotas", Operation::DescribeConfigs, "cluster");
         return response
             .with_error_code(ErrorCode::ClusterAuthorizationFailed.code())
             .with_error_message(Some(StrBytes::from_string(text)))

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use outbox_log_broker::TopicOptions;
 
 use super::Call;
-use super::error::{Refusal, no_right};
+use super::error::{Refusal, no_permission};
 use crate::codec::messages::describe_configs_request::DescribeConfigsResource;
 use crate::codec::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -14,7 +14,7 @@ use crate::codec::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use crate::codec::{ErrorCode, StrBytes};
 use crate::limits::DESCRIBED_CONFIGS_MAX;
 use crate::security::{Operation, Resource};
-use crate::topic_config::{KEPT, Kind, TopicConfig};
+use crate::topic_config::{INERT_CONFIGS, Kind, TopicConfig};
 
 /// The kinds of resources that have a configuration here.
 pub(super) const TOPIC: i8 = 2;
@@ -80,7 +80,7 @@ fn describe(
     match resource.resource_type {
         TOPIC => {
             if !call.authorize(Operation::DescribeConfigs, Resource::Topic(name)) {
-                let text = no_right(
+                let text = no_permission(
                     "describe this topic's configuration",
                     Operation::DescribeConfigs,
                     "topic",
@@ -98,7 +98,7 @@ fn describe(
         }
         BROKER => {
             if !call.authorize(Operation::DescribeConfigs, Resource::Cluster) {
-                let text = no_right(
+                let text = no_permission(
                     "describe this broker's configuration",
                     Operation::DescribeConfigs,
                     "cluster",
@@ -137,7 +137,7 @@ pub(super) fn topic(call: &Call<'_>, options: &TopicOptions) -> Vec<Described> {
         read_only: false,
         documentation: config.documentation(),
     });
-    let kept = KEPT.iter().map(|kept| {
+    let kept = INERT_CONFIGS.iter().map(|kept| {
         let set = kept.get(options);
         Described {
             name: kept.name,
@@ -221,7 +221,7 @@ fn broker(call: &Call<'_>) -> Vec<Described> {
         ),
         described(
             "max.connections",
-            call.shared.places.max.to_string(),
+            call.shared.slots.max.to_string(),
             Kind::Int,
         ),
         described(

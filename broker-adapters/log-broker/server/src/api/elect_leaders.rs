@@ -24,7 +24,9 @@ pub(super) async fn handle(call: &Call<'_>, request: ElectLeadersRequest) -> Ele
             // exists.
             let error = match allowed {
                 false => ErrorCode::ClusterAuthorizationFailed,
-                true if is_there(call, &named.topic, partition) => ErrorCode::ElectionNotNeeded,
+                true if partition_exists(call, &named.topic, partition) => {
+                    ErrorCode::ElectionNotNeeded
+                }
                 true => ErrorCode::UnknownTopicOrPartition,
             };
             PartitionResult::default()
@@ -38,7 +40,7 @@ pub(super) async fn handle(call: &Call<'_>, request: ElectLeadersRequest) -> Ele
 }
 
 /// Whether there is such a partition.
-pub(super) fn is_there(call: &Call<'_>, topic: &str, partition: i32) -> bool {
+pub(super) fn partition_exists(call: &Call<'_>, topic: &str, partition: i32) -> bool {
     let options = call.shared.log.topic(topic);
     let count = options.map_or(0, |options| i64::from(options.partitions));
     (0..count).contains(&i64::from(partition))

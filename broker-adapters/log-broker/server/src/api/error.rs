@@ -11,7 +11,7 @@ pub(crate) type Refusal = (ErrorCode, String);
 
 /// The error message for a client that may not do `what`, because it lacks the operation `needs` on
 /// the resource type `on`.
-pub(crate) fn no_right(what: &str, needs: Operation, on: &str) -> String {
+pub(crate) fn no_permission(what: &str, needs: Operation, on: &str) -> String {
     let needs = needs.name();
     format!(
         "no permission to {what}. Hint: add a rule that allows this user \"{needs}\" on the {on}"

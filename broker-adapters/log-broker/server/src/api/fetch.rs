@@ -10,20 +10,20 @@ use uuid::Uuid;
 use super::Call;
 use super::dedup::{Once, name_of};
 use super::error::fetch_error;
-use crate::blocking::{aside_if, thread_time};
+use crate::blocking::{block_in_place_if, thread_time};
 use crate::codec::messages::{FetchRequest, TopicName};
 use crate::codec::{
-    ErrorCode, FetchAnswer, FetchedPartition, FetchedTopic, NO_ERROR, StrBytes, TOPIC_IDS,
+    ErrorCode, FetchReply, FetchedPartition, FetchedTopic, NO_ERROR, StrBytes, TOPIC_IDS,
 };
 use crate::limits::{
     BYTES_AT_ONCE_MAX, FETCH_ANSWER_BYTES_MAX, FETCH_LEAN_BYTES, FETCH_LOOK_ALONE,
     FETCH_PARTITIONS_FEW, FETCH_REST, FETCH_REST_MIN, FETCH_REST_WITHOUT_ROOM, FETCH_WAIT_MAX,
     FETCH_WAKING, PARTITIONS_WITHOUT_TURN,
 };
-use crate::quotas::Taken;
+use crate::quotas::Usage;
 use crate::scheduler::Turn;
 use crate::security::{Operation, Resource};
-use crate::tenant::Held;
+use crate::tenant::Permit;
 
 /// The isolation level that leaves out open and aborted transactions.
 pub(super) const READ_COMMITTED: i8 = 1;
@@ -49,97 +49,97 @@ struct WantedPartition {
     max_bytes: i32,
 }
 
-pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchAnswer {
+pub(super) async fn handle(call: &Call<'_>, request: FetchRequest) -> FetchReply {
     let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let deadline = Instant::now() + wait.min(FETCH_WAIT_MAX);
     let request = Wanted::of(call, request);
     let count = request.topics.iter().map(|t| t.partitions.len()).sum();
-    let mut watch: Option<(Watch, Held)> = None;
-    let (mut was_woken, mut in_vain) = (false, None::<Held>);
+    let mut watch: Option<(Watch, Permit)> = None;
+    let (mut was_woken, mut spurious) = (false, None::<Permit>);
     // Small reads run immediately. Expensive ones need a CPU turn.
     let mut slow = count > PARTITIONS_WITHOUT_TURN;
-    let mut much = call.session.reads_much();
+    let mut backlog = call.session.reads_backlog();
     loop {
-        let turn = match (slow, much) {
+        let turn = match (slow, backlog) {
             (true, _) => call.turn(usize::MAX).await,
             // If other tenants hold all thread slots, return a small response rather than wait.
             (false, true) => Some(call.turn_or_own().await),
             (false, false) => None,
         };
-        let alone = turn.as_ref().is_some_and(Turn::is_whole);
-        let most = match much && alone {
+        let alone = turn.as_ref().is_some_and(Turn::has_slot);
+        let most = match backlog && alone {
             true => FETCH_ANSWER_BYTES_MAX,
             false => FETCH_LEAN_BYTES,
         };
         let began = thread_time();
-        let mut look = Look::new(call, &request, most, alone);
-        let answer = aside_if(alone, || look.all());
+        let mut scan = Scan::new(call, &request, most, alone);
+        let answer = block_in_place_if(alone, || scan.all());
         drop(turn);
-        if look.needs_turn {
-            (much, slow) = (true, true);
+        if scan.needs_turn {
+            (backlog, slow) = (true, true);
             continue;
         }
         let took = thread_time().saturating_sub(began);
-        let was_work = count > FETCH_PARTITIONS_FEW || look.bytes > 0;
+        let was_work = count > FETCH_PARTITIONS_FEW || scan.bytes > 0;
         slow = count > PARTITIONS_WITHOUT_TURN || (was_work && took > FETCH_LOOK_ALONE);
-        let is_much = look.bytes > FETCH_LEAN_BYTES / 2;
-        call.session.set_reads_much(is_much);
-        if is_much && !much && request.max_bytes > FETCH_LEAN_BYTES as i32 {
+        let is_large = scan.bytes > FETCH_LEAN_BYTES / 2;
+        call.session.set_reads_backlog(is_large);
+        if is_large && !backlog && request.max_bytes > FETCH_LEAN_BYTES as i32 {
             // The response may be truncated, so scan again with the full limit. The consumer is
             // only lagging, which is no reason to queue behind other tenants.
-            (much, slow) = (true, count > PARTITIONS_WITHOUT_TURN);
+            (backlog, slow) = (true, count > PARTITIONS_WITHOUT_TURN);
             continue;
         }
         // Batches are never split, so a truncated response is only known to be over half full. Cap
         // `min_bytes` there, since waiting could not yield more.
-        let wanted = (request.min_bytes.max(0) as usize).min(look.most / 2);
-        let enough = look.bytes >= wanted || look.failed || look.full || look.is_behind;
-        if look.full {
-            call.session.be_silent(FETCH_REST_WITHOUT_ROOM);
+        let wanted = (request.min_bytes.max(0) as usize).min(scan.most / 2);
+        let enough = scan.bytes >= wanted || scan.failed || scan.full || scan.is_behind;
+        if scan.full {
+            call.session.throttle(FETCH_REST_WITHOUT_ROOM);
         }
         if !enough && Instant::now() < deadline {
             if let Some((watch, _)) = &watch {
                 drop(answer);
-                let mut all_in_vain = 0;
+                let mut all_spurious = 0;
                 if std::mem::replace(&mut was_woken, true) {
-                    let share = call.shared.woken_in_vain.of(call.session.tenant());
-                    all_in_vain = share.taken();
-                    in_vain = in_vain.or_else(|| share.try_take(1));
+                    let share = call.shared.spurious_wakeups.of(call.session.tenant());
+                    all_spurious = share.taken();
+                    spurious = spurious.or_else(|| share.try_take(1));
                 }
                 if timeout_at(deadline, watch.changed()).await.is_ok() {
-                    let rest = rest(took, all_in_vain);
-                    match rest < FETCH_REST_MIN {
+                    let backoff = backoff(took, all_spurious);
+                    match backoff < FETCH_REST_MIN {
                         true => tokio::task::yield_now().await,
-                        false => sleep_until(deadline.min(Instant::now() + rest)).await,
+                        false => sleep_until(deadline.min(Instant::now() + backoff)).await,
                     }
                 }
                 // Scan again. The previous result was dropped so that it held no memory during the
                 // wait.
                 continue;
             }
-            let room = call.shared.waiting.of(call.session.tenant());
-            if let Some(room) = room.try_take(count) {
+            let budget = call.shared.waiting.of(call.session.tenant());
+            if let Some(budget) = budget.try_take(count) {
                 // Scan again, because records may have arrived before the watch was registered.
-                watch = Some((call.shared.log.watch(request.partitions()), room));
+                watch = Some((call.shared.log.watch(request.partitions()), budget));
                 continue;
             }
             // The watch budget is exhausted. Return what is available, and delay the next request.
-            call.session.be_silent(FETCH_REST_WITHOUT_ROOM);
+            call.session.throttle(FETCH_REST_WITHOUT_ROOM);
         }
         let fetched = &call.shared.meters.fetched_bytes;
-        fetched.increment(look.bytes as u64);
-        return FetchAnswer {
-            throttle_ms: call.session.takes(Taken::Read(look.bytes)),
+        fetched.increment(scan.bytes as u64);
+        return FetchReply {
+            throttle_ms: call.session.charge(Usage::Read(scan.bytes)),
             ..answer
         };
     }
 }
 
-/// Returns the backoff of a woken Fetch whose last scan `took` this long, when `in_vain` Fetches of
-/// the tenant have woken with less than `min_bytes`. Under load there are always new records, so
+/// Returns the backoff of a woken Fetch whose last scan `took` this long, when `spurious` Fetches
+/// of the tenant have woken with less than `min_bytes`. Under load there are always new records, so
 /// the backoff limits all their scans together to a fraction of one CPU core.
-fn rest(took: Duration, in_vain: usize) -> Duration {
-    let of_all = took.max(FETCH_WAKING) * in_vain as u32;
+fn backoff(took: Duration, spurious: usize) -> Duration {
+    let of_all = took.max(FETCH_WAKING) * spurious as u32;
     took.max(of_all) * FETCH_REST
 }
 
@@ -190,7 +190,7 @@ impl Wanted {
 }
 
 /// One pass over all requested partitions.
-struct Look<'a> {
+struct Scan<'a> {
     call: &'a Call<'a>,
     request: &'a Wanted,
     /// The byte limit of the response.
@@ -211,11 +211,11 @@ struct Look<'a> {
     has_turn: bool,
     /// The scan must be repeated with a CPU turn.
     needs_turn: bool,
-    room: Option<Held>,
-    files: Vec<Held>,
+    budget: Option<Permit>,
+    files: Vec<Permit>,
 }
 
-impl<'a> Look<'a> {
+impl<'a> Scan<'a> {
     fn new(call: &'a Call<'a>, request: &'a Wanted, most: usize, has_turn: bool) -> Self {
         let wanted = usize::try_from(request.max_bytes).unwrap_or(0);
         let most = wanted.min(most);
@@ -227,16 +227,16 @@ impl<'a> Look<'a> {
             bytes: 0,
             held: 0,
             failed: false,
-            full: call.session.has_read_too_much(),
+            full: call.session.is_fetch_overdrawn(),
             is_behind: false,
             has_turn,
             needs_turn: false,
-            room: None,
+            budget: None,
             files: Vec::new(),
         }
     }
 
-    fn all(&mut self) -> FetchAnswer {
+    fn all(&mut self) -> FetchReply {
         let request = self.request;
         let topics = request.topics.iter().map(|topic| {
             let name = &topic.name;
@@ -261,7 +261,7 @@ impl<'a> Look<'a> {
             }
         });
         let topics = topics.collect();
-        FetchAnswer {
+        FetchReply {
             throttle_ms: 0,
             topics,
             held: self.settle(),
@@ -313,7 +313,7 @@ impl<'a> Look<'a> {
         }
         let most = usize::try_from(wanted.max_bytes).unwrap_or(0);
         let bytes = FetchBytes {
-            most: most.min(self.room()),
+            most: most.min(self.budget()),
             read_max: match (self.bytes, self.has_turn) {
                 (0, true) => usize::MAX,
                 (0, false) => BYTES_AT_ONCE_MAX,
@@ -373,11 +373,11 @@ impl<'a> Look<'a> {
 
     /// Reserves memory and returns the bytes that may be read. That is less when unread responses
     /// have exhausted the budget.
-    fn room(&mut self) -> usize {
-        if self.room.is_none() {
-            let room = self.call.shared.fetch_room.of(self.call.session.tenant());
-            self.room = room.try_take(self.left);
-            if self.room.is_none() {
+    fn budget(&mut self) -> usize {
+        if self.budget.is_none() {
+            let budget = self.call.shared.fetch_budget.of(self.call.session.tenant());
+            self.budget = budget.try_take(self.left);
+            if self.budget.is_none() {
                 self.left = self.left.min(FETCH_LEAN_BYTES);
                 self.most = self.left;
             }
@@ -390,22 +390,25 @@ impl<'a> Look<'a> {
     fn hold(&mut self, batches: Batches) -> std::io::Result<Option<Batches>> {
         let (shared, tenant) = (self.call.shared, self.call.session.tenant());
         if matches!(batches, Batches::InFile(_))
-            && let Some(place) = shared.fetch_files.of(tenant.clone()).try_take(1)
+            && let Some(permit) = shared.fetch_files.of(tenant.clone()).try_take(1)
         {
-            self.files.push(place);
+            self.files.push(permit);
             return Ok(Some(batches));
         }
         if batches.len() > self.left {
             // This is the first batch, and it exceeds the requested size.
-            self.room = None;
-            self.room = shared.fetch_room.of(tenant).try_take_whole(batches.len());
-            if self.room.is_none() {
+            self.budget = None;
+            self.budget = shared
+                .fetch_budget
+                .of(tenant)
+                .try_take_or_overdraw(batches.len());
+            if self.budget.is_none() {
                 return Ok(None);
             }
         }
         let batches = match batches {
             Batches::InFile(range) => {
-                aside_if(range.len() > BYTES_AT_ONCE_MAX, || range.read(range.len()))?
+                block_in_place_if(range.len() > BYTES_AT_ONCE_MAX, || range.read(range.len()))?
             }
             Batches::Read(bytes) => bytes,
         };
@@ -414,11 +417,11 @@ impl<'a> Look<'a> {
     }
 
     /// Releases the unused reservation, and returns the permits that the response needs.
-    fn settle(&mut self) -> Vec<Held> {
+    fn settle(&mut self) -> Vec<Permit> {
         let mut held = std::mem::take(&mut self.files);
-        if let Some(mut room) = self.room.take() {
-            room.keep(self.held);
-            held.push(room);
+        if let Some(mut budget) = self.budget.take() {
+            budget.keep(self.held);
+            held.push(budget);
         }
         held
     }
@@ -442,12 +445,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn however_many_of_one_user_are_woken_in_vain_they_take_a_part_of_one_processor() {
+    fn spurious_wakeups_of_one_user_use_a_fraction_of_one_core() {
         for took in [1, 50, 5_000].map(Duration::from_micros) {
-            assert_eq!(rest(took, 0), took * FETCH_REST, "who gets what he wants");
-            for in_vain in [1, 200, 4_096] {
-                let busy = took.max(FETCH_WAKING) * in_vain as u32;
-                assert!(rest(took, in_vain) >= busy * FETCH_REST);
+            assert_eq!(
+                backoff(took, 0),
+                took * FETCH_REST,
+                "who gets what he wants"
+            );
+            for spurious in [1, 200, 4_096] {
+                let busy = took.max(FETCH_WAKING) * spurious as u32;
+                assert!(backoff(took, spurious) >= busy * FETCH_REST);
             }
         }
     }

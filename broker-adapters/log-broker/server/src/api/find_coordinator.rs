@@ -23,7 +23,7 @@ pub(super) async fn handle(
     let kind = request.key_type;
     if call.version < SEVERAL {
         let found = check(call, kind, &request.key);
-        let (node, host, port) = place(call, found);
+        let (node, host, port) = endpoint(call, found);
         return FindCoordinatorResponse::default()
             .with_error_code(code(found))
             .with_error_message(message(call.version, found))
@@ -35,7 +35,7 @@ pub(super) async fn handle(
     let keys: BTreeSet<StrBytes> = request.coordinator_keys.into_iter().collect();
     let coordinators = keys.into_iter().map(|key| {
         let found = check(call, kind, &key);
-        let (node, host, port) = place(call, found);
+        let (node, host, port) = endpoint(call, found);
         Coordinator::default()
             .with_key(key)
             .with_error_code(code(found))
@@ -60,7 +60,7 @@ fn check(call: &Call<'_>, kind: i8, key: &str) -> Result<(), ErrorCode> {
     allowed.then_some(()).ok_or(refused)
 }
 
-fn place(call: &Call<'_>, found: Result<(), ErrorCode>) -> (BrokerId, StrBytes, i32) {
+fn endpoint(call: &Call<'_>, found: Result<(), ErrorCode>) -> (BrokerId, StrBytes, i32) {
     if found.is_err() {
         return (BrokerId(-1), StrBytes::default(), -1);
     }

@@ -15,6 +15,6 @@ fn heartbeat(call: &Call<'_>, request: &HeartbeatRequest) -> Result<(), ErrorCod
     let group = name(&request.group_id);
     let who = member(&request.member_id, request.group_instance_id.as_ref());
     let groups = &call.shared.groups;
-    let told = groups.heartbeat(&group, &who, request.generation_id);
-    told.map_err(group_error)
+    let outcome = groups.heartbeat(&group, &who, request.generation_id);
+    outcome.map_err(group_error)
 }

@@ -55,10 +55,10 @@ async fn init(call: &Call<'_>, request: &InitProducerIdRequest) -> Result<Produc
 /// frame, and reveals how many ids have been assigned.
 fn check_writes(call: &Call<'_>) -> Result<(), ErrorCode> {
     let (who, ip) = (call.session.principal(), call.session.peer.ip());
-    if who.is_some_and(|who| call.shared.security.lets_write(who, ip)) {
+    if who.is_some_and(|who| call.shared.security.allows_any_write(who, ip)) {
         return Ok(());
     }
-    call.note_refused(Operation::Write, Resource::Topic("*"));
+    call.record_denied(Operation::Write, Resource::Topic("*"));
     Err(ErrorCode::ClusterAuthorizationFailed)
 }
 

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Call;
 use super::group::{check_access, client, group_error, name, text};
-use crate::blocking::aside_if;
+use crate::blocking::block_in_place_if;
 use crate::codec::messages::join_group_response::JoinGroupResponseMember;
 use crate::codec::messages::{JoinGroupRequest, JoinGroupResponse};
 use crate::codec::{ErrorCode, StrBytes};
@@ -55,7 +55,7 @@ fn join(call: &Call<'_>, request: &JoinGroupRequest) -> Join {
         // Copied, because a slice would pin the whole request buffer.
         metadata: Bytes::copy_from_slice(&protocol.metadata),
     });
-    let protocols = aside_if(bytes > BYTES_AT_ONCE_MAX, || protocols.collect());
+    let protocols = block_in_place_if(bytes > BYTES_AT_ONCE_MAX, || protocols.collect());
     Join {
         ticket: Ticket(0),
         member: (!request.member_id.is_empty()).then(|| name(&request.member_id)),

@@ -48,7 +48,7 @@ fn every_group(call: &Call<'_>) -> BTreeMap<Arc<str>, Listed> {
     let only_offsets = call.shared.log.groups().into_iter().map(|group| Listed {
         group,
         protocol_type: "".into(),
-        shared_out: false,
+        is_consumer_protocol: false,
         state: GroupState::Empty,
     });
     // The coordinator's entry wins if a group appears in both.
@@ -58,7 +58,7 @@ fn every_group(call: &Call<'_>) -> BTreeMap<Arc<str>, Listed> {
 
 /// What Kafka calls the protocol of a group.
 fn protocol(group: &Listed) -> &'static str {
-    match group.shared_out {
+    match group.is_consumer_protocol {
         true => "consumer",
         false => "classic",
     }

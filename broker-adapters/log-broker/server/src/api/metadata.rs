@@ -11,7 +11,7 @@ use super::Call;
 use super::authorized::{NOT_ASKED, allowed_on_cluster, allowed_on_topic};
 use super::dedup::name_of;
 use super::error::topic_error;
-use super::topic_owner::whoever_named_it;
+use super::topic_owner::auto_created_owner;
 use crate::codec::messages::metadata_request::MetadataRequestTopic;
 use crate::codec::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -23,12 +23,12 @@ use crate::security::{Operation, Resource};
 /// The first version that can ask for no topic at all: before, an empty list meant all of them.
 const EMPTY_MEANS_NONE: i16 = 1;
 /// The first version with `allow_auto_topic_creation`.
-const SAYS_WHETHER_TO_CREATE: i16 = 4;
+const AUTO_CREATE_FLAG: i16 = 4;
 /// The first version that can ask for a topic by its id.
 const TOPIC_IDS: i16 = 12;
 
 /// Maximum topics auto-created per request. Clients retry for the rest.
-const TOPICS_MADE_AT_ONCE: usize = 100;
+const AUTO_CREATED_MAX: usize = 100;
 
 /// Options that apply to each requested topic.
 #[derive(Clone, Copy)]
@@ -42,7 +42,7 @@ struct How {
 pub(super) async fn handle(call: &Call<'_>, request: MetadataRequest) -> MetadataResponse {
     let how = How {
         create: call.shared.options.auto_create_topics
-            && (request.allow_auto_topic_creation || call.version < SAYS_WHETHER_TO_CREATE),
+            && (request.allow_auto_topic_creation || call.version < AUTO_CREATE_FLAG),
         authorized: request.include_topic_authorized_operations,
     };
     let named = request.topics.filter(|topics| {
@@ -173,7 +173,7 @@ async fn create_missing(
             Err(error) => drop(refused.insert(name.clone(), error)),
         }
     }
-    wanted.truncate(TOPICS_MADE_AT_ONCE);
+    wanted.truncate(AUTO_CREATED_MAX);
     if wanted.is_empty() {
         return refused;
     }
@@ -197,7 +197,7 @@ fn check_creation(call: &Call<'_>, name: &TopicName) -> Result<(), ErrorCode> {
 
 async fn create(call: &Call<'_>, name: &TopicName) -> Result<(), ErrorCode> {
     let wanted = TopicOptions {
-        made_for: Some(whoever_named_it(call, None)),
+        made_for: Some(auto_created_owner(call, None)),
         ..call.shared.options.topic.clone()
     };
     // Waiting for the quota would block other describe requests, so let the client retry.
@@ -208,16 +208,16 @@ async fn create(call: &Call<'_>, name: &TopicName) -> Result<(), ErrorCode> {
     let created = call.shared.log.create_topic(name, wanted).await;
     created.map_err(|error| {
         tracing::warn!(%error, "failed to auto-create a topic");
-        hopeless(&error)
+        auto_create_error(&error)
     })?;
     tracing::info!(topic = &***name, "auto-created a topic");
-    call.note("topic_created", name, "named by a client");
+    call.record("topic_created", name, "named by a client");
     Ok(())
 }
 
 /// Maps the topic limit to a fatal error. After any other error clients keep waiting for the topic,
 /// producers for a minute.
-fn hopeless(error: &TopicError) -> ErrorCode {
+fn auto_create_error(error: &TopicError) -> ErrorCode {
     match error {
         TopicError::Full { .. } | TopicError::FullFor { .. } => ErrorCode::InvalidTopicException,
         other => topic_error(other),

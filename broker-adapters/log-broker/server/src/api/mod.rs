@@ -4,7 +4,7 @@
 //! `pub async fn handle(call: &Call<'_>, request: XRequest) -> XResponse`. A handler calls
 //! [`Call::authorize`] first, and reports errors in the response's fields. It runs alone on its
 //! connection, and may be dropped at any `await` when the broker stops. If the client disconnects,
-//! it runs to completion unless [`Api::ends_with_its_client`].
+//! it runs to completion unless [`Api::is_cancelled_on_disconnect`].
 
 pub(crate) mod error;
 pub(crate) mod produce;
@@ -74,15 +74,15 @@ use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use crate::audit::Event;
-use crate::blocking::aside_if;
-use crate::codec::{self, Answer, ApiKey, ErrorCode, Reply, RequestHead, messages};
+use crate::blocking::block_in_place_if;
+use crate::codec::{self, ApiKey, ErrorCode, IntoReply, Reply, RequestHeader, messages};
 use crate::error::ConnectionError;
 use crate::limits::{PARTITIONS_WITHOUT_TURN, SILENCE_MAX};
 use crate::scheduler::Turn;
 use crate::security::{Operation, Principal, Resource};
 use crate::session::Session;
 use crate::shared::Shared;
-use crate::tenant::Held;
+use crate::tenant::Permit;
 use error::Refusal;
 
 /// A Kafka API and its supported versions.
@@ -98,13 +98,13 @@ pub(crate) struct Api {
 
 impl Api {
     /// Whether the API is allowed before authentication.
-    fn is_for_everybody(self) -> bool {
+    fn is_allowed_before_login(self) -> bool {
         use ApiKey::{ApiVersions, SaslAuthenticate, SaslHandshake};
         matches!(self.key, ApiVersions | SaslHandshake | SaslAuthenticate)
     }
 
     /// Whether this is a describe request: it returns broker state, which can be large.
-    pub fn looks(self) -> bool {
+    pub fn is_describe(self) -> bool {
         use ApiKey::{
             ConsumerGroupDescribe, DescribeConfigs, DescribeGroups, DescribeLogDirs,
             DescribeProducers, DescribeTransactions, ListConfigResources, ListGroups,
@@ -129,11 +129,11 @@ impl Api {
     /// Whether the request can wait minutes for other clients. It holds no part of its frame
     /// meanwhile.
     pub fn waits(self) -> bool {
-        self.ends_with_its_client()
+        self.is_cancelled_on_disconnect()
     }
 
     /// Whether the request is cancelled when its client disconnects.
-    pub fn ends_with_its_client(self) -> bool {
+    pub fn is_cancelled_on_disconnect(self) -> bool {
         matches!(
             self.key,
             ApiKey::Fetch | ApiKey::JoinGroup | ApiKey::SyncGroup
@@ -145,7 +145,7 @@ impl Api {
 pub(crate) struct Call<'a> {
     pub shared: &'a Shared,
     pub session: &'a Session,
-    pub head: &'a RequestHead,
+    pub head: &'a RequestHeader,
     /// The API version of the request and its response.
     pub version: i16,
     began: Instant,
@@ -154,7 +154,7 @@ pub(crate) struct Call<'a> {
 }
 
 impl<'a> Call<'a> {
-    pub fn new(shared: &'a Shared, session: &'a Session, head: &'a RequestHead) -> Self {
+    pub fn new(shared: &'a Shared, session: &'a Session, head: &'a RequestHeader) -> Self {
         let version = head.version;
         shared.meters.request(head.api_key);
         tracing::trace!(
@@ -176,20 +176,24 @@ impl<'a> Call<'a> {
 
     /// Waits for the user's quota, then takes a CPU turn for the request as a whole.
     pub async fn begin_turn(&self) {
-        let turn = self.take_turn(self.session.pay_for_turns()).await;
+        let turn = self.take_turn(self.session.wait_for_cpu_quota()).await;
         *self.own_turn() = Some(turn);
     }
 
     /// Like [`Call::begin_turn`], for a request that already waited for the quota when it took its
-    /// permit from [`Shared::looks`].
+    /// permit from [`Shared::describes`].
     pub async fn resume_turn(&self) {
         let turn = self.take_turn(async {}).await;
         *self.own_turn() = Some(turn);
     }
 
     async fn take_turn(&self, pause: impl Future<Output = ()>) -> Turn {
-        let turn = self.shared.looking.take(self.session.tenant(), pause).await;
-        turn.counting_for(self.session.meter().cloned())
+        let turn = self
+            .shared
+            .scheduler
+            .take(self.session.tenant(), pause)
+            .await;
+        turn.charged_to(self.session.meter().cloned())
     }
 
     /// Releases the CPU turn early. A turn must not be held while waiting for the disk.
@@ -212,12 +216,12 @@ impl<'a> Call<'a> {
         if partitions <= PARTITIONS_WITHOUT_TURN {
             return None;
         }
-        Some(self.take_turn(self.session.pay_for_turns()).await)
+        Some(self.take_turn(self.session.wait_for_cpu_quota()).await)
     }
 
     /// Waits for the tenant's other turns, and takes a thread slot only if one is free.
     pub async fn turn_or_own(&self) -> Turn {
-        let turns = &self.shared.looking;
+        let turns = &self.shared.scheduler;
         turns.take_own(self.session.tenant()).await
     }
 
@@ -227,17 +231,17 @@ impl<'a> Call<'a> {
     pub async fn search<T>(&self, find: impl FnOnce() -> T) -> T {
         self.end_turn();
         let searches = self.shared.searches.of(self.session.tenant());
-        let _place = searches.take_after(self.session.pay_for_turns()).await;
+        let _permit = searches.take_after(self.session.wait_for_cpu_quota()).await;
         let began = Instant::now();
-        let found = aside_if(true, find);
+        let found = block_in_place_if(true, find);
         if let Some(meter) = self.session.meter() {
-            meter.had_turn(began.elapsed());
+            meter.charge_turn(began.elapsed());
         }
         found
     }
 
     /// Waits for a permit to make a change that needs its own disk sync.
-    pub async fn turn_to_change(&self) -> Option<Held> {
+    pub async fn turn_to_change(&self) -> Option<Permit> {
         self.shared.changes.of(self.session.tenant()).take().await
     }
 
@@ -246,21 +250,23 @@ impl<'a> Call<'a> {
     ///
     /// # Errors
     /// When the request would take too long.
-    pub async fn turn_to_mutate(&self, partitions: u32) -> Result<Option<Held>, Refusal> {
-        let patience = SILENCE_MAX.saturating_sub(self.began.elapsed());
-        let wait = self.session.mutates(partitions, patience);
+    pub async fn turn_to_mutate(&self, partitions: u32) -> Result<Option<Permit>, Refusal> {
+        let time_limit = SILENCE_MAX.saturating_sub(self.began.elapsed());
+        let wait = self.session.mutates(partitions, time_limit);
         sleep(wait.map_err(too_many_mutations)?).await;
         Ok(self.turn_to_change().await)
     }
 
     /// Records an action of this client in the audit log.
-    pub fn note(&self, event: &'static str, on: &str, detail: &str) {
-        self.shared.audit.note(&self.event(event, on, detail));
+    pub fn record(&self, event: &'static str, on: &str, detail: &str) {
+        self.shared.audit.record(&self.event(event, on, detail));
     }
 
     /// Audits a frequent action, at most once a minute.
-    pub fn note_repeated(&self, event: &'static str, on: &str) {
-        self.shared.audit.note_repeated(&self.event(event, on, ""));
+    pub fn record_repeated(&self, event: &'static str, on: &str) {
+        self.shared
+            .audit
+            .record_repeated(&self.event(event, on, ""));
     }
 
     /// Builds an audit event for this client.
@@ -278,16 +284,16 @@ impl<'a> Call<'a> {
     pub fn authorize(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let allowed = self.may(operation, resource);
         if !allowed {
-            self.note_refused(operation, resource);
+            self.record_denied(operation, resource);
         }
         allowed
     }
 
     /// Audits a denied operation.
-    pub fn note_refused(&self, operation: Operation, resource: Resource<'_>) {
+    pub fn record_denied(&self, operation: Operation, resource: Resource<'_>) {
         let (on, detail) = (resource.to_string(), operation.name());
         let refused = self.event("refused", &on, detail);
-        self.shared.audit.note_repeated(&refused);
+        self.shared.audit.record_repeated(&refused);
     }
 
     /// Like [`Call::authorize`] without auditing, for resources that the client did not name, such
@@ -313,9 +319,9 @@ fn too_many_mutations(wait: Duration) -> Refusal {
 /// How a request is dispatched.
 pub(crate) enum Opened {
     /// Starts now, and gets its response later.
-    Produce(RequestHead, Bytes),
+    Produce(RequestHeader, Bytes),
     /// Runs to completion.
-    Other(Api, RequestHead, Bytes),
+    Other(Api, RequestHeader, Bytes),
     /// Is rejected with this response.
     Refused(Reply),
 }
@@ -326,7 +332,7 @@ pub(crate) enum Opened {
 /// When the header is malformed, the API or version is unsupported, or the client must log in
 /// first.
 pub(crate) fn open(frame: Bytes, session: &Session) -> Result<Opened, ConnectionError> {
-    let opened = RequestHead::open(frame)?;
+    let opened = RequestHeader::open(frame)?;
     let (key, version) = (opened.api_key, opened.version);
     let api = APIS.iter().find(|api| api.key as i16 == key);
     let api = *api.ok_or(ConnectionError::UnknownApi { key })?;
@@ -342,7 +348,7 @@ pub(crate) fn open(frame: Bytes, session: &Session) -> Result<Opened, Connection
             max: api.max,
         });
     }
-    if session.principal().is_none() && !api.is_for_everybody() {
+    if session.principal().is_none() && !api.is_allowed_before_login() {
         return Err(ConnectionError::NotLoggedIn { api: api.name });
     }
     let (head, body) = opened.finish((api.header_version)(version))?;

@@ -114,7 +114,7 @@ async fn store(
     })?;
     if request.member_id.is_empty() {
         // A standalone consumer, or an administrator resetting the group's offsets.
-        call.note_repeated("group_offsets_set", &request.group_id);
+        call.record_repeated("group_offsets_set", &request.group_id);
     }
     Ok(())
 }

@@ -37,7 +37,7 @@ pub(super) async fn handle(call: &Call<'_>, request: OffsetDeleteRequest) -> Off
     let stored = call.shared.log.delete_group_offsets(&group, &deleted).await;
     let stored = stored.map_err(|error| offsets_error(&error));
     if stored.is_ok() && !deleted.is_empty() {
-        call.note("group_offsets_deleted", &group, "");
+        call.record("group_offsets_deleted", &group, "");
     }
     let topics = wanted.into_iter().map(|(topic, partitions)| {
         let allowed = check_topic(call, &subscribed, &topic);

@@ -11,7 +11,7 @@ use outbox_log_broker::{Append, Slice};
 use super::error::{Refusal, append_error, append_text, batch_error};
 use super::records::RequestRecords;
 use super::{Call, publish};
-use crate::blocking::aside_if;
+use crate::blocking::block_in_place_if;
 use crate::codec::{ErrorCode, PartitionOutcome, PartitionRecords, ProduceRequest};
 use crate::limits::BYTES_AT_ONCE_MAX;
 use crate::pipeline::InFlight;
@@ -88,7 +88,7 @@ async fn submit(
     max_timestamp: Option<i64>,
 ) -> Result<outbox_log_broker::Submitted, Refusal> {
     let records = &partition.records;
-    let buffer = aside_if(records.len() > BYTES_AT_ONCE_MAX, || {
+    let buffer = block_in_place_if(records.len() > BYTES_AT_ONCE_MAX, || {
         // This is the only time that the records are copied.
         let mut buffer = records.to_vec();
         if let Some(max_timestamp) = max_timestamp {
@@ -216,8 +216,8 @@ fn check_producer(call: &Call<'_>, id: i64) -> Result<(), Refusal> {
     let log = &call.shared.log;
     let may_use =
         |held: Arc<str>| call.authorize(Operation::Write, Resource::TransactionalId(&held));
-    let has_right = log.transactional_id_of(id).map(may_use);
-    match (has_right, log.may_produce_as(&user, id)) {
+    let has_permission = log.transactional_id_of(id).map(may_use);
+    match (has_permission, log.may_produce_as(&user, id)) {
         // Permission on the transactional id allows taking it over, along with its producer id.
         (Some(true), _) | (None, true) => Ok(()),
         (Some(false), true) => Err((

@@ -174,9 +174,9 @@ fn check(
     if acks != -1 {
         // A relay uses this to probe whether it could publish.
         let who = call.session.principal();
-        if !who.is_some_and(|who| call.shared.security.lets_publish(who)) {
-            call.note_refused(Operation::Write, Resource::Publisher("*"));
-            let text = no_right("any publisher");
+        if !who.is_some_and(|who| call.shared.security.allows_any_publish(who)) {
+            call.record_denied(Operation::Write, Resource::Publisher("*"));
+            let text = no_permission("any publisher");
             return Err((ErrorCode::ClusterAuthorizationFailed, text));
         }
         let text = format!("acks is {acks}, but a relay's publication requires -1");
@@ -185,7 +185,7 @@ fn check(
     // Required even without records, because a publication alone records progress and fences older
     // epochs.
     if !call.authorize(Operation::Write, Resource::Publisher(publisher)) {
-        let text = no_right(&format!("{publisher:?}"));
+        let text = no_permission(&format!("{publisher:?}"));
         return Err((ErrorCode::ClusterAuthorizationFailed, text));
     }
     let mut topics = Topics::default();
@@ -203,7 +203,7 @@ fn forbidden<'a>(call: &Call<'_>, partitions: &'a [PartitionRecords]) -> &'a str
     forbidden.unwrap_or_default()
 }
 
-fn no_right(publisher: &str) -> String {
+fn no_permission(publisher: &str) -> String {
     format!(
         "no permission to publish as {publisher}. Hint: in the broker's configuration, add a \
          [[broker.allow]] rule for this user with operations = [\"write\"] and publishers = \

@@ -4,26 +4,26 @@ use outbox_log_broker::{AppendError, PublisherDescription};
 
 use super::Call;
 use super::error::{Refusal, append_error, append_text};
-use crate::codec::{ErrorCode, PublisherListed, PublishersAnswer, PublishersQuestion};
+use crate::codec::{ErrorCode, PublisherListed, PublishersRequest, PublishersResponse};
 use crate::security::{Operation, Resource};
 
 pub(super) async fn answer(call: &Call<'_>, question: bytes::Bytes) -> bytes::Bytes {
-    let question = PublishersQuestion::read(question);
+    let question = PublishersRequest::read(question);
     let answered = match question {
-        Ok(PublishersQuestion::List) => Ok(list(call)),
-        Ok(PublishersQuestion::Release(publisher)) => {
+        Ok(PublishersRequest::List) => Ok(list(call)),
+        Ok(PublishersRequest::Release(publisher)) => {
             let done = call.shared.log.release_publisher(&publisher);
             change(call, Operation::Alter, &publisher, done).await
         }
-        Ok(PublishersQuestion::Forget(publisher)) => {
+        Ok(PublishersRequest::Forget(publisher)) => {
             let done = call.shared.log.forget_publisher(&publisher);
             change(call, Operation::Delete, &publisher, done).await
         }
         Err(error) => Err((ErrorCode::InvalidRequest, error.to_string())),
     };
     let answer = match answered {
-        Ok(publishers) => PublishersAnswer::listed(publishers),
-        Err((error, text)) => PublishersAnswer::refused(error.code(), text),
+        Ok(publishers) => PublishersResponse::listed(publishers),
+        Err((error, text)) => PublishersResponse::refused(error.code(), text),
     };
     answer.write()
 }
@@ -57,7 +57,7 @@ async fn change(
     match done.await {
         Ok(true) => {
             tracing::info!(publisher, ?operation, "released or deleted a publisher");
-            call.note("publisher_given_up", publisher, "");
+            call.record("publisher_given_up", publisher, "");
             Ok(Vec::new())
         }
         Ok(false) => {

@@ -51,7 +51,7 @@ impl RequestRecords {
         else {
             return Ok(None);
         };
-        let found = self.look_through(call, records).await?;
+        let found = self.scan(call, records).await?;
         let Some(first) = found.keyless.first().filter(|_| options.cleanup.compacts()) else {
             return Ok(found.max_timestamp);
         };
@@ -65,11 +65,7 @@ impl RequestRecords {
         Err((ErrorCode::InvalidRecord, text))
     }
 
-    async fn look_through(
-        &mut self,
-        call: &Call<'_>,
-        records: &Bytes,
-    ) -> Result<Contents, Refusal> {
+    async fn scan(&mut self, call: &Call<'_>, records: &Bytes) -> Result<Contents, Refusal> {
         let header = BatchHeader::parse(records).map_err(|e| refusal(e.into()))?;
         if !header.is_compressed() {
             if header.records > RECORDS_WITHOUT_TURN {
@@ -91,7 +87,7 @@ impl RequestRecords {
         };
         let found = match small {
             Some(found) => found,
-            None => unpack_aside(call, records).await,
+            None => scan_blocking(call, records).await,
         };
         // Charge an undecodable batch the maximum size, since it may have expanded that far.
         let opened = found.as_ref().map_or(OPENED_BATCH_BYTES_MAX, |f| f.opened);
@@ -108,9 +104,11 @@ fn refusal(error: DecodeError) -> Refusal {
 }
 
 /// Scans a compressed batch on a blocking thread, and charges the time to the user's quota.
-async fn unpack_aside(call: &Call<'_>, records: &Bytes) -> Result<Contents, DecodeError> {
-    let opening = call.shared.opening.of(call.session.tenant());
-    let turn = opening.take_after(call.session.pay_for_turns()).await;
+async fn scan_blocking(call: &Call<'_>, records: &Bytes) -> Result<Contents, DecodeError> {
+    let decompressions = call.shared.decompressions.of(call.session.tenant());
+    let turn = decompressions
+        .take_after(call.session.wait_for_cpu_quota())
+        .await;
     let (records, meter) = (records.clone(), call.session.meter().cloned());
     let work = tokio::task::spawn_blocking(move || {
         // The closure owns the permit, so a client cannot get another thread by disconnecting.
@@ -118,7 +116,7 @@ async fn unpack_aside(call: &Call<'_>, records: &Bytes) -> Result<Contents, Deco
         let began = Instant::now();
         let found = Contents::of(&records);
         if let Some(meter) = meter {
-            meter.had_turn(began.elapsed());
+            meter.charge_turn(began.elapsed());
         }
         found
     });

@@ -21,14 +21,16 @@ pub(super) async fn handle(
         Ok(Step::Continue(message)) => {
             SaslAuthenticateResponse::default().with_auth_bytes(message.into())
         }
-        Ok(Step::Done(user, message)) => match session.is_now(Principal::User(user.clone())) {
-            Ok(()) => {
-                tracing::debug!(peer = %session.peer, user = &*user, "logged in");
-                call.note_repeated("logged_in", "");
-                SaslAuthenticateResponse::default().with_auth_bytes(message.into())
+        Ok(Step::Done(user, message)) => {
+            match session.authenticate_as(Principal::User(user.clone())) {
+                Ok(()) => {
+                    tracing::debug!(peer = %session.peer, user = &*user, "logged in");
+                    call.record_repeated("logged_in", "");
+                    SaslAuthenticateResponse::default().with_auth_bytes(message.into())
+                }
+                Err(Full { limit }) => refused(call, &LoginError::TooManyConnections(limit)),
             }
-            Err(Full { limit }) => refused(call, &LoginError::TooManyConnections(limit)),
-        },
+        }
         Err(error) => refused(call, &error),
     }
 }
@@ -62,7 +64,7 @@ fn refused(call: &Call<'_>, error: &LoginError) -> SaslAuthenticateResponse {
     };
     let user = (!known.is_empty()).then_some(known);
     tracing::warn!(peer = %call.session.peer, user, error = detail, "login failed");
-    call.shared.audit.note_repeated(&Event {
+    call.shared.audit.record_repeated(&Event {
         user: known,
         peer: call.session.peer,
         event: "login_failed",

@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use super::Call;
 use super::group::{check_access, group_error, member, name, text};
-use crate::blocking::aside_if;
+use crate::blocking::block_in_place_if;
 use crate::codec::ErrorCode;
 use crate::codec::messages::{SyncGroupRequest, SyncGroupResponse};
 use crate::group::{Sync, Ticket};
@@ -25,7 +25,7 @@ pub(super) async fn handle(call: &Call<'_>, request: SyncGroupRequest) -> SyncGr
         let bytes = Bytes::copy_from_slice(&share.assignment);
         (name(&share.member_id), bytes)
     });
-    let assignments = aside_if(bytes > BYTES_AT_ONCE_MAX, || shares.collect());
+    let assignments = block_in_place_if(bytes > BYTES_AT_ONCE_MAX, || shares.collect());
     let sync = Sync {
         ticket: Ticket(0),
         member: member(&request.member_id, request.group_instance_id.as_ref()),

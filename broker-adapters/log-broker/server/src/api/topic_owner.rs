@@ -10,7 +10,7 @@ use super::Call;
 use crate::security::{Operation, Resource};
 
 /// Returns the owner of an auto-created topic. A relay passes its `destination`.
-pub(super) fn whoever_named_it(call: &Call<'_>, destination: Option<&Bytes>) -> Arc<str> {
+pub(super) fn auto_created_owner(call: &Call<'_>, destination: Option<&Bytes>) -> Arc<str> {
     if let Some(user) = call.user() {
         return format!("user {user:?}").into();
     }
@@ -23,7 +23,7 @@ pub(super) fn whoever_named_it(call: &Call<'_>, destination: Option<&Bytes>) -> 
 }
 
 /// Returns the owner of an explicitly created topic, or `None` if the client may create any topic.
-pub(super) fn whoever_ordered_it(call: &Call<'_>) -> Option<Arc<str>> {
-    let is_his = call.may(Operation::Create, Resource::Cluster);
-    (!is_his).then(|| whoever_named_it(call, None))
+pub(super) fn created_owner(call: &Call<'_>) -> Option<Arc<str>> {
+    let may_create_any = call.may(Operation::Create, Resource::Cluster);
+    (!may_create_any).then(|| auto_created_owner(call, None))
 }

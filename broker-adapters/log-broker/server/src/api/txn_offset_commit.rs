@@ -89,7 +89,7 @@ async fn store(
     })?;
     if request.member_id.is_empty() {
         // Audited even if the transaction later aborts, because EndTxn does not name the groups.
-        call.note_repeated("group_offsets_set", group);
+        call.record_repeated("group_offsets_set", group);
     }
     Ok(())
 }

@@ -92,8 +92,8 @@ impl Admin {
         Ok(unread)
     }
 
-    async fn held(&mut self, topic: &str, partitions: &[i32]) -> Result<Held, ClientError> {
-        Ok(Held {
+    async fn held(&mut self, topic: &str, partitions: &[i32]) -> Result<OffsetRanges, ClientError> {
+        Ok(OffsetRanges {
             first: self.offsets(topic, partitions, EARLIEST).await?,
             end: self.offsets(topic, partitions, LATEST).await?,
         })
@@ -101,12 +101,12 @@ impl Admin {
 }
 
 /// First and end offset of each partition of a topic.
-struct Held {
+struct OffsetRanges {
     first: BTreeMap<i32, i64>,
     end: BTreeMap<i32, i64>,
 }
 
-impl Held {
+impl OffsetRanges {
     fn unread_by(&self, reader: &GroupDetail, topic: &str) -> i64 {
         let committed = |partition: i32| {
             let offsets = reader.offsets.iter().filter(|o| o.topic == topic);

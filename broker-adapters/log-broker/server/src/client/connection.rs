@@ -24,7 +24,7 @@ use crate::codec::messages::{ApiVersionsRequest, RequestHeader};
 use crate::codec::{Decodable, Encodable, EncodeResult, HeaderVersion, Request, StrBytes};
 use crate::limits::CLIENT_ANSWER_BYTES_MAX;
 use crate::security::Hash;
-use crate::security::tls_told;
+use crate::security::explain_tls;
 
 /// The `client.id` that this client sends.
 const CLIENT_ID: &str = "outbox";
@@ -128,7 +128,7 @@ impl Connection {
     ) -> Result<R::Response, ClientError> {
         if !self.serves::<R>(version) {
             let key = R::KEY;
-            return Err(self.confused(format!(
+            return Err(self.protocol_error(format!(
                 "the broker does not support API {key} version {version}"
             )));
         }
@@ -150,7 +150,7 @@ impl Connection {
         let id = self.next_id;
         self.next_id = id.wrapping_add(1);
         let frame = frame(version, id, request);
-        let frame = frame.map_err(|error| self.confused(error.to_string()))?;
+        let frame = frame.map_err(|error| self.protocol_error(error.to_string()))?;
         let address = self.address.clone();
         let talk = async {
             let received = talk(&mut self.stream, &frame).await;
@@ -169,10 +169,10 @@ impl Connection {
             }
             R::Response::decode(&mut answer, version).map_err(|error| error.to_string())
         };
-        read().map_err(|reason| self.confused(reason))
+        read().map_err(|reason| self.protocol_error(reason))
     }
 
-    pub fn confused(&self, reason: String) -> ClientError {
+    pub fn protocol_error(&self, reason: String) -> ClientError {
         let address = self.address.clone();
         ClientError::Protocol { address, reason }
     }
@@ -183,7 +183,7 @@ impl Connection {
 fn broken(address: String, source: io::Error) -> ClientError {
     let cause = source.get_ref().and_then(|cause| cause.downcast_ref());
     if let Some(alert @ rustls::Error::AlertReceived(_)) = cause {
-        let reason = tls_told(alert);
+        let reason = explain_tls(alert);
         return ClientError::Tls { address, reason };
     }
     let source = match source.kind() {
@@ -276,7 +276,9 @@ async fn encrypt(
     };
     let connector = TlsConnector::from(Arc::new(config));
     let stream = connector.connect(name, stream).await;
-    Ok(Box::new(stream.map_err(|error| failed(tls_told(error)))?))
+    Ok(Box::new(
+        stream.map_err(|error| failed(explain_tls(error)))?,
+    ))
 }
 
 /// Adds the client certificate to the TLS configuration.
@@ -285,7 +287,7 @@ fn show(
     own: &ClientCertificate,
 ) -> Result<ClientConfig, String> {
     let wrong = |path: &Path, error: &dyn std::fmt::Display| {
-        format!("{}: {}", shown(path), tls_told(error))
+        format!("{}: {}", shown(path), explain_tls(error))
     };
     let (certificate, key) = (&own.certificate, &own.private_key);
     let chain = Pem::read(certificate).and_then(|pem| pem.certificates());

@@ -93,13 +93,13 @@ impl ClientError {
             }
             known => {
                 // Some messages already start with `what`.
-                let said = message.map(|text| {
+                let reported = message.map(|text| {
                     let rest = text.strip_prefix(what.as_str());
                     rest.and_then(|rest| rest.strip_prefix(": "))
                         .unwrap_or(text)
                 });
-                let said = said.filter(|text| !text.is_empty()).map(str::to_owned);
-                let reason = said.unwrap_or_else(|| match known {
+                let reported = reported.filter(|text| !text.is_empty()).map(str::to_owned);
+                let reason = reported.unwrap_or_else(|| match known {
                     Some(
                         ErrorCode::TopicAuthorizationFailed
                         | ErrorCode::GroupAuthorizationFailed

@@ -295,15 +295,15 @@ impl Admin {
             .with_generation_id_or_member_epoch(-1)
             .with_topics(vec![topic]);
         let answer = self.connection.call(7, &request).await?;
-        let mut said = 0;
+        let mut covered = 0;
         for partition in answer.topics.iter().flat_map(|t| &t.partitions) {
             ClientError::check(what, partition.error_code, None)?;
-            said += 1;
+            covered += 1;
         }
-        match said == resets.len() {
+        match covered == resets.len() {
             true => Ok(()),
-            false => Err((self.connection).confused(format!(
-                "{what}: the response covers only {said} partitions"
+            false => Err((self.connection).protocol_error(format!(
+                "{what}: the response covers only {covered} partitions"
             ))),
         }
     }
@@ -318,7 +318,7 @@ impl Admin {
         let request = DeleteGroupsRequest::default().with_groups_names(groups_names);
         let answer = self.connection.call(1, &request).await?;
         let what = format!("delete group {group:?}");
-        let result = self.said(&what, answer.results)?;
+        let result = self.single_result(&what, answer.results)?;
         ClientError::check(&what, result.error_code, None)
     }
 }

@@ -59,8 +59,8 @@ async fn send(
     let request = SaslAuthenticateRequest::default().with_auth_bytes(message.into_bytes().into());
     let answer = connection.call(1, &request).await?;
     if answer.error_code != NO_ERROR {
-        let said = answer.error_message.as_deref().unwrap_or("refused");
-        return Err(refused(said.to_owned()));
+        let reported = answer.error_message.as_deref().unwrap_or("refused");
+        return Err(refused(reported.to_owned()));
     }
     String::from_utf8(answer.auth_bytes.to_vec())
         .map_err(|_| refused("the broker's SASL message is not valid UTF-8".to_owned()))

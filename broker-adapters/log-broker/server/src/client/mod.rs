@@ -51,10 +51,10 @@ impl Admin {
 
     /// Returns the result of a single-item request. An empty response is an error, because it does
     /// not prove success.
-    fn said<T>(&self, what: &str, answers: Vec<T>) -> Result<T, ClientError> {
+    fn single_result<T>(&self, what: &str, answers: Vec<T>) -> Result<T, ClientError> {
         let nothing = || {
             self.connection
-                .confused(format!("{what}: the response is empty"))
+                .protocol_error(format!("{what}: the response is empty"))
         };
         answers.into_iter().next().ok_or_else(nothing)
     }

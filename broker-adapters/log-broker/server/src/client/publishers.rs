@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::{Admin, ClientError};
 use crate::codec::messages::DescribeClusterRequest;
-use crate::codec::{ErrorCode, PUBLISHERS, PublishersAnswer, PublishersQuestion};
+use crate::codec::{ErrorCode, PUBLISHERS, PublishersRequest, PublishersResponse};
 
 /// One publisher: a relay's destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -23,7 +23,7 @@ impl Admin {
     /// # Errors
     /// [`ClientError`] if the request fails.
     pub async fn publishers(&mut self) -> Result<Vec<PublisherSummary>, ClientError> {
-        let answer = self.ask("list publishers", &PublishersQuestion::List);
+        let answer = self.ask("list publishers", &PublishersRequest::List);
         let publishers = answer.await?.publishers.into_iter();
         let publishers = publishers.map(|p| PublisherSummary {
             publisher: p.publisher,
@@ -39,7 +39,7 @@ impl Admin {
     /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn release_publisher(&mut self, publisher: &str) -> Result<(), ClientError> {
         let what = format!("release publisher {publisher:?}");
-        let question = PublishersQuestion::Release(publisher.to_owned());
+        let question = PublishersRequest::Release(publisher.to_owned());
         self.ask(&what, &question).await.map(drop)
     }
 
@@ -49,25 +49,25 @@ impl Admin {
     /// [`ClientError::NotFound`], or another [`ClientError`] if the request fails.
     pub async fn forget_publisher(&mut self, publisher: &str) -> Result<(), ClientError> {
         let what = format!("forget publisher {publisher:?}");
-        let question = PublishersQuestion::Forget(publisher.to_owned());
+        let question = PublishersRequest::Forget(publisher.to_owned());
         self.ask(&what, &question).await.map(drop)
     }
 
     async fn ask(
         &mut self,
         what: &str,
-        question: &PublishersQuestion,
-    ) -> Result<PublishersAnswer, ClientError> {
+        question: &PublishersRequest,
+    ) -> Result<PublishersResponse, ClientError> {
         let request = DescribeClusterRequest::default()
             .with_unknown_tagged_field(PUBLISHERS, question.write());
         let mut answer = self.connection.call(0, &request).await?;
         let Some(field) = answer.unknown_tagged_fields.remove(&PUBLISHERS) else {
             let reason =
                 "it does not support publishers, so it is not the bundled log broker".to_owned();
-            return Err(self.connection.confused(reason));
+            return Err(self.connection.protocol_error(reason));
         };
-        let answer = PublishersAnswer::read(field);
-        let answer = answer.map_err(|error| self.connection.confused(error.to_string()))?;
+        let answer = PublishersResponse::read(field);
+        let answer = answer.map_err(|error| self.connection.protocol_error(error.to_string()))?;
         if answer.error_code == ErrorCode::ResourceNotFound.code() {
             let what = what.to_owned();
             return Err(ClientError::NotFound { what });

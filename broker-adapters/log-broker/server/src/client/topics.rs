@@ -140,7 +140,7 @@ impl Admin {
             .with_timeout_ms(CHANGE_MS);
         let answer = self.connection.call(4, &request).await?;
         let what = format!("create topic {name:?}");
-        let topic = self.said(&what, answer.topics)?;
+        let topic = self.single_result(&what, answer.topics)?;
         ClientError::check(&what, topic.error_code, topic.error_message.as_deref())
     }
 
@@ -154,7 +154,7 @@ impl Admin {
             .with_timeout_ms(CHANGE_MS);
         let answer = self.connection.call(3, &request).await?;
         let what = format!("delete topic {name:?}");
-        let topic = self.said(&what, answer.responses)?;
+        let topic = self.single_result(&what, answer.responses)?;
         ClientError::check(&what, topic.error_code, None)
     }
 
@@ -183,7 +183,7 @@ impl Admin {
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
         let answer = self.connection.call(0, &request).await?;
         let what = format!("configure topic {name:?}");
-        let resource = self.said(&what, answer.responses)?;
+        let resource = self.single_result(&what, answer.responses)?;
         let message = resource.error_message.as_deref();
         ClientError::check(&what, resource.error_code, message)
     }
@@ -221,7 +221,7 @@ impl Admin {
             .with_timeout_ms(CHANGE_MS);
         let answer = self.connection.call(1, &request).await?;
         let what = format!("give topic {name:?} {partitions} partitions");
-        let topic = self.said(&what, answer.results)?;
+        let topic = self.single_result(&what, answer.results)?;
         ClientError::check(&what, topic.error_code, topic.error_message.as_deref())
     }
 
@@ -278,7 +278,7 @@ impl Admin {
         }
         if let Some(silent) = partitions.iter().find(|p| !found.contains_key(p)) {
             let reason = format!("{what}: the response omits partition {silent}");
-            return Err(self.connection.confused(reason));
+            return Err(self.connection.protocol_error(reason));
         }
         found.retain(|_, offset| *offset >= 0);
         Ok(found)

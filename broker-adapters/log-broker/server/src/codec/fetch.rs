@@ -5,8 +5,8 @@ use outbox_log_broker::Batches;
 use uuid::Uuid;
 
 use super::produce::unsigned_varint;
-use super::{Answer, CodecError, NO_ERROR, Reply, StrBytes};
-use crate::tenant::Held;
+use super::{CodecError, IntoReply, NO_ERROR, Reply, StrBytes};
+use crate::tenant::Permit;
 
 /// The first version with compact lengths and tagged fields.
 const FLEXIBLE: i16 = 12;
@@ -15,12 +15,12 @@ pub(crate) const TOPIC_IDS: i16 = 13;
 
 /// A Fetch response.
 #[derive(Debug, Default)]
-pub(crate) struct FetchAnswer {
+pub(crate) struct FetchReply {
     /// The throttle time, in ms.
     pub throttle_ms: i32,
     pub topics: Vec<FetchedTopic>,
     /// The permits for its in-memory records and open files.
-    pub held: Vec<Held>,
+    pub held: Vec<Permit>,
 }
 
 /// One topic of a Fetch response.
@@ -48,7 +48,7 @@ pub(crate) struct FetchedPartition {
     pub records: Batches,
 }
 
-impl Answer for FetchAnswer {
+impl IntoReply for FetchReply {
     fn reply(self, correlation_id: i32, version: i16) -> Result<Reply, CodecError> {
         let mut writer = Writer {
             version,

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 
 use super::skim::{KEPT_BYTES_MAX, Skim, Skimmed};
 use super::{ApiKey, CodecError};
-use crate::blocking::aside_if;
+use crate::blocking::block_in_place_if;
 use crate::error::ConnectionError;
 use crate::group::limits::GROUP_BYTES_MAX;
 use crate::limits::{
@@ -31,7 +31,7 @@ const PEEK_BYTES: usize = LENGTH_BYTES + 2;
 /// API key, API version, correlation id.
 pub(super) const FRAME_BYTES_MIN: usize = 8;
 /// Bytes per permit of the receive budget, because permit counts are limited to 2³².
-const ROOM_BYTES: usize = 1024;
+const PERMIT_BYTES: usize = 1024;
 /// A buffer's capacity is at most this multiple of the frame's bytes received so far.
 const GROWTH: usize = 4;
 
@@ -42,15 +42,15 @@ thread_local! {
 }
 
 /// Converts a receive budget from bytes to permits.
-pub(crate) fn frame_room(bytes: usize) -> usize {
+pub(crate) fn frame_permits(bytes: usize) -> usize {
     // Round up generously. A spare permit is harmless, but one too few would block the largest
     // frame.
-    bytes.div_ceil(ROOM_BYTES) + 1
+    bytes.div_ceil(PERMIT_BYTES) + 1
 }
 
 /// A frame's reservation in the receive budget, released on drop.
 #[derive(Default)]
-pub(crate) struct TakenRoom {
+pub(crate) struct Reservation {
     /// The tenant's permit, taken once the frame's length is known.
     own: Option<OwnedSemaphorePermit>,
     /// The global permit, taken once a good part of the frame has arrived. Merely announcing a
@@ -64,8 +64,8 @@ pub(crate) struct FrameReader {
     buffer: BytesMut,
     request_bytes_max: usize,
     /// For frames that are larger than [`READ_BYTES`].
-    room: Share,
-    taken: TakenRoom,
+    budget: Share,
+    taken: Reservation,
     /// The deadline for receiving the rest of the current frame.
     deadline: Option<Instant>,
 }
@@ -74,26 +74,26 @@ pub(crate) struct FrameReader {
 pub(crate) struct Frame {
     pub bytes: Bytes,
     /// Drop this when the request has been handled.
-    pub room: TakenRoom,
+    pub budget: Reservation,
 }
 
 impl FrameReader {
     /// Accepts requests of up to `request_bytes_max`. Those larger than [`READ_BYTES`] wait for
     /// `budget`.
-    pub fn new(request_bytes_max: usize, room: Share) -> Self {
+    pub fn new(request_bytes_max: usize, budget: Share) -> Self {
         Self {
             buffer: BytesMut::new(),
             request_bytes_max,
-            room,
-            taken: TakenRoom::default(),
+            budget,
+            taken: Reservation::default(),
             deadline: None,
         }
     }
 
     /// Switches to the limits of the user who has just authenticated.
-    pub fn serve(&mut self, request_bytes_max: usize, room: Share) {
+    pub fn serve(&mut self, request_bytes_max: usize, budget: Share) {
         self.request_bytes_max = request_bytes_max;
-        self.room = room;
+        self.budget = budget;
     }
 
     /// Returns the deadline for the current frame. Arriving bytes do not extend it.
@@ -121,7 +121,7 @@ impl FrameReader {
     /// Cancellation leaves the connection unusable.
     pub async fn skim(
         &mut self,
-        wire: &mut (impl AsyncRead + Unpin),
+        transport: &mut (impl AsyncRead + Unpin),
     ) -> Result<Skimmed, ConnectionError> {
         let length = self.head().map_or(0, |(length, _)| length as usize);
         let text = format!(
@@ -129,12 +129,12 @@ impl FrameReader {
              max.request.size (message.max.bytes in librdkafka), or raise broker.request_bytes_max",
             self.request_bytes_max
         );
-        take(&mut self.taken.own, &self.room.own, KEPT_BYTES_MAX).await?;
+        take(&mut self.taken.own, &self.budget.own, KEPT_BYTES_MAX).await?;
         self.buffer.advance(LENGTH_BYTES);
-        let skim = Skim::new(wire, &mut self.buffer, length);
+        let skim = Skim::new(transport, &mut self.buffer, length);
         let skimmed = skim.request(&text).await?;
         self.deadline = None;
-        self.taken = TakenRoom::default();
+        self.taken = Reservation::default();
         self.release();
         Ok(skimmed)
     }
@@ -152,7 +152,7 @@ impl FrameReader {
         self.deadline = None;
         Ok(Some(Frame {
             bytes: bytes.split_off(LENGTH_BYTES),
-            room: std::mem::take(&mut self.taken),
+            budget: std::mem::take(&mut self.taken),
         }))
     }
 
@@ -166,7 +166,7 @@ impl FrameReader {
     /// Reads from the socket. Returns the number of bytes, or 0 at the end of the stream.
     ///
     /// Cancellation: nothing that was received is lost.
-    pub async fn receive(&mut self, wire: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
+    pub async fn receive(&mut self, transport: &mut (impl AsyncRead + Unpin)) -> io::Result<usize> {
         let whole = match self.length() {
             Ok(Some(length)) => LENGTH_BYTES + length,
             _ => 0,
@@ -176,13 +176,13 @@ impl FrameReader {
             // Let other tasks run between reads.
             yield_now().await;
             let mut part = (&mut self.buffer).limit(BYTES_AT_ONCE_MAX);
-            return wire.read_buf(&mut part).await;
+            return transport.read_buf(&mut part).await;
         }
         let most = READ_BYTES - self.buffer.len();
         poll_fn(|context| {
             ARRIVED.with_borrow_mut(|arrived| {
                 let mut arrived = ReadBuf::new(&mut arrived[..most]);
-                ready!(Pin::new(&mut *wire).poll_read(context, &mut arrived))?;
+                ready!(Pin::new(&mut *transport).poll_read(context, &mut arrived))?;
                 self.buffer.extend_from_slice(arrived.filled());
                 Poll::Ready(Ok(arrived.filled().len()))
             })
@@ -193,13 +193,13 @@ impl FrameReader {
     async fn make_room(&mut self, whole: usize) -> io::Result<()> {
         let arrived = self.buffer.len();
         let ahead = arrived.saturating_mul(GROWTH).max(READ_BYTES);
-        take(&mut self.taken.own, &self.room.own, whole).await?;
+        take(&mut self.taken.own, &self.budget.own, whole).await?;
         if ahead >= whole {
-            take(&mut self.taken.all, &self.room.all, whole).await?;
+            take(&mut self.taken.all, &self.budget.all, whole).await?;
         }
         if arrived == self.buffer.capacity() || ahead >= whole {
             let more = ahead.min(whole) - arrived;
-            aside_if(arrived > BYTES_AT_ONCE_MAX, || self.buffer.reserve(more));
+            block_in_place_if(arrived > BYTES_AT_ONCE_MAX, || self.buffer.reserve(more));
         }
         Ok(())
     }
@@ -232,7 +232,7 @@ async fn take(
     bytes: usize,
 ) -> io::Result<()> {
     if taken.is_none() {
-        let units = bytes.div_ceil(ROOM_BYTES) as u32;
+        let units = bytes.div_ceil(PERMIT_BYTES) as u32;
         let permit = from.clone().acquire_many_owned(units).await;
         *taken = Some(permit.map_err(io::Error::other)?);
     }

@@ -8,7 +8,7 @@ use crate::limits::CLIENT_ID_BYTES_MAX;
 
 /// The header of a request.
 #[derive(Debug)]
-pub(crate) struct RequestHead {
+pub(crate) struct RequestHeader {
     pub api_key: i16,
     pub version: i16,
     pub correlation_id: i32,
@@ -24,7 +24,7 @@ pub(crate) struct OpenedRequest {
     fields: Fields,
 }
 
-impl RequestHead {
+impl RequestHeader {
     /// Reads the version-independent header fields.
     pub fn open(frame: Bytes) -> Result<OpenedRequest, CodecError> {
         let mut fields = Fields {
@@ -43,11 +43,11 @@ impl RequestHead {
 
 impl OpenedRequest {
     /// Reads the rest of the header, and returns it with the body.
-    pub fn finish(mut self, header_version: i16) -> Result<(RequestHead, Bytes), CodecError> {
+    pub fn finish(mut self, header_version: i16) -> Result<(RequestHeader, Bytes), CodecError> {
         let client_id = self.fields.text("client id")?;
         self.fields.flexible = header_version >= 2;
         self.fields.tags()?;
-        let head = RequestHead {
+        let head = RequestHeader {
             api_key: self.api_key,
             version: self.version,
             correlation_id: self.correlation_id,

@@ -21,10 +21,10 @@ mod skim;
 pub(crate) use consumer::{
     Subscription, read_assignment, read_subscription, write_assignment, write_subscription,
 };
-pub(crate) use fetch::{FetchAnswer, FetchedPartition, FetchedTopic, TOPIC_IDS};
-pub(crate) use frame::{Frame, FrameReader, TakenRoom, frame_room};
-pub(crate) use header::RequestHead;
-pub(crate) use produce::{PartitionOutcome, PartitionRecords, ProduceAnswer, ProduceRequest};
+pub(crate) use fetch::{FetchReply, FetchedPartition, FetchedTopic, TOPIC_IDS};
+pub(crate) use frame::{Frame, FrameReader, Reservation, frame_permits};
+pub(crate) use header::RequestHeader;
+pub(crate) use produce::{PartitionOutcome, PartitionRecords, ProduceReply, ProduceRequest};
 pub(crate) use proto_kafka::ResponseError as ErrorCode;
 pub(crate) use proto_kafka::messages::{self, ApiKey};
 pub(crate) use proto_kafka::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
@@ -33,13 +33,13 @@ pub(crate) use publication::read_publication;
 pub(crate) use publication::{
     PUBLICATION, PUBLICATION_FROM, PublicationVersion, Published, read_published, write_publication,
 };
-pub(crate) use publishers::{PUBLISHERS, PublisherListed, PublishersAnswer, PublishersQuestion};
+pub(crate) use publishers::{PUBLISHERS, PublisherListed, PublishersRequest, PublishersResponse};
 pub(crate) use reply::{Front, Reply};
 pub(crate) use skim::Skimmed;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::blocking::aside_if;
+use crate::blocking::block_in_place_if;
 use crate::limits::BYTES_AT_ONCE_MAX;
 
 /// The result of an encoder.
@@ -94,7 +94,7 @@ fn at_most(limit: usize, count: usize, field: &'static str) -> Result<usize, Cod
 }
 
 /// A response that can be encoded.
-pub(crate) trait Answer {
+pub(crate) trait IntoReply {
     /// Encodes the complete frame.
     fn reply(self, correlation_id: i32, version: i16) -> Result<Reply, CodecError>;
 }
@@ -113,10 +113,10 @@ pub(crate) fn decode<R: Decodable>(
     })
 }
 
-impl<A: Encodable + HeaderVersion> Answer for A {
+impl<A: Encodable + HeaderVersion> IntoReply for A {
     fn reply(self, correlation_id: i32, version: i16) -> Result<Reply, CodecError> {
         let size = self.compute_size(version).map_err(CodecError::Encode)?;
-        aside_if(size > BYTES_AT_ONCE_MAX, || {
+        block_in_place_if(size > BYTES_AT_ONCE_MAX, || {
             let mut frame = BytesMut::with_capacity(size + 16);
             frame.put_i32(0);
             frame.put_i32(correlation_id);

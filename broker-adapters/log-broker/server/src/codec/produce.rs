@@ -120,7 +120,7 @@ impl PartitionOutcome {
 
 /// The response to a [`ProduceRequest`].
 #[derive(Debug)]
-pub(crate) struct ProduceAnswer<'a> {
+pub(crate) struct ProduceReply<'a> {
     pub correlation_id: i32,
     pub version: i16,
     /// The throttle time, in ms.
@@ -131,7 +131,7 @@ pub(crate) struct ProduceAnswer<'a> {
     pub published: Option<&'a Published>,
 }
 
-impl ProduceAnswer<'_> {
+impl ProduceReply<'_> {
     /// Appends the whole frame.
     pub fn write(&self, out: &mut BytesMut) {
         let start = out.len();
@@ -144,16 +144,16 @@ impl ProduceAnswer<'_> {
         };
         let topics = self.partitions.chunk_by(same_topic);
         self.count(out, topics.clone().count());
-        let mut said = None;
+        let mut last_message = None;
         for partitions in topics {
             self.text(out, partitions.first().map_or("", |p| &p.topic));
             self.count(out, partitions.len());
             for partition in partitions {
                 // Omit an error message that repeats the previous one.
                 let text = partition.error_message.as_deref();
-                let is_said = text.is_none() || text == said;
-                said = text.or(said);
-                self.partition(out, partition, text.filter(|_| !is_said));
+                let is_repeated = text.is_none() || text == last_message;
+                last_message = text.or(last_message);
+                self.partition(out, partition, text.filter(|_| !is_repeated));
             }
             self.tags(out);
         }
@@ -249,7 +249,7 @@ mod tests {
             let topic: Arc<str> = "x".repeat(name_bytes).into();
             let outcome = |partition| PartitionOutcome::unstored(topic.clone(), partition);
             let outcomes: Vec<_> = (0..1_000).map(outcome).collect();
-            let answer = ProduceAnswer {
+            let answer = ProduceReply {
                 correlation_id: 0,
                 version: 9,
                 throttle_ms: 0,

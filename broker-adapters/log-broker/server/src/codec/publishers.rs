@@ -19,7 +19,7 @@ pub(crate) const PUBLISHERS: i32 = 10_001;
 
 /// An admin request about publishers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PublishersQuestion {
+pub(crate) enum PublishersRequest {
     /// List the publishers.
     List,
     /// Clear the publisher's epoch fence and owner.
@@ -30,7 +30,7 @@ pub(crate) enum PublishersQuestion {
 
 /// The response to such a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct PublishersAnswer {
+pub(crate) struct PublishersResponse {
     pub error_code: i16,
     pub error_message: String,
     pub publishers: Vec<PublisherListed>,
@@ -44,7 +44,7 @@ pub(crate) struct PublisherListed {
     pub epoch: i64,
 }
 
-impl PublishersQuestion {
+impl PublishersRequest {
     pub fn write(&self) -> Bytes {
         let (kind, publisher) = match self {
             Self::List => (0, None),
@@ -73,7 +73,7 @@ impl PublishersQuestion {
     }
 }
 
-impl PublishersAnswer {
+impl PublishersResponse {
     pub fn refused(error_code: i16, error_message: String) -> Self {
         Self {
             error_code,
@@ -150,17 +150,17 @@ mod tests {
     #[test]
     fn questions_and_answers_come_out_as_they_went_in_and_no_prefix_is_taken_for_whole() {
         for question in [
-            PublishersQuestion::List,
-            PublishersQuestion::Release("a/b".to_owned()),
-            PublishersQuestion::Forget("a/b".to_owned()),
+            PublishersRequest::List,
+            PublishersRequest::Release("a/b".to_owned()),
+            PublishersRequest::Forget("a/b".to_owned()),
         ] {
             let field = question.write();
             assert_eq!(
-                PublishersQuestion::read(field.clone()).expect("reads"),
+                PublishersRequest::read(field.clone()).expect("reads"),
                 question
             );
             for cut in 0..field.len() {
-                PublishersQuestion::read(field.slice(..cut)).expect_err("a prefix");
+                PublishersRequest::read(field.slice(..cut)).expect_err("a prefix");
             }
         }
         let listed = |owner: Option<&str>| PublisherListed {
@@ -168,18 +168,18 @@ mod tests {
             owner: owner.map(str::to_owned),
             epoch: 7,
         };
-        let answer = PublishersAnswer {
+        let answer = PublishersResponse {
             error_code: 3,
             error_message: "why".to_owned(),
             publishers: vec![listed(None), listed(Some("shop"))],
         };
         let field = answer.write();
         assert_eq!(
-            PublishersAnswer::read(field.clone()).expect("reads"),
+            PublishersResponse::read(field.clone()).expect("reads"),
             answer
         );
         for cut in 0..field.len() {
-            PublishersAnswer::read(field.slice(..cut)).expect_err("a prefix");
+            PublishersResponse::read(field.slice(..cut)).expect_err("a prefix");
         }
     }
 }

@@ -6,7 +6,7 @@ use std::io::IoSlice;
 use bytes::{Buf, Bytes};
 use outbox_log_broker::FileRange;
 
-use crate::tenant::Held;
+use crate::tenant::Permit;
 
 /// Complete response frames, in pieces that are never concatenated.
 #[derive(Debug, Default)]
@@ -15,7 +15,7 @@ pub(crate) struct Reply {
     /// Bytes of records that it holds in memory.
     records: usize,
     /// Permits that are released when the reply has been sent.
-    pub held: Vec<Held>,
+    pub held: Vec<Permit>,
 }
 
 #[derive(Debug)]

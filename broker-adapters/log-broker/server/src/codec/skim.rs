@@ -32,25 +32,25 @@ pub(crate) struct Skimmed {
 
 /// The unread part of a request.
 pub(super) struct Skim<'a, W> {
-    pub wire: &'a mut W,
+    pub transport: &'a mut W,
     /// Received bytes, which can extend into the next request.
     pub buffer: &'a mut BytesMut,
     /// Bytes of the request that have not been read.
     pub left: usize,
     flexible: bool,
     /// How many more bytes may be kept.
-    room: usize,
+    budget: usize,
 }
 
 impl<'a, W: AsyncRead + Unpin> Skim<'a, W> {
     /// Starts on a request of `left` bytes, excluding its length prefix.
-    pub fn new(wire: &'a mut W, buffer: &'a mut BytesMut, left: usize) -> Self {
+    pub fn new(transport: &'a mut W, buffer: &'a mut BytesMut, left: usize) -> Self {
         Self {
-            wire,
+            transport,
             buffer,
             left,
             flexible: false,
-            room: CONTROL_BYTES_MAX,
+            budget: CONTROL_BYTES_MAX,
         }
     }
 
@@ -160,11 +160,11 @@ impl<'a, W: AsyncRead + Unpin> Skim<'a, W> {
 
     async fn take(&mut self, bytes: usize) -> Result<Bytes, ConnectionError> {
         self.check(bytes)?;
-        if bytes > self.room {
+        if bytes > self.budget {
             let (field, value) = ("length", bytes as i64);
             return Err(CodecError::Field { field, value }.into());
         }
-        self.room -= bytes;
+        self.budget -= bytes;
         while self.buffer.len() < bytes {
             self.receive().await?;
         }
@@ -194,7 +194,7 @@ impl<'a, W: AsyncRead + Unpin> Skim<'a, W> {
 
     async fn receive(&mut self) -> io::Result<()> {
         self.buffer.reserve(READ_BYTES);
-        match self.wire.read_buf(self.buffer).await? {
+        match self.transport.read_buf(self.buffer).await? {
             0 => Err(io::ErrorKind::UnexpectedEof.into()),
             _ => Ok(()),
         }

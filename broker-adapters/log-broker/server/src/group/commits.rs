@@ -6,7 +6,7 @@ use tokio::sync::{RwLock, RwLockReadGuard};
 
 /// The number of lock stripes. Groups that share a stripe only occasionally wait for each other's
 /// writes.
-const GATES: usize = 256;
+const STRIPES: usize = 256;
 
 /// Commits that were admitted and are not stored yet.
 ///
@@ -15,29 +15,29 @@ const GATES: usize = 256;
 /// commits are stored.
 pub(super) struct Commits {
     /// Commits hold a read lock. Acquiring the write lock waits for all earlier commits.
-    gates: Vec<RwLock<()>>,
+    stripes: Vec<RwLock<()>>,
     hasher: RandomState,
 }
 
 impl Commits {
     pub fn new() -> Self {
         Self {
-            gates: (0..GATES).map(|_| RwLock::new(())).collect(),
+            stripes: (0..STRIPES).map(|_| RwLock::new(())).collect(),
             hasher: RandomState::new(),
         }
     }
 
     /// Hold the guard from before the commit is validated until it is stored.
     pub async fn begin(&self, group: &str) -> RwLockReadGuard<'_, ()> {
-        self.gate(group).read().await
+        self.stripe(group).read().await
     }
 
     /// Waits until the group's in-flight commits are stored.
     pub async fn settled(&self, group: &str) {
-        drop(self.gate(group).write().await);
+        drop(self.stripe(group).write().await);
     }
 
-    fn gate(&self, group: &str) -> &RwLock<()> {
-        &self.gates[self.hasher.hash_one(group) as usize % GATES]
+    fn stripe(&self, group: &str) -> &RwLock<()> {
+        &self.stripes[self.hasher.hash_one(group) as usize % STRIPES]
     }
 }

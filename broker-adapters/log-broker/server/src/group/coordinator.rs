@@ -8,10 +8,10 @@ use tokio::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::commits::Commits;
-use super::consumer::{Beat, SharedOut, Told, Topic};
+use super::consumer::{DescribedConsumerGroup, Heartbeat, HeartbeatOutcome, Topic};
 use super::describe::{Described, Listed, Subscribed};
 use super::request::{Commit, Join, Leaver, MemberRef, Sync, Ticket};
-use super::response::{Answer, GroupError, JoinRefused, Joined, Synced};
+use super::response::{GroupError, JoinRefused, Joined, Response, Synced};
 use super::state::GroupState;
 use super::{GroupOptions, Groups};
 
@@ -45,7 +45,7 @@ struct Guard<'a> {
 }
 
 impl Coordinator {
-    /// Creates an empty coordinator. The caller must spawn [`Coordinator::keep_time`].
+    /// Creates an empty coordinator. The caller must spawn [`Coordinator::run_timer`].
     pub fn new(options: GroupOptions) -> Self {
         Self {
             inner: Mutex::new(Inner {
@@ -60,7 +60,7 @@ impl Coordinator {
     }
 
     /// Handles deadlines as they expire, until `stop`.
-    pub async fn keep_time(self: Arc<Self>, stop: CancellationToken) {
+    pub async fn run_timer(self: Arc<Self>, stop: CancellationToken) {
         loop {
             let next = self.lock().groups.next_wake();
             let due = async {
@@ -78,7 +78,7 @@ impl Coordinator {
             };
             // All arms are cancel-safe: an expired deadline stays due.
             tokio::select! {
-                () = due => self.with(|groups, now, answers| groups.expire(now, answers)),
+                () = due => self.with(|groups, now, responses| groups.expire(now, responses)),
                 () = self.earlier.notified() => {}
                 () = stop.cancelled() => return,
             }
@@ -101,7 +101,7 @@ impl Coordinator {
             group,
             ticket,
         };
-        self.with(|groups, now, answers| groups.join(group, join, now, answers));
+        self.with(|groups, now, responses| groups.join(group, join, now, responses));
         answer.await.unwrap_or_else(|_| {
             let error = GroupError::NoRoom;
             Err(JoinRefused {
@@ -128,7 +128,7 @@ impl Coordinator {
             group,
             ticket,
         };
-        self.with(|groups, now, answers| groups.sync(group, sync, now, answers));
+        self.with(|groups, now, responses| groups.sync(group, sync, now, responses));
         let answer = answer.await.unwrap_or(Err(GroupError::NoRoom));
         if answer.is_ok() {
             self.commits.settled(group).await;
@@ -143,12 +143,14 @@ impl Coordinator {
         member: &MemberRef,
         generation: i32,
     ) -> Result<(), GroupError> {
-        self.with(|groups, now, answers| groups.heartbeat(group, member, generation, now, answers))
+        self.with(|groups, now, responses| {
+            groups.heartbeat(group, member, generation, now, responses)
+        })
     }
 
     /// See [`Groups::leave`].
     pub fn leave(&self, group: &Arc<str>, leaver: &Leaver) -> Result<(), GroupError> {
-        self.with(|groups, now, answers| groups.leave(group, leaver, now, answers))
+        self.with(|groups, now, responses| groups.leave(group, leaver, now, responses))
     }
 
     /// To be held from before [`Coordinator::check_commit`] until the offsets are stored.
@@ -163,22 +165,22 @@ impl Coordinator {
 
     /// See [`Groups::check_commit`].
     pub fn check_commit(&self, group: &Arc<str>, commit: &Commit) -> Result<(), GroupError> {
-        self.with(|groups, now, answers| groups.check_commit(group, commit, now, answers))
+        self.with(|groups, now, responses| groups.check_commit(group, commit, now, responses))
     }
 
     /// See [`Groups::beat`].
     pub fn beat(
         &self,
         group: &Arc<str>,
-        beat: Beat,
+        beat: Heartbeat,
         topic: &dyn Fn(&str) -> Option<Topic>,
-    ) -> Result<Told, GroupError> {
+    ) -> Result<HeartbeatOutcome, GroupError> {
         self.with(|groups, now, _| groups.beat(group, beat, topic, now))
     }
 
-    /// See [`Groups::shared_partitions`].
-    pub fn shared_partitions(&self, group: &str) -> usize {
-        self.lock().groups.shared_partitions(group)
+    /// See [`Groups::assigned_partitions`].
+    pub fn assigned_partitions(&self, group: &str) -> usize {
+        self.lock().groups.assigned_partitions(group)
     }
 
     /// See [`Groups::pattern_due`].
@@ -191,9 +193,9 @@ impl Coordinator {
         self.lock().groups.check_epoch(group, member, epoch)
     }
 
-    /// See [`Groups::describe_shared_out`].
-    pub fn describe_shared_out(&self, group: &str) -> Option<SharedOut> {
-        self.lock().groups.describe_shared_out(group)
+    /// See [`Groups::describe_consumer_group`].
+    pub fn describe_consumer_group(&self, group: &str) -> Option<DescribedConsumerGroup> {
+        self.lock().groups.describe_consumer_group(group)
     }
 
     /// See [`Groups::delete`].
@@ -219,8 +221,8 @@ impl Coordinator {
     /// See [`Groups::subscribed`].
     pub fn subscribed(&self, group: &str) -> Result<Subscribed, GroupError> {
         // Parse outside the lock, which all groups share.
-        let said = self.lock().groups.subscribed(group);
-        said.map(Subscribed::read)
+        let unparsed = self.lock().groups.subscribed(group);
+        unparsed.map(Subscribed::read)
     }
 
     fn take_ticket(&self, waiting: Waiting) -> Ticket {
@@ -232,13 +234,13 @@ impl Coordinator {
     }
 
     /// Runs an event, and delivers its responses to the waiting requests.
-    fn with<R>(&self, event: impl FnOnce(&mut Groups, u64, &mut Vec<Answer>) -> R) -> R {
+    fn with<R>(&self, event: impl FnOnce(&mut Groups, u64, &mut Vec<Response>) -> R) -> R {
         let mut inner = self.lock();
         let before = inner.groups.next_wake();
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let now = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
-        let result = event(&mut inner.groups, now, &mut answers);
-        for answer in answers {
+        let result = event(&mut inner.groups, now, &mut responses);
+        for answer in responses {
             inner.answer(answer);
         }
         let next = inner.groups.next_wake();
@@ -254,15 +256,15 @@ impl Coordinator {
 }
 
 impl Inner {
-    fn answer(&mut self, answer: Answer) {
-        let (Answer::Join(ticket, _) | Answer::Sync(ticket, _)) = &answer;
+    fn answer(&mut self, answer: Response) {
+        let (Response::Join(ticket, _) | Response::Sync(ticket, _)) = &answer;
         let waiting = self.waiting.remove(ticket);
         // A missing waiter was cancelled.
         match (answer, waiting) {
-            (Answer::Join(_, answer), Some(Waiting::Join(sender))) => {
+            (Response::Join(_, answer), Some(Waiting::Join(sender))) => {
                 let _ = sender.send(answer);
             }
-            (Answer::Sync(_, answer), Some(Waiting::Sync(sender))) => {
+            (Response::Sync(_, answer), Some(Waiting::Sync(sender))) => {
                 let _ = sender.send(answer);
             }
             _ => {}
@@ -281,7 +283,7 @@ impl Drop for Guard<'_> {
         if waited {
             let (group, ticket) = (self.group, self.ticket);
             self.coordinator
-                .with(|groups, now, answers| groups.abandon(group, ticket, now, answers));
+                .with(|groups, now, responses| groups.abandon(group, ticket, now, responses));
         }
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::consumer::SharedOut;
+use super::consumer::DescribedConsumerGroup;
 use super::request::Client;
 use super::state::{Group, GroupState};
 use super::subscription::subscribed_topics;
@@ -18,7 +18,7 @@ pub struct Listed {
     /// The protocol type. Empty if the group only has offsets.
     pub protocol_type: Arc<str>,
     /// Whether the group uses the consumer protocol (KIP-848).
-    pub shared_out: bool,
+    pub is_consumer_protocol: bool,
     /// The group's state.
     pub state: GroupState,
 }
@@ -74,9 +74,9 @@ impl Described {
     }
 }
 
-impl From<SharedOut> for Described {
+impl From<DescribedConsumerGroup> for Described {
     /// For tools that support only the classic protocol. Subscriptions and assignments are omitted.
-    fn from(group: SharedOut) -> Self {
+    fn from(group: DescribedConsumerGroup) -> Self {
         let members = group.members.into_iter().map(|member| DescribedMember {
             id: member.id,
             instance: member.instance,
@@ -96,11 +96,11 @@ impl From<SharedOut> for Described {
 impl Subscribed {
     /// Parses the members' metadata, which is slow for a large group.
     pub fn read(self) -> Self {
-        let Self::Unread(said) = self else {
+        let Self::Unread(unparsed) = self else {
             return self;
         };
         let mut topics = BTreeSet::new();
-        for metadata in said {
+        for metadata in unparsed {
             match subscribed_topics(&metadata) {
                 Some(more) => topics.extend(more),
                 None => return Self::Unknown,

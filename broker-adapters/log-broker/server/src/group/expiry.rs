@@ -25,7 +25,7 @@ impl Group {
         let late = self.pending.iter().filter(|(_, until)| **until <= cx.now);
         let late: Vec<Arc<str>> = late.map(|(id, _)| id.clone()).collect();
         for id in &late {
-            self.expected(id);
+            self.remove_pending(id);
         }
         if !late.is_empty() {
             self.complete_if_all_joined(cx);

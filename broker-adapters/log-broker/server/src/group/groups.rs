@@ -6,12 +6,12 @@ use std::sync::Arc;
 use outbox_log_broker::{Shares, Taken, share_of};
 
 use super::any::AnyGroup;
-use super::consumer::group::{ConsumerGroup, Scene, partitions};
+use super::consumer::group::{ConsumerGroup, HeartbeatContext, partitions};
 use super::consumer::heartbeat::JOINS;
-use super::consumer::{Beat, SharedOut, Told, Topic};
+use super::consumer::{DescribedConsumerGroup, Heartbeat, HeartbeatOutcome, Topic};
 use super::describe::{Described, Listed, Subscribed};
 use super::request::{Commit, Join, Leaver, MemberRef, Sync, Ticket};
-use super::response::{Answer, GroupError, JoinRefused};
+use super::response::{GroupError, JoinRefused, Response};
 use super::state::{Context, Group, GroupState};
 use super::{GroupOptions, join, limits};
 
@@ -39,13 +39,13 @@ impl Groups {
     }
 
     /// Handles JoinGroup.
-    pub fn join(&mut self, group: &Arc<str>, join: Join, now: u64, answers: &mut Vec<Answer>) {
-        if let Err(error) = self.admit(group, &join, now, answers) {
+    pub fn join(&mut self, group: &Arc<str>, join: Join, now: u64, responses: &mut Vec<Response>) {
+        if let Err(error) = self.admit(group, &join, now, responses) {
             let member = join.member.clone().unwrap_or_else(|| "".into());
             let refused = JoinRefused { error, member };
-            return answers.push(Answer::Join(join.ticket, Err(refused)));
+            return responses.push(Response::Join(join.ticket, Err(refused)));
         }
-        self.with_classic(group, now, answers, |g, cx| g.join(join, cx));
+        self.with_classic(group, now, responses, |g, cx| g.join(join, cx));
         // A new group whose first join was rejected has no deadline, so it would never be dropped.
         let unused = |g: &AnyGroup| g.empty_since_ms().is_some() && g.wake_ms().is_none();
         if self.groups.get(group).is_some_and(unused) {
@@ -59,7 +59,7 @@ impl Groups {
         group: &Arc<str>,
         join: &Join,
         now: u64,
-        answers: &mut Vec<Answer>,
+        responses: &mut Vec<Response>,
     ) -> Result<(), GroupError> {
         check_id(group)?;
         let options = &self.options;
@@ -68,7 +68,7 @@ impl Groups {
             &Context {
                 now,
                 options,
-                answers,
+                responses,
             },
         )?;
         if let Some(AnyGroup::Consumer(known)) = self.groups.get(group) {
@@ -85,7 +85,7 @@ impl Groups {
         if held + adds > limits::GROUP_BYTES_MAX {
             return Err(GroupError::GroupFull);
         }
-        if adds > self.room(owner) {
+        if adds > self.budget(owner) {
             return Err(GroupError::NoRoom);
         }
         if known.is_some() {
@@ -113,10 +113,10 @@ impl Groups {
     pub fn beat(
         &mut self,
         id: &Arc<str>,
-        mut beat: Beat,
+        mut beat: Heartbeat,
         topic: &dyn Fn(&str) -> Option<Topic>,
         now: u64,
-    ) -> Result<Told, GroupError> {
+    ) -> Result<HeartbeatOutcome, GroupError> {
         check_id(id)?;
         let known = match self.groups.get(id) {
             Some(AnyGroup::Consumer(group)) => Some(group),
@@ -126,38 +126,38 @@ impl Groups {
             _ if beat.epoch != JOINS => return Err(GroupError::UnknownMember),
             _ => None,
         };
-        let room = self.room(known.map_or(beat.user.as_ref(), |g| g.owner.as_ref()));
-        let adds = |beat: &Beat| known.map_or(beat.bytes(), |group| group.adds(beat));
-        if beat.epoch != JOINS && adds(&beat) > room {
+        let budget = self.budget(known.map_or(beat.user.as_ref(), |g| g.owner.as_ref()));
+        let adds = |beat: &Heartbeat| known.map_or(beat.bytes(), |group| group.adds(beat));
+        if beat.epoch != JOINS && adds(&beat) > budget {
             // Keep the previous regex matches. They are evaluated again later.
             beat.matched = None;
         }
-        if adds(&beat) > room {
+        if adds(&beat) > budget {
             return Err(GroupError::NoRoom);
         }
         if known.is_none() {
-            self.begin_sharing_out(id, &beat, now)?;
+            self.create_consumer_group(id, &beat, now)?;
         }
-        let told = self.with(id, now, &mut Vec::new(), |group, cx| match group {
+        let outcome = self.with(id, now, &mut Vec::new(), |group, cx| match group {
             AnyGroup::Consumer(group) => {
-                let scene = Scene {
+                let context = HeartbeatContext {
                     now,
                     options: cx.options,
-                    room,
+                    budget,
                     topic,
                 };
-                group.beat(beat, &scene)
+                group.beat(beat, &context)
             }
             AnyGroup::Classic(_) => Err(GroupError::OtherProtocol),
         });
-        told.unwrap_or(Err(GroupError::UnknownMember))
+        outcome.unwrap_or(Err(GroupError::UnknownMember))
     }
 
     /// Creates a KIP-848 group, replacing an empty classic group of the same id.
-    fn begin_sharing_out(
+    fn create_consumer_group(
         &mut self,
         id: &Arc<str>,
-        first: &Beat,
+        first: &Heartbeat,
         now: u64,
     ) -> Result<(), GroupError> {
         self.forget(id);
@@ -172,14 +172,14 @@ impl Groups {
     }
 
     /// Returns the number of partitions that a KIP-848 group assigns.
-    pub fn shared_partitions(&self, group: &str) -> usize {
-        let group = self.shared_out(group);
+    pub fn assigned_partitions(&self, group: &str) -> usize {
+        let group = self.consumer_group(group);
         group.map_or(0, |group| partitions(&group.topics))
     }
 
     /// Returns a member's subscription regex if it is due to be matched again.
     pub fn pattern_due(&self, group: &str, member: &str, now: u64) -> Option<Arc<str>> {
-        self.shared_out(group)?.pattern_due(member, now)
+        self.consumer_group(group)?.pattern_due(member, now)
     }
 
     /// Validates a KIP-848 member's epoch. Always succeeds for a classic group.
@@ -187,16 +187,16 @@ impl Groups {
     /// # Errors
     /// The error to return to the member, which determines how it recovers.
     pub fn check_epoch(&self, group: &str, member: &str, epoch: i32) -> Result<(), GroupError> {
-        let group = self.shared_out(group);
+        let group = self.consumer_group(group);
         group.map_or(Ok(()), |group| group.check_epoch(member, epoch))
     }
 
     /// Describes a KIP-848 group.
-    pub fn describe_shared_out(&self, group: &str) -> Option<SharedOut> {
-        self.shared_out(group).map(ConsumerGroup::describe)
+    pub fn describe_consumer_group(&self, group: &str) -> Option<DescribedConsumerGroup> {
+        self.consumer_group(group).map(ConsumerGroup::describe)
     }
 
-    fn shared_out(&self, group: &str) -> Option<&ConsumerGroup> {
+    fn consumer_group(&self, group: &str) -> Option<&ConsumerGroup> {
         match self.groups.get(group)? {
             AnyGroup::Consumer(group) => Some(group),
             AnyGroup::Classic(_) => None,
@@ -204,7 +204,7 @@ impl Groups {
     }
 
     /// How many more bytes the members of a user's groups may hold.
-    fn room(&self, user: Option<&Arc<str>>) -> usize {
+    fn budget(&self, user: Option<&Arc<str>>) -> usize {
         let (max, share) = (limits::COORDINATOR_BYTES_MAX, limits::COORDINATOR_SHARES);
         let Some(user) = user else {
             return max.saturating_sub(self.shares.all().bytes);
@@ -233,22 +233,23 @@ impl Groups {
     }
 
     /// Handles SyncGroup.
-    pub fn sync(&mut self, group: &Arc<str>, sync: Sync, now: u64, answers: &mut Vec<Answer>) {
+    pub fn sync(&mut self, group: &Arc<str>, sync: Sync, now: u64, responses: &mut Vec<Response>) {
         let owner = self.groups.get(group).and_then(AnyGroup::owner);
-        let room = self.room(owner);
+        let budget = self.budget(owner);
         let error = match check_id(group) {
             Ok(()) if self.groups.contains_key(group) => {
                 let ticket = sync.ticket;
-                let known = self.with_classic(group, now, answers, |g, cx| g.sync(sync, room, cx));
+                let known =
+                    self.with_classic(group, now, responses, |g, cx| g.sync(sync, budget, cx));
                 if known.is_none() {
-                    answers.push(Answer::Sync(ticket, Err(GroupError::UnknownMember)));
+                    responses.push(Response::Sync(ticket, Err(GroupError::UnknownMember)));
                 }
                 return;
             }
             Ok(()) => GroupError::UnknownMember,
             Err(error) => error,
         };
-        answers.push(Answer::Sync(sync.ticket, Err(error)));
+        responses.push(Response::Sync(sync.ticket, Err(error)));
     }
 
     /// Handles a classic Heartbeat.
@@ -261,10 +262,10 @@ impl Groups {
         member: &MemberRef,
         generation: i32,
         now: u64,
-        answers: &mut Vec<Answer>,
+        responses: &mut Vec<Response>,
     ) -> Result<(), GroupError> {
         check_id(group)?;
-        self.with_classic(group, now, answers, |g, cx| {
+        self.with_classic(group, now, responses, |g, cx| {
             g.heartbeat(member, generation, cx)
         })
         .unwrap_or(Err(GroupError::UnknownMember))
@@ -279,10 +280,10 @@ impl Groups {
         group: &Arc<str>,
         leaver: &Leaver,
         now: u64,
-        answers: &mut Vec<Answer>,
+        responses: &mut Vec<Response>,
     ) -> Result<(), GroupError> {
         check_id(group)?;
-        let left = self.with(group, now, answers, |group, cx| match group {
+        let left = self.with(group, now, responses, |group, cx| match group {
             AnyGroup::Classic(group) => group.leave(leaver, cx),
             AnyGroup::Consumer(group) => group.leave(leaver, now),
         });
@@ -298,10 +299,10 @@ impl Groups {
         group: &Arc<str>,
         commit: &Commit,
         now: u64,
-        answers: &mut Vec<Answer>,
+        responses: &mut Vec<Response>,
     ) -> Result<(), GroupError> {
         check_id(group)?;
-        let checked = self.with(group, now, answers, |group, cx| match group {
+        let checked = self.with(group, now, responses, |group, cx| match group {
             AnyGroup::Classic(group) => group.check_commit(commit, cx),
             AnyGroup::Consumer(group) => group.check_commit(commit),
         });
@@ -315,7 +316,7 @@ impl Groups {
     }
 
     /// Handles the disconnect of a waiting request.
-    pub fn abandon(&mut self, group: &Arc<str>, ticket: Ticket, now: u64, out: &mut Vec<Answer>) {
+    pub fn abandon(&mut self, group: &Arc<str>, ticket: Ticket, now: u64, out: &mut Vec<Response>) {
         self.with_classic(group, now, out, |g, cx| g.abandon(ticket, cx));
     }
 
@@ -325,11 +326,11 @@ impl Groups {
     }
 
     /// Handles all expired deadlines.
-    pub fn expire(&mut self, now: u64, answers: &mut Vec<Answer>) {
+    pub fn expire(&mut self, now: u64, responses: &mut Vec<Response>) {
         while let Some((at, group)) = self.wakes.first().cloned()
             && at <= now
         {
-            let forget = self.with(&group, now, answers, |group, cx| match group {
+            let forget = self.with(&group, now, responses, |group, cx| match group {
                 AnyGroup::Classic(group) => group.expire(cx),
                 AnyGroup::Consumer(group) => group.expire(now),
             });
@@ -354,7 +355,7 @@ impl Groups {
                 AnyGroup::Classic(group) => group.protocol_type.clone(),
                 AnyGroup::Consumer(_) => "consumer".into(),
             },
-            shared_out: matches!(group, AnyGroup::Consumer(_)),
+            is_consumer_protocol: matches!(group, AnyGroup::Consumer(_)),
             state: group.state(),
         });
         listed.collect()
@@ -404,14 +405,14 @@ impl Groups {
         &mut self,
         id: &Arc<str>,
         now: u64,
-        answers: &mut Vec<Answer>,
+        responses: &mut Vec<Response>,
         event: impl FnOnce(&mut Group, &mut Context<'_>) -> R,
     ) -> Option<R> {
         let event = |group: &mut AnyGroup, cx: &mut Context<'_>| match group {
             AnyGroup::Classic(group) => Some(event(group, cx)),
             AnyGroup::Consumer(_) => None,
         };
-        self.with(id, now, answers, event)?
+        self.with(id, now, responses, event)?
     }
 
     /// Runs an event on one group, then updates the group's byte count and deadline.
@@ -419,7 +420,7 @@ impl Groups {
         &mut self,
         id: &Arc<str>,
         now: u64,
-        answers: &mut Vec<Answer>,
+        responses: &mut Vec<Response>,
         event: impl FnOnce(&mut AnyGroup, &mut Context<'_>) -> R,
     ) -> Option<R> {
         let options = &self.options;
@@ -428,7 +429,7 @@ impl Groups {
         let mut cx = Context {
             now,
             options,
-            answers,
+            responses,
         };
         let result = event(group, &mut cx);
         if group.bytes() != bytes {
@@ -449,11 +450,11 @@ impl Groups {
 
     /// Asserts that the incrementally maintained counts match a recount.
     #[cfg(test)]
-    pub(super) fn check_books(&self) {
+    pub(super) fn check_invariants(&self) {
         for group in self.groups.values() {
             match group {
-                AnyGroup::Classic(group) => group.check_books(),
-                AnyGroup::Consumer(group) => group.check_books(),
+                AnyGroup::Classic(group) => group.check_invariants(),
+                AnyGroup::Consumer(group) => group.check_invariants(),
             }
         }
         let all = Taken {

@@ -7,15 +7,15 @@ use bytes::Bytes;
 use super::limits;
 use super::member::Member;
 use super::request::{Join, MemberRef, Ticket};
-use super::response::{Answer, GroupError, Joined};
+use super::response::{GroupError, Joined, Response};
 use super::state::{Context, Group, Phase};
 
 impl Group {
     /// Handles JoinGroup. It responds immediately, or when the rebalance completes.
     pub fn join(&mut self, join: Join, cx: &mut Context<'_>) {
-        let told = join.member.clone().unwrap_or_else(|| "".into());
+        let member_id = join.member.clone().unwrap_or_else(|| "".into());
         if let Err(error) = self.check_join(&join, cx) {
-            return cx.refuse_join(join.ticket, error, &told);
+            return cx.refuse_join(join.ticket, error, &member_id);
         }
         match &join.member {
             None => self.join_first(join, cx),
@@ -82,7 +82,7 @@ impl Group {
             self.replace(&old, id, join, cx);
         } else if join.id_required && join.instance.is_none() {
             let until = cx.now.saturating_add(join.session_timeout_ms);
-            self.expect(id.clone(), until);
+            self.add_pending(id.clone(), until);
             cx.refuse_join(join.ticket, GroupError::MemberIdRequired, &id);
         } else {
             self.add_and_rebalance(id, &join, cx);
@@ -121,7 +121,7 @@ impl Group {
         if answered {
             self.seen(id, cx.now);
             let joined = Ok(self.joined(id));
-            return cx.answers.push(Answer::Join(join.ticket, joined));
+            return cx.responses.push(Response::Join(join.ticket, joined));
         }
         self.update_member(id, &join);
         self.wait_to_join(id, &join, cx);
@@ -182,7 +182,7 @@ impl Group {
                 ..self.joined(&id)
             },
         };
-        cx.answers.push(Answer::Join(join.ticket, Ok(joined)));
+        cx.responses.push(Response::Join(join.ticket, Ok(joined)));
     }
 
     /// Changes a member's id, and fences the requests that wait under the old one.

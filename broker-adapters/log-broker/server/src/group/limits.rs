@@ -56,22 +56,22 @@ pub const NOBODY_JOINED_MS: u64 = 1_000;
 pub const EMPTY_GROUP_KEPT_MS: u64 = 10 * 60 * 1_000;
 
 /// The heartbeat interval of a KIP-848 member, in ms. Assignment changes arrive with heartbeats.
-pub const CONSUMER_BEAT_MS: u64 = 3_000;
+pub const CONSUMER_HEARTBEAT_MS: u64 = 3_000;
 
 /// The heartbeat interval while the group is reconciling, in ms.
-pub const CONSUMER_QUICK_BEAT_MS: u64 = 500;
+pub const CONSUMER_QUICK_HEARTBEAT_MS: u64 = 500;
 
 /// A KIP-848 member's default timeout for revoking partitions, in ms.
 pub const CONSUMER_REBALANCE_MS: u64 = 300_000;
 
 /// How often a KIP-848 group refreshes its topic metadata, in ms.
-pub const CONSUMER_LOOK_MS: u64 = 5_000;
+pub const CONSUMER_REFRESH_MS: u64 = 5_000;
 
 /// How often a member's subscription regex is matched again, in ms.
 pub const CONSUMER_MATCH_MS: u64 = 10_000;
 
 /// The accounted bytes per assigned partition, for its target and current owner.
-pub const SHARED_PARTITION_BYTES: usize = 128;
+pub const ASSIGNED_PARTITION_BYTES: usize = 128;
 
 /// After an assignment, a group backs off for 1 ms per this many bytes of its size. Assigning then
 /// takes at most about a tenth of the time.

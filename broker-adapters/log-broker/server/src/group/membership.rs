@@ -28,7 +28,7 @@ impl Group {
             let id = instance.and_then(|i| self.instances.get(i)).cloned();
             let id = id.ok_or(GroupError::UnknownMember)?;
             self.remove_and_rebalance(&id, cx);
-        } else if self.expected(&leaver.id) {
+        } else if self.remove_pending(&leaver.id) {
             self.complete_if_all_joined(cx);
         } else {
             self.check_member(leaver)?;

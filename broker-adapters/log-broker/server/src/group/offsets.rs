@@ -78,7 +78,7 @@ mod tests {
 
     use super::*;
     use crate::group::GroupOptions;
-    use crate::group::consumer::Beat;
+    use crate::group::consumer::Heartbeat;
     use crate::group::consumer::heartbeat::{JOINS, LEAVES};
 
     const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -91,13 +91,13 @@ mod tests {
         for _ in 0..30 {
             advance(DAY).await;
             for epoch in [JOINS, LEAVES] {
-                let beat = Beat {
+                let beat = Heartbeat {
                     member: "job".into(),
                     epoch,
-                    ..Beat::default()
+                    ..Heartbeat::default()
                 };
-                let told = coordinator.beat(&cron, beat, &|_| None);
-                told.expect("it is a member");
+                let reported = coordinator.beat(&cron, beat, &|_| None);
+                reported.expect("it is a member");
             }
             uses.note(std::slice::from_ref(&cron), &coordinator);
         }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::limits;
 use super::member::Member;
-use super::response::{Answer, GroupError};
+use super::response::{GroupError, Response};
 use super::state::{Context, Group, Initial, Phase};
 
 impl Group {
@@ -127,7 +127,7 @@ impl Group {
         self.protocol = None;
         self.leader = None;
         self.sync_deadline_ms = None;
-        self.kept_bytes = 0;
+        self.reserved_bytes = 0;
         self.phase = Phase::Empty { since_ms: now };
         self.wake_by(now.saturating_add(limits::EMPTY_GROUP_KEPT_MS));
     }
@@ -168,7 +168,7 @@ impl Group {
             self.seen(&id, cx.now);
             if let Some(ticket) = joining {
                 let joined = Ok(self.joined(&id));
-                cx.answers.push(Answer::Join(ticket, joined));
+                cx.responses.push(Response::Join(ticket, joined));
             }
         }
     }

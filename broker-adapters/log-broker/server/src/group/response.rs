@@ -73,7 +73,7 @@ pub enum GroupError {
 
 /// The response to a request that waited.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Answer {
+pub enum Response {
     /// To a [`super::Join`].
     Join(Ticket, Result<Joined, JoinRefused>),
     /// To a [`super::Sync`].

@@ -8,7 +8,7 @@ use super::member::Member;
 use super::offers::Offers;
 use super::options::GroupOptions;
 use super::request::{MemberRef, Ticket};
-use super::response::{Answer, GroupError, JoinRefused, Joined, JoinedMember, Synced};
+use super::response::{GroupError, JoinRefused, Joined, JoinedMember, Response, Synced};
 
 /// A group's state, as reported to clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -73,18 +73,18 @@ pub(super) struct Context<'a> {
     /// Monotonic time, in ms.
     pub now: u64,
     pub options: &'a GroupOptions,
-    pub answers: &'a mut Vec<Answer>,
+    pub responses: &'a mut Vec<Response>,
 }
 
 impl Context<'_> {
     pub fn refuse_join(&mut self, ticket: Ticket, error: GroupError, member: &Arc<str>) {
         let member = member.clone();
         let refused = Err(JoinRefused { error, member });
-        self.answers.push(Answer::Join(ticket, refused));
+        self.responses.push(Response::Join(ticket, refused));
     }
 
     pub fn refuse_sync(&mut self, ticket: Ticket, error: GroupError) {
-        self.answers.push(Answer::Sync(ticket, Err(error)));
+        self.responses.push(Response::Sync(ticket, Err(error)));
     }
 }
 
@@ -112,7 +112,7 @@ pub(super) struct Group {
     pub bytes: usize,
     /// The size at the last assignment. It stays reserved until the next one, so a group that does
     /// not grow can always rebalance.
-    pub kept_bytes: usize,
+    pub reserved_bytes: usize,
     /// At or before the next deadline. Heartbeats do not move it, because an occasional spurious
     /// wakeup is cheaper than scanning all members on each heartbeat.
     pub wake_ms: Option<u64>,
@@ -133,7 +133,7 @@ impl Group {
             pending: BTreeMap::new(),
             sync_deadline_ms: None,
             bytes: 0,
-            kept_bytes: 0,
+            reserved_bytes: 0,
             wake_ms: None,
         }
     }
@@ -149,7 +149,7 @@ impl Group {
 
     /// The bytes charged for this group.
     pub fn taken_bytes(&self) -> usize {
-        self.bytes.max(self.kept_bytes)
+        self.bytes.max(self.reserved_bytes)
     }
 
     pub fn is_empty(&self) -> bool {
@@ -202,19 +202,19 @@ impl Group {
             self.instances.insert(instance.clone(), id.clone());
         }
         self.leader.get_or_insert_with(|| id.clone());
-        self.expected(&id);
+        self.remove_pending(&id);
         self.members.insert(id, member);
     }
 
     /// Adds a pending member, which must rejoin with `id` before `until`.
-    pub fn expect(&mut self, id: Arc<str>, until: u64) {
+    pub fn add_pending(&mut self, id: Arc<str>, until: u64) {
         self.bytes += limits::PENDING_OVERHEAD_BYTES + id.len();
         self.wake_by(until);
         self.pending.insert(id, until);
     }
 
     /// Removes a pending member. Returns whether it existed.
-    pub fn expected(&mut self, id: &str) -> bool {
+    pub fn remove_pending(&mut self, id: &str) -> bool {
         let was = self.pending.remove(id).is_some();
         if was {
             self.bytes -= limits::PENDING_OVERHEAD_BYTES + id.len();
@@ -280,7 +280,7 @@ impl Group {
 
     /// Asserts that the incrementally maintained counts match a recount.
     #[cfg(test)]
-    pub fn check_books(&self) {
+    pub fn check_invariants(&self) {
         let held = self.members.iter().map(|(id, member)| member.bytes(id));
         let pending = self.pending.keys();
         let pending = pending.map(|id| limits::PENDING_OVERHEAD_BYTES + id.len());

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_topics_of_a_subscription_are_read_whatever_stands_behind_them() {
+    fn subscription_topics_are_parsed_regardless_of_trailing_fields() {
         let bytes = b"\0\x01\0\0\0\x02\0\x01a\0\x02bc\xff\xff\xff\xff";
         assert_eq!(
             subscribed_topics(bytes),

@@ -7,13 +7,13 @@ use bytes::Bytes;
 
 use super::limits;
 use super::request::Sync;
-use super::response::{Answer, GroupError};
+use super::response::{GroupError, Response};
 use super::state::{Context, Group, Phase};
 
 impl Group {
     /// Handles SyncGroup. It responds immediately, or when the leader submits the assignments.
     /// `budget` is how many more bytes the group's owner may use.
-    pub fn sync(&mut self, sync: Sync, room: usize, cx: &mut Context<'_>) {
+    pub fn sync(&mut self, sync: Sync, budget: usize, cx: &mut Context<'_>) {
         if let Err(error) = self.check_sync(&sync) {
             return cx.refuse_sync(sync.ticket, error);
         }
@@ -23,7 +23,7 @@ impl Group {
             self.seen(&id, cx.now);
             if let Some(member) = self.members.get(&id) {
                 let share = Ok(self.share(member));
-                cx.answers.push(Answer::Sync(sync.ticket, share));
+                cx.responses.push(Response::Sync(sync.ticket, share));
             }
             return;
         }
@@ -33,7 +33,7 @@ impl Group {
             cx.refuse_sync(earlier, GroupError::RebalanceInProgress);
         }
         if self.is_leader(&id) {
-            self.share_out(sync.assignments, room, cx);
+            self.assign(sync.assignments, budget, cx);
         }
     }
 
@@ -65,7 +65,7 @@ impl Group {
 
     /// Stores the leader's assignments. A member that the leader omitted gets an empty one, and
     /// assignments for non-members are dropped.
-    fn share_out(&mut self, shares: Vec<(Arc<str>, Bytes)>, room: usize, cx: &mut Context<'_>) {
+    fn assign(&mut self, shares: Vec<(Arc<str>, Bytes)>, budget: usize, cx: &mut Context<'_>) {
         let known = shares
             .into_iter()
             .filter(|(id, _)| self.members.contains_key(id));
@@ -73,13 +73,13 @@ impl Group {
         let bytes = self.bytes + shares.values().map(Bytes::len).sum::<usize>();
         let refusal = match bytes > limits::GROUP_BYTES_MAX {
             true => Some(GroupError::AssignmentTooLarge),
-            false => (bytes > self.taken_bytes() + room).then_some(GroupError::NoRoom),
+            false => (bytes > self.taken_bytes() + budget).then_some(GroupError::NoRoom),
         };
         if let Some(error) = refusal {
             self.refuse_syncs(error, cx);
             return self.rebalance(cx);
         }
-        (self.bytes, self.kept_bytes) = (bytes, bytes);
+        (self.bytes, self.reserved_bytes) = (bytes, bytes);
         self.phase = Phase::Stable;
         for (id, member) in &mut self.members {
             member.assignment = shares.remove(id).unwrap_or_default();
@@ -96,7 +96,7 @@ impl Group {
             self.seen(&id, cx.now);
             if let Some(member) = self.members.get(&id) {
                 let share = Ok(self.share(member));
-                cx.answers.push(Answer::Sync(ticket, share));
+                cx.responses.push(Response::Sync(ticket, share));
             }
         }
     }

@@ -126,7 +126,7 @@ impl Access {
     }
 
     /// Whether the principal has any permission from `ip`.
-    pub fn lets_anything(&self, who: &Principal, ip: IpAddr) -> bool {
+    pub fn allows_anything(&self, who: &Principal, ip: IpAddr) -> bool {
         self.has_grant(who, ip, &|to| {
             OPERATIONS.iter().any(|op| self.allows(who, ip, *op, to))
         })
@@ -167,12 +167,12 @@ impl Access {
     }
 
     /// Whether the principal may write to any topic from `ip`.
-    pub fn lets_write(&self, who: &Principal, ip: IpAddr) -> bool {
+    pub fn allows_any_write(&self, who: &Principal, ip: IpAddr) -> bool {
         let mut rules = self.rules(who);
         // Without this check, any grants would pass if there were too many to try.
         let is_named = self.open
             || rules.any(|r| r.allows(Operation::Write) && !r.topics.is_empty())
-            || self.acls.lets_write(who.name());
+            || self.acls.allows_any_write(who.name());
         is_named
             && self.has_grant(who, ip, &|to| {
                 matches!(to, Resource::Topic(_)) && self.allows(who, ip, Operation::Write, to)
@@ -180,7 +180,7 @@ impl Access {
     }
 
     /// Whether the principal may write as any publisher.
-    pub fn lets_publish(&self, who: &Principal) -> bool {
+    pub fn allows_any_publish(&self, who: &Principal) -> bool {
         let mut rules = self.rules(who);
         self.open || rules.any(|r| r.allows(Operation::Write) && !r.publishers.is_empty())
     }
@@ -319,15 +319,15 @@ mod tests {
         }
     }
 
-    fn has_rights(made: impl IntoIterator<Item = Acl>) -> bool {
+    fn has_permissions(made: impl IntoIterator<Item = Acl>) -> bool {
         let mut acls = Acls::default();
         made.into_iter().for_each(|acl| acls.add(acl));
         let rules = [rule(&["admin"], &[Operation::All], &["*"])];
-        Access::new(&rules, acls).lets_anything(&user("eve"), HERE)
+        Access::new(&rules, acls).allows_anything(&user("eve"), HERE)
     }
 
     #[test]
-    fn somebody_has_a_right_exactly_if_there_is_something_that_he_may_do() {
+    fn a_user_is_privileged_exactly_if_some_operation_is_allowed() {
         let names = ["a", "a~", "ab", "ab~", "*"];
         let mut all = Vec::new();
         for (user, host) in [("eve", "*"), ("*", "127.0.0.1"), ("eve", "10.9.9.9")] {
@@ -344,21 +344,21 @@ mod tests {
                     access.allows(&user("eve"), HERE, Operation::Create, Resource::Topic(name))
                 };
                 let expected = ["a", "ax", "ab", "abx", "x"].into_iter().any(may);
-                let found = access.lets_anything(&user("eve"), HERE);
+                let found = access.allows_anything(&user("eve"), HERE);
                 assert_eq!(found, expected, "{topics:?} and {pair:?}");
             }
         }
     }
 
     #[test]
-    fn who_has_more_rules_than_are_tried_is_not_held_back() {
+    fn a_user_with_more_grants_than_are_tried_counts_as_privileged() {
         let elsewhere = |count| (0..count).map(|n| acl("eve", &format!("t{n}"), "10.9.9.9", true));
-        assert!(!has_rights(elsewhere(GRANTS_TRIED_MAX)));
-        assert!(has_rights(elsewhere(GRANTS_TRIED_MAX + 1)));
+        assert!(!has_permissions(elsewhere(GRANTS_TRIED_MAX)));
+        assert!(has_permissions(elsewhere(GRANTS_TRIED_MAX + 1)));
     }
 
     #[test]
-    fn who_may_do_something_to_a_topic_may_see_it() {
+    fn topic_permissions_imply_describe() {
         for operation in [
             Operation::Read,
             Operation::Write,

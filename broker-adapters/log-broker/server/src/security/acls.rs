@@ -104,7 +104,7 @@ impl Acls {
     }
 
     /// Whether any ACL allows the user to write to a topic.
-    pub fn lets_write(&self, user: &str) -> bool {
+    pub fn allows_any_write(&self, user: &str) -> bool {
         let writes = |user| self.users.get(user).is_some_and(|names| names.writes);
         writes(user) || writes(EVERY)
     }
@@ -126,8 +126,8 @@ impl Acls {
             .into_iter()
             .filter_map(|user| self.users.get(user));
         let rules = users.flat_map(|names| names.about(kind, name));
-        let said = rules.filter(|acl| acl.is_from(ip) && acl.is_about(operation));
-        said.map(|acl| acl.allows).min()
+        let matching = rules.filter(|acl| acl.is_from(ip) && acl.is_about(operation));
+        matching.map(|acl| acl.allows).min()
     }
 }
 

@@ -66,8 +66,8 @@ mod tests {
         let (guesses, began) = (Guesses::default(), Instant::now());
         let ip = |last| IpAddr::from([10, 0, 0, last]);
         let turns = (0..10).map(|_| guesses.turn("shop", ip(1), true));
-        let told = futures_util::future::join_all(turns).await;
-        assert_eq!(told, [true; 10]);
+        let released = futures_util::future::join_all(turns).await;
+        assert_eq!(released, [true; 10]);
         assert!(began.elapsed() >= 10 * FAILED_LOGIN_PAUSE);
 
         let began = Instant::now();

@@ -50,7 +50,7 @@ pub(crate) const FAILED_LOGIN_PAUSE: Duration = Duration::from_millis(100);
 /// The cooldown after hashing a wrong password, as a multiple of the hashing time, up to
 /// [`FAILED_LOGIN_PAUSE`]. All attackers together get an eighth of a CPU core, and half of that
 /// unless they have hundreds of addresses.
-pub(crate) const FAILED_HASH_REST: u32 = 8;
+pub(crate) const FAILED_HASH_COOLDOWN: u32 = 8;
 
 /// A login that would wait longer than this fails, whether or not its password is correct.
 pub(crate) const FAILED_LOGINS_WAIT_MAX: Duration = Duration::from_secs(20);

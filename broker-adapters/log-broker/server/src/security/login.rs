@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_challenge_does_not_tell_whether_a_user_is_there() {
+    fn a_challenge_does_not_reveal_whether_a_user_exists() {
         let users = users();
         let salt = |name: &str| {
             let mut login = Login::default();

@@ -44,14 +44,14 @@ use options::{SecurityError, SecurityOptions};
 use access::Access;
 use acls::Acls;
 use guesses::Guesses;
-use limits::{FAILED_HASH_REST, FAILED_LOGIN_PAUSE, HASHING_MAX};
-pub(crate) use stored_users::{forget_replaced, keep_secret};
-pub(crate) use tls::{check_name, told as tls_told};
+use limits::{FAILED_HASH_COOLDOWN, FAILED_LOGIN_PAUSE, HASHING_MAX};
+pub(crate) use stored_users::{delete_replaced, ensure_salt_secret};
+pub(crate) use tls::{check_name, explain as explain_tls};
 use users::Users;
 pub(crate) use users::nonce;
 pub(crate) use verifier::{Hash, Verifier, is_same};
 
-use crate::admission::{KnownAddresses, Pace};
+use crate::admission::{KnownAddresses, TokenPool};
 use crate::blocking::thread_time;
 
 /// The security of a running broker.
@@ -63,7 +63,7 @@ pub(crate) struct Security {
     /// Serializes changes to users and rules.
     pub altering: tokio::sync::Mutex<()>,
     /// Admission tokens for password hashing; see [`HASHING_MAX`].
-    hashing: Pace,
+    hashing: TokenPool,
     guesses: Guesses,
 }
 
@@ -94,7 +94,7 @@ pub(crate) struct Rules {
     "the client's certificate has not one common name that could be a user's. Hint: have it made \
      with the subject /CN=USER"
 )]
-pub(crate) struct Nameless;
+pub(crate) struct NoCommonName;
 
 impl Rules {
     /// Reads certificates and hashes passwords. Blocks, some milliseconds for each user.
@@ -106,15 +106,15 @@ impl Rules {
         options.check()?;
         let known = before.map(|before| &*before.users);
         let users = Users::new(&options.users, known, stored_users::secret(log)?)?;
-        let made = stored_users::load(log);
-        if !options.authenticates() && !made.is_empty() {
+        let stored = stored_users::load(log);
+        if !options.authenticates() && !stored.is_empty() {
             tracing::warn!(
                 "the broker log stores users, but authentication is disabled, so every client has \
                  all permissions. Hint: start with the configuration that defines the \
                  administrator in [[broker.user]]"
             );
         }
-        let users = users.with(made);
+        let users = users.with(stored);
         let acls = Acls::load(log);
         if options.rules.is_empty() && acls.iter().next().is_some() {
             tracing::warn!(
@@ -199,8 +199,8 @@ impl Rules {
         let lacks = |rules: &Self, rule: &options::Rule| !rules.configured.contains(rule);
         let gone = self.configured.iter().filter(|rule| lacks(new, rule));
         changes.extend(gone.map(|rule| ("rule_deleted", rule.to_string())));
-        let made = new.configured.iter().filter(|rule| lacks(self, rule));
-        changes.extend(made.map(|rule| ("rule_created", rule.to_string())));
+        let stored = new.configured.iter().filter(|rule| lacks(self, rule));
+        changes.extend(stored.map(|rule| ("rule_created", rule.to_string())));
         changes
     }
 
@@ -210,8 +210,8 @@ impl Rules {
         new.certified && !(self.certified && self.authorities.iter().all(stays))
     }
 
-    /// See [`Security::newcomer`].
-    pub fn newcomer(&self) -> Option<Principal> {
+    /// See [`Security::initial_principal`].
+    pub fn initial_principal(&self) -> Option<Principal> {
         match (self.users.is_empty(), self.certified) {
             (false, _) => None,
             // Its certificate has not been seen yet.
@@ -247,7 +247,7 @@ impl Security {
             rules: RwLock::new(Arc::new(Rules::new(options, log, None)?)),
             removed: Mutex::default(),
             altering: tokio::sync::Mutex::default(),
-            hashing: Pace::new(HASHING_MAX, 1),
+            hashing: TokenPool::new(HASHING_MAX, 1),
             guesses: Guesses::default(),
         })
     }
@@ -296,18 +296,18 @@ impl Security {
     }
 
     /// Whether the principal has any permission from `ip`.
-    pub fn lets_anything(&self, who: &Principal, ip: IpAddr) -> bool {
-        self.read().access.lets_anything(who, ip)
+    pub fn allows_anything(&self, who: &Principal, ip: IpAddr) -> bool {
+        self.read().access.allows_anything(who, ip)
     }
 
     /// Whether the principal may write to any topic from `ip`.
-    pub fn lets_write(&self, who: &Principal, ip: IpAddr) -> bool {
-        self.read().access.lets_write(who, ip)
+    pub fn allows_any_write(&self, who: &Principal, ip: IpAddr) -> bool {
+        self.read().access.allows_any_write(who, ip)
     }
 
     /// Whether the principal may write as any publisher.
-    pub fn lets_publish(&self, who: &Principal) -> bool {
-        self.read().access.lets_publish(who)
+    pub fn allows_any_publish(&self, who: &Principal) -> bool {
+        self.read().access.allows_any_publish(who)
     }
 
     /// Returns the effective settings.
@@ -320,20 +320,20 @@ impl Security {
     }
 
     /// Returns the principal of a new connection, or `None` if it must authenticate.
-    pub fn newcomer(&self) -> Option<Principal> {
-        self.read().newcomer()
+    pub fn initial_principal(&self) -> Option<Principal> {
+        self.read().initial_principal()
     }
 
     /// Returns the user that a client certificate names, if certificates identify users.
     ///
     /// # Errors
     /// When they do, and this certificate names no user.
-    pub fn certified(&self, certificate: Option<&[u8]>) -> Result<Option<Arc<str>>, Nameless> {
+    pub fn certified(&self, certificate: Option<&[u8]>) -> Result<Option<Arc<str>>, NoCommonName> {
         if !self.read().named {
             return Ok(None);
         }
         let name = certificate.and_then(certificate::common_name);
-        name.map(Some).ok_or(Nameless)
+        name.map(Some).ok_or(NoCommonName)
     }
 
     /// Returns the SASL mechanisms to offer. PLAIN is offered only on a `private` connection.
@@ -358,7 +358,7 @@ impl Security {
         known: &KnownAddresses,
     ) -> (Login, Result<Step, LoginError>) {
         let users = self.read().users.clone();
-        let ticket = self.hashing.take(ip, known).await;
+        let token = self.hashing.take(ip, known).await;
         let work = move || {
             let began = thread_time();
             let step = login.step(&users, &message);
@@ -367,7 +367,7 @@ impl Security {
                 // An attacker who keeps changing user names avoids the per-user pause, and would
                 // otherwise occupy a whole CPU core.
                 let took = thread_time().saturating_sub(began);
-                ticket.rest((took * FAILED_HASH_REST).min(FAILED_LOGIN_PAUSE));
+                token.cooldown((took * FAILED_HASH_COOLDOWN).min(FAILED_LOGIN_PAUSE));
             }
             (login, step)
         };
@@ -397,7 +397,9 @@ impl Security {
                 rules.users.get(name).is_some() && removed.is_none_or(|at| at < since)
             }
             Principal::Certified(_) => rules.named,
-            Principal::Anonymous | Principal::Certificate => rules.newcomer().as_ref() == Some(who),
+            Principal::Anonymous | Principal::Certificate => {
+                rules.initial_principal().as_ref() == Some(who)
+            }
         }
     }
 
@@ -439,7 +441,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_password_is_asked_for_only_where_nobody_else_can_read_it() {
+    fn plain_is_offered_only_on_private_connections() {
         let secret = UserSecret::Password("secret".to_owned());
         let name = "shop".to_owned();
         let users = vec![User { name, secret }];
@@ -452,6 +454,6 @@ mod tests {
         let security = Security::new(&options, &log).expect("security");
         assert!(security.mechanisms(true).any(|m| m == Mechanism::Plain));
         assert!(!security.mechanisms(false).any(|m| m == Mechanism::Plain));
-        assert_eq!(security.newcomer(), None);
+        assert_eq!(security.initial_principal(), None);
     }
 }

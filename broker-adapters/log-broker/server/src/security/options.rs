@@ -270,12 +270,12 @@ impl SecurityOptions {
     /// Returns the configured users that no configured rule names. Empty if there are no rules,
     /// since everything is then allowed.
     pub fn powerless(&self) -> impl Iterator<Item = &str> {
-        let has_rights = |name: &str| {
+        let has_permissions = |name: &str| {
             let mut named = self.rules.iter().flat_map(|rule| &rule.users);
             self.rules.is_empty() || named.any(|user| user == "*" || user == name)
         };
         let names = self.users.iter().map(|user| user.name.as_str());
-        names.filter(move |name| !has_rights(name))
+        names.filter(move |name| !has_permissions(name))
     }
 }
 

@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_unescaped_and_nobody_acts_as_somebody_else() {
+    fn names_are_unescaped_and_impersonation_is_rejected() {
         let user = |m: &[u8]| First::read(m).map(|first| first.user);
         assert_eq!(user(b"n,,n=a=2Cb=3Dc,r=x"), Ok("a,b=c".to_owned()));
         assert_eq!(user(b"y,a=me,n=me,r=x"), Ok("me".to_owned()));

@@ -23,7 +23,7 @@ const SECRET_KEY: &str = "salts";
 
 /// Stores a secret for deriving salts, unless the log has one. Salts then stay stable whatever else
 /// changes, so they do not reveal which users exist.
-pub(crate) async fn keep_secret(log: &Log) {
+pub(crate) async fn ensure_salt_secret(log: &Log) {
     if !log.notes(SECRET_KEY).is_empty() {
         return;
     }
@@ -36,7 +36,7 @@ pub(crate) async fn keep_secret(log: &Log) {
 
 /// Deletes the stored credentials of users who are now in the configuration. Otherwise removing
 /// such a user from the configuration would revive the old password.
-pub(crate) async fn forget_replaced(log: &Log, users: &[User]) {
+pub(crate) async fn delete_replaced(log: &Log, users: &[User]) {
     let keys = users.iter().flat_map(|user| {
         let hashes = [Hash::Sha256, Hash::Sha512].into_iter();
         hashes.map(|hash| key(&user.name, hash))

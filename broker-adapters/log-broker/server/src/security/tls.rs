@@ -34,7 +34,10 @@ pub(crate) fn acceptor(options: &TlsOptions) -> Result<TlsAcceptor, SecurityErro
     let config = config.with_single_cert(chain, key);
     let config = config.map_err(|error| {
         let (certificate, key) = (options.certificate.display(), options.key.display());
-        SecurityError::Tls(format!("{certificate} with the key {key}: {}", told(error)))
+        SecurityError::Tls(format!(
+            "{certificate} with the key {key}: {}",
+            explain(error)
+        ))
     })?;
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
@@ -167,7 +170,7 @@ const EXPLAINED: [(&str, &str); 9] = [
 ];
 
 /// Formats a TLS error, with an explanation if it is a cryptic one.
-pub(crate) fn told(error: impl std::fmt::Display) -> String {
+pub(crate) fn explain(error: impl std::fmt::Display) -> String {
     let text = error.to_string();
     match EXPLAINED.iter().find(|(words, _)| text.contains(words)) {
         Some((_, meaning)) => format!("{text}: {meaning}"),
@@ -178,6 +181,6 @@ pub(crate) fn told(error: impl std::fmt::Display) -> String {
 fn unusable(path: &Path, reason: &dyn std::fmt::Display) -> SecurityError {
     SecurityError::File {
         path: path.to_owned(),
-        reason: told(reason),
+        reason: explain(reason),
     }
 }

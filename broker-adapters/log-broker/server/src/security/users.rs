@@ -17,7 +17,7 @@ pub(crate) struct Users {
     /// Users from the configuration.
     users: HashMap<Arc<str>, Vec<Verifier>>,
     /// Users created through the Kafka protocol.
-    made: HashMap<Arc<str>, Vec<Verifier>>,
+    stored: HashMap<Arc<str>, Vec<Verifier>>,
     /// The key for deriving salts, and decoy verifiers for nonexistent users.
     secret: Arc<[u8]>,
     /// Caches the [`Users::proof`] of each user's verified password.
@@ -47,7 +47,7 @@ impl Users {
         }
         Ok(Self {
             users: known,
-            made: HashMap::new(),
+            stored: HashMap::new(),
             secret,
             proved: Mutex::default(),
         })
@@ -63,16 +63,16 @@ impl Users {
     }
 
     /// Returns a copy with these stored users. A configured user of the same name takes precedence.
-    pub fn with(&self, made: impl IntoIterator<Item = (Arc<str>, Verifier)>) -> Self {
+    pub fn with(&self, stored: impl IntoIterator<Item = (Arc<str>, Verifier)>) -> Self {
         let mut users = Self {
             users: self.users.clone(),
-            made: HashMap::new(),
+            stored: HashMap::new(),
             secret: self.secret.clone(),
             proved: Mutex::default(),
         };
-        for (name, verifier) in made {
+        for (name, verifier) in stored {
             if !users.is_configured(&name) {
-                users.made.entry(name).or_default().push(verifier);
+                users.stored.entry(name).or_default().push(verifier);
             }
         }
         users
@@ -90,16 +90,20 @@ impl Users {
 
     /// Returns a user's verifiers, or `None` if the user does not exist.
     pub fn get(&self, name: &str) -> Option<&Vec<Verifier>> {
-        self.users.get(name).or_else(|| self.made.get(name))
+        self.users.get(name).or_else(|| self.stored.get(name))
     }
 
     /// Returns all user names.
     pub fn names(&self) -> BTreeSet<Arc<str>> {
-        self.users.keys().chain(self.made.keys()).cloned().collect()
+        self.users
+            .keys()
+            .chain(self.stored.keys())
+            .cloned()
+            .collect()
     }
 
     fn all(&self) -> impl Iterator<Item = &Vec<Verifier>> {
-        self.users.values().chain(self.made.values())
+        self.users.values().chain(self.stored.values())
     }
 
     /// Returns a user's SCRAM verifier. If the user does not exist or has none for this mechanism,
@@ -234,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn somebody_who_is_not_there_looks_like_one_who_is_also_after_a_restart() {
+    fn a_decoy_resembles_a_real_user_even_after_a_restart() {
         let shapes = [(20_000, 40), (5_000, 12)];
         let (before, after) = (users(&shapes), users(&shapes));
         let mut seen = std::collections::HashSet::new();
@@ -257,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_learns_from_salts_who_comes_and_goes_or_has_another_password() {
+    fn salts_do_not_reveal_user_or_password_changes() {
         let users = |passwords: &[(&str, &str)]| {
             let users = passwords.iter().map(|(name, password)| User {
                 name: (*name).to_owned(),

@@ -13,7 +13,7 @@ use super::{Invalid, Kind, amended};
 const VALUE_BYTES_MAX: usize = 128;
 
 /// A setting that is stored but has no effect.
-pub(crate) struct Kept {
+pub(crate) struct InertConfig {
     pub name: &'static str,
     /// The value that best describes this broker's behaviour.
     pub default: &'static str,
@@ -38,7 +38,7 @@ const NO_SHARE_GROUPS: &str = "No effect: share groups are not supported.";
 const NO_LIMIT: &str = "9223372036854775807";
 
 /// All settings that have no effect.
-pub(crate) const KEPT: &[Kept] = &[
+pub(crate) const INERT_CONFIGS: &[InertConfig] = &[
     kept("compression.type", "producer", Kind::String, AS_THEY_COME),
     kept("compression.gzip.level", "-1", Kind::Int, AS_THEY_COME),
     kept("compression.lz4.level", "9", Kind::Int, AS_THEY_COME),
@@ -133,8 +133,13 @@ pub(crate) const KEPT: &[Kept] = &[
     ),
 ];
 
-const fn kept(name: &'static str, default: &'static str, kind: Kind, why: &'static str) -> Kept {
-    Kept {
+const fn kept(
+    name: &'static str,
+    default: &'static str,
+    kind: Kind,
+    why: &'static str,
+) -> InertConfig {
+    InertConfig {
         name,
         default,
         kind,
@@ -142,10 +147,10 @@ const fn kept(name: &'static str, default: &'static str, kind: Kind, why: &'stat
     }
 }
 
-impl Kept {
+impl InertConfig {
     /// The setting of this name.
     pub fn find(name: &str) -> Option<&'static Self> {
-        KEPT.iter().find(|kept| kept.name == name)
+        INERT_CONFIGS.iter().find(|kept| kept.name == name)
     }
 
     /// Returns the stored value, if any.
@@ -210,17 +215,17 @@ mod tests {
     #[test]
     fn what_is_set_is_kept_and_what_cannot_be_is_refused() {
         let mut options = TopicOptions::default();
-        let segment = Kept::find("segment.ms").expect("known");
+        let segment = InertConfig::find("segment.ms").expect("known");
         segment.set(&mut options, Some("3600000")).expect("kept");
         assert_eq!(segment.get(&options).map(|v| &**v), Some("3600000"));
         let refused = segment.set(&mut options, Some("soon")).unwrap_err();
         assert!(refused.contains("a whole number"), "{refused}");
         segment.set(&mut options, None).expect("the default");
-        for kept in KEPT {
+        for kept in INERT_CONFIGS {
             kept.set(&mut options, Some(kept.default)).expect("valid");
         }
         assert_eq!(options, TopicOptions::default(), "defaults take no room");
-        let replicas = Kept::find("leader.replication.throttled.replicas").expect("known");
+        let replicas = InertConfig::find("leader.replication.throttled.replicas").expect("known");
         replicas
             .amend(&mut options, "0:1,1:1", true)
             .expect("a list");

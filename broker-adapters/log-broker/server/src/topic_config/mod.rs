@@ -4,7 +4,7 @@ mod inert;
 
 use outbox_log_broker::{Cleanup, Flush, Timestamps, TopicOptions, limits};
 
-pub(crate) use inert::{KEPT, Kept};
+pub(crate) use inert::{INERT_CONFIGS, InertConfig};
 
 /// One setting of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -213,7 +213,7 @@ pub(crate) fn set(
             config.reset(options, defaults);
             Ok(())
         }
-        (None, value) => match Kept::find(name) {
+        (None, value) => match InertConfig::find(name) {
             Some(kept) => {
                 kept.set(options, value.map(str::trim))
                     .unwrap_or_else(not_stored);
@@ -231,7 +231,7 @@ pub(crate) fn amend(
     text: &str,
     add: bool,
 ) -> Result<(), Invalid> {
-    match (TopicConfig::find(name), Kept::find(name)) {
+    match (TopicConfig::find(name), InertConfig::find(name)) {
         (Some(config), _) => config.amend(options, text, add),
         (None, Some(kept)) => {
             kept.amend(options, text, add).unwrap_or_else(not_stored);
@@ -398,7 +398,7 @@ mod tests {
             ..TopicOptions::default()
         };
         assert_eq!(options, expected);
-        for kept in KEPT {
+        for kept in INERT_CONFIGS {
             super::set(&mut options, &defaults, kept.name, Some(&"1".repeat(18))).expect(kept.name);
         }
         options.check().expect("the log accepts it");

@@ -228,7 +228,7 @@ fn setting(described: &DescribeConfigsResult, name: &str) -> (String, i8, bool) 
 }
 
 #[tokio::test]
-async fn the_configuration_of_a_topic_is_described_and_says_what_an_acknowledgement_means() {
+async fn the_topic_configuration_is_described_including_its_flush_mode() {
     let rig = Rig::start().await;
     let mut client = rig.connect().await;
     let relaxed = with_config(topic("relaxed", 1), "flush", "async");
@@ -312,7 +312,7 @@ async fn single_settings_are_changed_and_the_others_stay() {
 }
 
 #[tokio::test]
-async fn whoever_changes_another_setting_at_the_same_time_undoes_nothing() {
+async fn concurrent_changes_to_different_settings_lose_no_update() {
     let rig = Rig::with_topic(1).await;
     let (mut one, mut other) = (rig.connect().await, rig.connect().await);
     for round in 1..20 {
@@ -443,7 +443,7 @@ async fn the_cluster_is_this_broker() {
 }
 
 #[tokio::test]
-async fn what_a_client_may_do_is_told_when_it_asks() {
+async fn authorized_operations_are_returned_on_request() {
     let rig = Rig::with_topic(1).await;
     let mut client = rig.connect().await;
     let silent = MetadataRequest::default().with_topics(None);

@@ -32,7 +32,7 @@ async fn produce_is_advertised_from_version_0_so_that_librdkafka_compresses() {
 }
 
 #[tokio::test]
-async fn the_versions_that_librdkafka_looks_for_are_all_there() {
+async fn all_versions_that_librdkafka_requires_are_advertised() {
     let served = served(3).await;
     for (key, version) in [(0, 3), (0, 7), (1, 4), (1, 10), (2, 1)] {
         let found = served.iter().find(|(k, ..)| *k == key);

@@ -119,7 +119,7 @@ async fn a_group_with_members_is_neither_reset_nor_deleted() {
 }
 
 #[tokio::test]
-async fn the_client_logs_in_and_says_when_it_cannot() {
+async fn the_client_logs_in_and_reports_a_failed_login() {
     let rig = guarded(|_| {}).await;
     let mut options = ClientOptions::new(rig.broker.local_addr().to_string());
     let mut connect = async |user: &str, password: &str| {
@@ -136,7 +136,7 @@ async fn the_client_logs_in_and_says_when_it_cannot() {
 }
 
 #[tokio::test]
-async fn an_address_where_nobody_answers_is_named() {
+async fn the_error_names_an_unreachable_address() {
     // Nothing listens on port 1.
     let options = ClientOptions::new("127.0.0.1:1");
     let refused = Admin::connect(&options).await.expect_err("nobody there");

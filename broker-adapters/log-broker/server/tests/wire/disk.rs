@@ -13,12 +13,12 @@ use proto_kafka::messages::{LeaveGroupRequest, MetadataRequest, OffsetCommitRequ
 use crate::groups::offsets::{commit_request, committed};
 use crate::groups::rig::{LEAVE, Member, group, hasty, text};
 use crate::offsets::list;
-use crate::rig::{Client, PATIENCE, Rig, TOPIC, batch, options, values};
+use crate::rig::{Client, Rig, TIMEOUT, TOPIC, batch, options, values};
 
 const KAFKA_STORAGE_ERROR: i16 = 56;
 
 /// What goes wrong with the disk, if anything does.
-type Trouble = Arc<Mutex<Option<io::ErrorKind>>>;
+type Fault = Arc<Mutex<Option<io::ErrorKind>>>;
 
 /// Long enough for a response that is not blocked.
 const A_LITTLE: Duration = Duration::from_millis(300);
@@ -47,7 +47,7 @@ impl Pause {
     }
 
     /// Waits until a call is blocked.
-    fn until_felt(&self) {
+    fn until_blocked(&self) {
         let state = self.state.lock().expect("no panic");
         let felt = self.changed.wait_while(state, |it| it.1 == 0);
         drop(felt.expect("no panic"));
@@ -56,35 +56,35 @@ impl Pause {
 
 /// The real disk with fault injection. While a fault is set, every write fails.
 #[derive(Clone, Default)]
-struct Troubled {
-    trouble: Trouble,
+struct FaultyDisk {
+    fault: Fault,
     pause: Arc<Pause>,
     reads: Arc<Pause>,
 }
 
-struct TroubledFile {
-    trouble: Trouble,
+struct FaultyFile {
+    fault: Fault,
     pause: Arc<Pause>,
     reads: Arc<Pause>,
     file: Arc<dyn File>,
 }
 
-fn check(trouble: &Trouble) -> io::Result<()> {
-    match *trouble.lock().expect("no panic") {
+fn check(fault: &Fault) -> io::Result<()> {
+    match *fault.lock().expect("no panic") {
         Some(kind) => Err(kind.into()),
         None => Ok(()),
     }
 }
 
-impl Troubled {
-    fn set(&self, trouble: Option<io::ErrorKind>) {
-        *self.trouble.lock().expect("no panic") = trouble;
+impl FaultyDisk {
+    fn set(&self, fault: Option<io::ErrorKind>) {
+        *self.fault.lock().expect("no panic") = fault;
     }
 }
 
-impl Storage for Troubled {
+impl Storage for FaultyDisk {
     fn create_dir(&self, dir: &Path) -> io::Result<()> {
-        check(&self.trouble)?;
+        check(&self.fault)?;
         Disk.create_dir(dir)
     }
 
@@ -94,10 +94,10 @@ impl Storage for Troubled {
 
     fn open(&self, path: &Path, mode: Mode) -> io::Result<Arc<dyn File>> {
         if mode != Mode::Read {
-            check(&self.trouble)?;
+            check(&self.fault)?;
         }
-        Ok(Arc::new(TroubledFile {
-            trouble: self.trouble.clone(),
+        Ok(Arc::new(FaultyFile {
+            fault: self.fault.clone(),
             pause: self.pause.clone(),
             reads: self.reads.clone(),
             file: Disk.open(path, mode)?,
@@ -105,44 +105,44 @@ impl Storage for Troubled {
     }
 
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
-        check(&self.trouble)?;
+        check(&self.fault)?;
         Disk.rename(from, to)
     }
 
     fn remove(&self, path: &Path) -> io::Result<()> {
-        check(&self.trouble)?;
+        check(&self.fault)?;
         Disk.remove(path)
     }
 
     fn remove_dir(&self, dir: &Path) -> io::Result<()> {
-        check(&self.trouble)?;
+        check(&self.fault)?;
         Disk.remove_dir(dir)
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        check(&self.trouble)?;
+        check(&self.fault)?;
         Disk.sync_dir(dir)
     }
 
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>> {
-        check(&self.trouble)?;
+        check(&self.fault)?;
         Disk.lock(path)
     }
 }
 
-impl File for TroubledFile {
+impl File for FaultyFile {
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize> {
         self.reads.pass();
         self.file.read_at(buf, position)
     }
 
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()> {
-        check(&self.trouble)?;
+        check(&self.fault)?;
         self.file.write_at(parts, position)
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
-        check(&self.trouble)?;
+        check(&self.fault)?;
         self.file.set_len(len)
     }
 
@@ -152,14 +152,14 @@ impl File for TroubledFile {
 
     fn sync(&self) -> io::Result<()> {
         self.pause.pass();
-        check(&self.trouble)?;
+        check(&self.fault)?;
         self.file.sync()
     }
 }
 
 /// Stores the record `before`, then injects the fault. Returns the disk, the broker and a client.
-async fn in_trouble(dir: &tempfile::TempDir, trouble: io::ErrorKind) -> (Troubled, Broker, Client) {
-    let disk = Troubled::default();
+async fn with_fault(dir: &tempfile::TempDir, fault: io::ErrorKind) -> (FaultyDisk, Broker, Client) {
+    let disk = FaultyDisk::default();
     let log_options = LogOptions::new(dir.path().join("log"));
     let log = Log::open_on(Arc::new(disk.clone()), log_options).expect("opens");
     let one = TopicOptions {
@@ -171,23 +171,23 @@ async fn in_trouble(dir: &tempfile::TempDir, trouble: io::ErrorKind) -> (Trouble
     let mut client = Client::connect(broker.local_addr()).await;
     let before = client.produce(0, batch(&["before"])).await;
     assert_eq!((before.error_code, before.base_offset), (0, 0));
-    disk.set(Some(trouble));
+    disk.set(Some(fault));
     for _ in 0..2 {
         let refused = client.produce(0, batch(&["lost"])).await;
-        assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR, "{trouble}");
+        assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR, "{fault}");
         assert_eq!(refused.base_offset, -1);
-        assert!(refused.error_message.is_some(), "{trouble}");
+        assert!(refused.error_message.is_some(), "{fault}");
         let read = client.fetch(0, 0).await;
-        assert_eq!(read.error_code, 0, "{trouble}");
-        assert_eq!(values(&read), [(0, "before".to_owned())], "{trouble}");
+        assert_eq!(read.error_code, 0, "{fault}");
+        assert_eq!(values(&read), [(0, "before".to_owned())], "{fault}");
     }
     (disk, broker, client)
 }
 
 #[tokio::test]
-async fn a_full_disk_refuses_records_serves_readers_and_goes_on_when_there_is_room() {
+async fn a_full_disk_rejects_writes_serves_reads_and_recovers() {
     let dir = tempfile::tempdir().expect("a folder");
-    let (disk, _broker, mut client) = in_trouble(&dir, io::ErrorKind::StorageFull).await;
+    let (disk, _broker, mut client) = with_fault(&dir, io::ErrorKind::StorageFull).await;
     disk.set(None);
     let after = client.produce(0, batch(&["after"])).await;
     assert_eq!((after.error_code, after.base_offset), (0, 1));
@@ -195,30 +195,30 @@ async fn a_full_disk_refuses_records_serves_readers_and_goes_on_when_there_is_ro
 
 #[tokio::test]
 async fn a_disk_that_fails_or_is_read_only_refuses_records_until_the_next_start() {
-    for trouble in [io::ErrorKind::ReadOnlyFilesystem, io::ErrorKind::Other] {
+    for fault in [io::ErrorKind::ReadOnlyFilesystem, io::ErrorKind::Other] {
         let dir = tempfile::tempdir().expect("a folder");
-        let (disk, broker, mut client) = in_trouble(&dir, trouble).await;
+        let (disk, broker, mut client) = with_fault(&dir, fault).await;
         disk.set(None);
         // The disk's contents are now unknown until recovery runs.
         let refused = client.produce(0, batch(&["lost"])).await;
-        assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR, "{trouble}");
-        assert!(broker.log().writable().is_err(), "{trouble}");
+        assert_eq!(refused.error_code, KAFKA_STORAGE_ERROR, "{fault}");
+        assert!(broker.log().writable().is_err(), "{fault}");
         broker.stop().await;
         let broker = Broker::start(options(&dir)).await.expect("starts again");
         let mut client = Client::connect(broker.local_addr()).await;
         let after = client.produce(0, batch(&["after"])).await;
-        assert_eq!(after.error_code, 0, "{trouble}");
+        assert_eq!(after.error_code, 0, "{fault}");
         let read = values(&client.fetch(0, 0).await);
-        assert_eq!(read.first(), Some(&(0, "before".to_owned())), "{trouble}");
+        assert_eq!(read.first(), Some(&(0, "before".to_owned())), "{fault}");
         let last = read.last().map(|(_, value)| value.as_str());
-        assert_eq!(last, Some("after"), "{trouble}");
+        assert_eq!(last, Some("after"), "{fault}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_member_begins_behind_what_is_still_being_committed_when_it_gets_its_share() {
     let dir = tempfile::tempdir().expect("a folder");
-    let disk = Troubled::default();
+    let disk = FaultyDisk::default();
     let log_options = LogOptions::new(dir.path().join("log"));
     let log = Log::open_on(Arc::new(disk.clone()), log_options).expect("opens");
     let mut options = options(&dir);
@@ -233,7 +233,7 @@ async fn a_member_begins_behind_what_is_still_being_committed_when_it_gets_its_s
     request.member_id = text(&first.id);
     request.generation_id_or_member_epoch = first.generation;
     let commit = first.client.send(8, &request).await;
-    disk.pause.until_felt();
+    disk.pause.until_blocked();
     let leaves = MemberIdentity::default().with_member_id(text(&first.id));
     let leave = LeaveGroupRequest::default()
         .with_group_id(group())
@@ -256,9 +256,9 @@ async fn a_member_begins_behind_what_is_still_being_committed_when_it_gets_its_s
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nobody_waits_for_somebody_elses_search_by_time() {
+async fn a_timestamp_lookup_does_not_block_other_clients() {
     let dir = tempfile::tempdir().expect("a folder");
-    let disk = Troubled::default();
+    let disk = FaultyDisk::default();
     let log_options = LogOptions::new(dir.path().join("log"));
     let log = Log::open_on(Arc::new(disk.clone()), log_options).expect("opens");
     let broker = Broker::start_on(log, options(&dir))
@@ -270,13 +270,13 @@ async fn nobody_waits_for_somebody_elses_search_by_time() {
     searching.produce(0, batch(&["x"])).await;
     disk.reads.set(true);
     let search = tokio::spawn(async move { list(&mut searching, 7, 0).await });
-    disk.reads.until_felt();
+    disk.reads.until_blocked();
     let mut other = Client::connect_from([127, 0, 0, 2], rig.broker.local_addr()).await;
     let goes_on = async {
         other.call(12, &MetadataRequest::default()).await;
         list(&mut other, 7, -1).await.offset
     };
-    let end = tokio::time::timeout(PATIENCE / 2, goes_on).await;
+    let end = tokio::time::timeout(TIMEOUT / 2, goes_on).await;
     disk.reads.set(false);
     assert_eq!(end, Ok(1));
     assert_eq!(search.await.expect("no panic").offset, 0);

@@ -9,7 +9,7 @@ use proto_kafka::messages::FetchRequest;
 use crate::rig::{Rig, TOPIC, batch, fetch_request, only_fetched, options, values};
 
 #[tokio::test]
-async fn readers_that_wait_hold_no_room_for_requests() {
+async fn waiting_fetches_hold_no_receive_budget() {
     let rig = Rig::with_topic(1).await;
     let mut request = fetch_request(&[(0, 0)]);
     (request.max_wait_ms, request.min_bytes) = (60_000, 1 << 20);
@@ -70,7 +70,7 @@ async fn a_topic_is_read_by_its_id_and_its_successor_is_not() {
 }
 
 #[tokio::test]
-async fn answers_that_are_sent_from_their_files_come_whole_and_in_their_places() {
+async fn records_sent_from_files_arrive_intact_and_in_order() {
     let rig = Rig::with_topic(3).await;
     let mut client = rig.connect().await;
     // Two partitions are large enough to be sent from their files, and the one between them is
@@ -178,7 +178,7 @@ async fn a_long_poll_waits_for_as_many_bytes_as_it_wants() {
 }
 
 #[tokio::test]
-async fn who_is_behind_does_not_wait_for_more_at_the_end_of_a_segment() {
+async fn a_lagging_consumer_does_not_wait_at_the_end_of_a_segment() {
     let rig = Rig::start().await;
     let small = TopicOptions {
         segment_bytes: 3_000,
@@ -224,7 +224,7 @@ async fn a_topic_that_is_not_there_is_an_error() {
 }
 
 #[tokio::test]
-async fn large_batches_that_nobody_has_read_since_the_start_come_at_once_to_each_of_many() {
+async fn large_batches_unread_since_startup_reach_many_consumers_promptly() {
     const PARTITIONS: i32 = 6;
     let rig = Rig::with_topic(PARTITIONS as u32).await;
     let value = "x".repeat(2 << 20);

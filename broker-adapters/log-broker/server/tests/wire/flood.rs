@@ -9,15 +9,15 @@ use socket2::{Domain, Socket, Type};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::rig::{Client, PATIENCE, Rig};
+use crate::rig::{Client, Rig, TIMEOUT};
 
-const PLACES: usize = 64;
+const SLOTS: usize = 64;
 /// A loopback connection succeeds within this time unless its SYN was dropped.
 const AT_ONCE: Duration = Duration::from_millis(200);
 
 #[tokio::test]
 async fn a_flood_of_connections_is_closed_as_it_comes_and_others_get_in() {
-    let rig = Rig::start_with(|options| options.connections_max = PLACES).await;
+    let rig = Rig::start_with(|options| options.connections_max = SLOTS).await;
     let addr = rig.broker.local_addr();
     let is_served = async |last| {
         let mut client = Client::connect_from([127, 0, 0, last], addr).await;
@@ -31,9 +31,9 @@ async fn a_flood_of_connections_is_closed_as_it_comes_and_others_get_in() {
     let (_frozen, thawed) = std::sync::mpsc::channel::<()>();
     spawn_blocking(move || thawed.recv());
     tokio::time::pause();
-    for n in 0..=PLACES + FLOOD_BURST {
+    for n in 0..=SLOTS + FLOOD_BURST {
         Client::connect_from([127, 0, 0, 2], addr).await;
-        if n % PLACES == 0 {
+        if n % SLOTS == 0 {
             assert!(is_served(1).await, "behind {n}");
         }
     }
@@ -57,5 +57,5 @@ async fn a_flood_of_connections_is_closed_as_it_comes_and_others_get_in() {
     let is_filtered = cfg!(target_os = "linux");
     assert_eq!([1, 2, 4].map(gets_through), [true, !is_filtered, true]);
     tokio::time::resume();
-    assert!(timeout(PATIENCE, is_served(2)).await.expect("in time"));
+    assert!(timeout(TIMEOUT, is_served(2)).await.expect("in time"));
 }

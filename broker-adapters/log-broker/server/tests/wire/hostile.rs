@@ -136,7 +136,7 @@ async fn a_connection_that_never_asks_for_anything_is_closed_long_before_one_tha
 }
 
 #[tokio::test]
-async fn two_thousand_quiet_connections_take_little_and_disturb_nobody() {
+async fn two_thousand_idle_connections_use_little_memory_and_block_no_client() {
     let rig = Rig::with_topic(1).await;
     let before = resident_bytes();
     let mut quiet = Vec::new();
@@ -177,7 +177,7 @@ fn resident_bytes() -> usize {
 }
 
 #[tokio::test]
-async fn readers_that_do_not_read_hold_bounded_memory_and_stop_nobody() {
+async fn stalled_consumers_hold_bounded_memory_and_block_no_client() {
     let rig = Rig::with_topic(1).await;
     let mut client = rig.connect().await;
     let value = "x".repeat(1 << 20);
@@ -225,7 +225,7 @@ proptest! {
             use tokio::io::AsyncReadExt;
             let mut answer = Vec::new();
             let ended = client.stream.read_to_end(&mut answer);
-            let ended = tokio::time::timeout(crate::rig::PATIENCE, ended).await;
+            let ended = tokio::time::timeout(crate::rig::TIMEOUT, ended).await;
             let _ = ended.expect("answered or closed in time");
             still_served(&rig).await;
         });

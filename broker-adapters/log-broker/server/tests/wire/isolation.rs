@@ -28,8 +28,8 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::rig::{
-    Client, PATIENCE, Rig, TOPIC, altered, batch, empty_produce, fetch_request, frame,
-    only_fetched, produce_request, topic_name,
+    Client, Rig, TIMEOUT, TOPIC, altered, batch, empty_produce, fetch_request, frame, only_fetched,
+    produce_request, topic_name,
 };
 use crate::security::rig::{authenticate, guarded, handshake, logged_in};
 
@@ -41,7 +41,7 @@ fn announcing(bytes: usize) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn silent_connections_lock_nobody_out_however_many_they_are() {
+async fn silent_connections_never_lock_out_clients() {
     const MAX: usize = 64;
     let rig = Rig::start_with(|options| options.connections_max = MAX).await;
     let mut honest = rig.connect().await;
@@ -81,7 +81,7 @@ async fn a_request_must_be_whole_in_time_however_often_a_byte_of_it_comes() {
 }
 
 #[tokio::test]
-async fn whoever_announces_much_and_sends_little_keeps_no_other_user_waiting() {
+async fn an_incomplete_large_request_blocks_no_other_user() {
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 1).await;
     let mut slow = Vec::new();
@@ -121,7 +121,7 @@ async fn few_requests_of_one_user_that_are_too_large_are_read_through_at_a_time(
 }
 
 #[tokio::test]
-async fn who_writes_to_more_partitions_than_he_has_room_for_waits_for_his_answers_only() {
+async fn a_producer_over_its_partition_budget_waits_only_for_its_own_responses() {
     let rig = Rig::with_topic(1).await;
     let mut wide = empty_produce(PRODUCE_PARTITIONS_MAX);
     // So that each waits for the disk.
@@ -140,14 +140,14 @@ async fn who_writes_to_more_partitions_than_he_has_room_for_waits_for_his_answer
         let (sent, ()) = tokio::join!(write.write_all(&requests), answers);
         sent.expect("sent");
     };
-    let all = timeout(3 * PATIENCE, join_all((0..ahead).map(|_| write()))).await;
+    let all = timeout(3 * TIMEOUT, join_all((0..ahead).map(|_| write()))).await;
     all.expect("nobody waits for himself");
     let stored = rig.connect().await.fetch(0, 0).await.high_watermark;
     assert_eq!(stored as usize, ahead * ahead);
 }
 
 #[tokio::test]
-async fn who_has_said_all_and_closed_is_heard_though_he_waits_behind_others_of_his_address() {
+async fn a_half_closed_client_is_served_after_waiting_for_admission() {
     let rig = Rig::with_topic(1).await;
     let mut others = Vec::new();
     // Enough connections that the last client is still queued at the first disconnect check.
@@ -164,7 +164,7 @@ async fn who_has_said_all_and_closed_is_heard_though_he_waits_behind_others_of_h
 }
 
 #[tokio::test]
-async fn whoever_guesses_on_many_connections_keeps_nobody_from_logging_in_elsewhere() {
+async fn password_guessing_does_not_block_logins_from_other_addresses() {
     const GUESSES: usize = 400;
     let rig = guarded(|_| {}).await;
     let addr = rig.broker.local_addr();
@@ -191,7 +191,7 @@ async fn whoever_guesses_on_many_connections_keeps_nobody_from_logging_in_elsewh
 }
 
 #[tokio::test]
-async fn a_reader_who_waits_for_more_than_an_answer_holds_gets_a_full_one_at_once() {
+async fn min_bytes_above_the_response_limit_returns_a_full_response_immediately() {
     let rig = Rig::with_topic(1).await;
     let mut client = rig.connect().await;
     let value = "x".repeat(1 << 20);
@@ -210,8 +210,7 @@ async fn a_reader_who_waits_for_more_than_an_answer_holds_gets_a_full_one_at_onc
 }
 
 #[tokio::test]
-async fn readers_who_ask_for_little_and_read_nothing_get_no_more_than_their_share_of_large_batches()
-{
+async fn stalled_consumers_get_only_their_share_of_large_batches() {
     const BATCH: usize = 6 << 20;
     let in_files = FETCH_FILES_MAX / FETCH_FILES_SHARES;
     let rig = Rig::start().await;
@@ -260,7 +259,7 @@ fn patient(partitions: i32) -> FetchRequest {
 }
 
 #[tokio::test]
-async fn readers_who_wait_for_many_partitions_are_bounded_together() {
+async fn waiting_fetches_share_a_partition_budget() {
     const PARTITIONS: u32 = 10_000;
     let rig = Rig::with_topic(PARTITIONS).await;
     let request = patient(PARTITIONS as i32);
@@ -282,7 +281,7 @@ async fn readers_who_wait_for_many_partitions_are_bounded_together() {
 }
 
 #[tokio::test]
-async fn a_reader_who_is_gone_waits_no_longer() {
+async fn a_disconnect_cancels_a_waiting_fetch() {
     let rig = Rig::start_with(|options| options.connections_max = CONNECTIONS_LEAST).await;
     rig.create_topic(TOPIC, 1).await;
     let mut gone = Vec::new();
@@ -421,7 +420,7 @@ fn alteration(topic: &str, retention_ms: usize) -> IncrementalAlterConfigsReques
 }
 
 #[tokio::test]
-async fn somebody_elses_topic_is_altered_between_alterations_on_many_connections() {
+async fn alterations_on_many_connections_do_not_starve_another_client() {
     const MANY: usize = 64;
     let rig = Rig::with_topic(1).await;
     rig.create_topic("refunds", 1).await;

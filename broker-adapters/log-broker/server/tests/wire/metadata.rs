@@ -71,7 +71,7 @@ async fn a_topic_that_is_asked_for_is_created_at_once() {
 }
 
 #[tokio::test]
-async fn whoever_names_very_many_new_topics_gets_them_some_at_a_time() {
+async fn auto_creation_is_limited_per_request() {
     let rig = Rig::start_with(|options| options.topic.partitions = 1).await;
     let names: Vec<_> = (0..150).map(|n| format!("new-{n}")).collect();
     let names: Vec<_> = names.iter().map(String::as_str).collect();
@@ -97,7 +97,7 @@ async fn names_that_cannot_be_keep_no_topic_from_being_created() {
 }
 
 #[tokio::test]
-async fn a_topic_is_not_created_when_the_client_or_the_broker_says_so() {
+async fn the_client_or_the_broker_can_disable_auto_creation() {
     let rig = Rig::start().await;
     let mut client = rig.connect().await;
     let answer = client.call(9, &request(Some(&["new"]), false)).await;
@@ -141,7 +141,7 @@ async fn a_topic_is_found_by_its_id_also_after_a_restart_and_no_other_one_is() {
 }
 
 #[tokio::test]
-async fn a_topic_for_which_there_is_no_room_is_refused_for_good_and_nobody_waits_for_it() {
+async fn a_topic_beyond_the_limit_gets_a_fatal_error() {
     let rig = Rig::with_topic(PARTITIONS_MAX).await;
     let mut client = rig.connect().await;
     let answer = client.call(12, &request(Some(&["new"]), true)).await;
@@ -172,7 +172,7 @@ async fn a_name_that_cannot_be_is_an_error() {
 }
 
 #[tokio::test]
-async fn clients_are_told_the_address_that_is_advertised() {
+async fn clients_get_the_advertised_address() {
     let rig = Rig::start_with(|options| {
         options.advertised = Some("broker.example.com:1234".parse().expect("an address"));
     })

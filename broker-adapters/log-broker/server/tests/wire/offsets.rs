@@ -92,7 +92,7 @@ async fn the_latest_of_what_is_left_is_found_wherever_records_were_deleted() {
 }
 
 #[tokio::test]
-async fn a_record_is_found_by_its_own_time_whatever_its_batch_says_and_however_it_is_packed() {
+async fn timestamp_lookups_use_record_timestamps_regardless_of_header_and_compression() {
     let plain = batch_of(&[(1000, "a"), (3000, "b"), (2000, "c")]);
     for batch in [in_zstd(&plain), plain] {
         for said in [3000, -1, 1000, i64::MAX] {

@@ -16,7 +16,7 @@ const LAST_OFFSET_DELTA: usize = 23;
 const PRODUCER_ID: usize = 43;
 
 #[tokio::test]
-async fn every_version_stores_and_tells_the_offset() {
+async fn every_version_stores_and_returns_the_offset() {
     let rig = Rig::with_topic(1).await;
     let mut client = rig.connect().await;
     for version in 3..=9 {
@@ -60,7 +60,7 @@ async fn a_request_that_is_too_large_is_answered_and_the_next_one_served() {
 }
 
 #[tokio::test]
-async fn a_batch_as_large_as_its_topic_was_told_to_take_is_stored_and_read() {
+async fn a_batch_at_the_topic_size_limit_is_stored_and_read() {
     let rig = Rig::start().await;
     let options = TopicOptions {
         partitions: 1,
@@ -320,7 +320,7 @@ async fn a_request_that_comes_byte_by_byte_is_read() {
 }
 
 #[tokio::test]
-async fn the_time_that_the_log_stamped_is_told() {
+async fn the_log_append_time_is_returned() {
     let rig = Rig::start().await;
     let options = outbox_log_broker::TopicOptions {
         partitions: 1,

@@ -24,7 +24,7 @@ use tokio::time::timeout;
 pub const TOPIC: &str = "orders";
 
 /// A test that waits longer than this has failed.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running broker and its directory.
 pub struct Rig {
@@ -110,7 +110,7 @@ impl Client {
 
     /// The next frame, without its length.
     pub async fn receive_raw(&mut self) -> Bytes {
-        let received = timeout(PATIENCE, async {
+        let received = timeout(TIMEOUT, async {
             let length = self.stream.read_i32().await.expect("an answer");
             let mut body = vec![0; length as usize];
             self.stream.read_exact(&mut body).await.expect("all of it");
@@ -174,7 +174,7 @@ impl Client {
     /// Like [`Client::expect_closed`], with `what` in the failure message.
     pub async fn expect_closed_on(&mut self, what: &str) {
         let mut rest = Vec::new();
-        let read = timeout(PATIENCE, self.stream.read_to_end(&mut rest)).await;
+        let read = timeout(TIMEOUT, self.stream.read_to_end(&mut rest)).await;
         // A reset counts as a close. It happens when the broker leaves bytes unread.
         assert!(read.is_ok(), "not closed in time on {what}");
         assert!(

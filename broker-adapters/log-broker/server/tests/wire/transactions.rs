@@ -182,7 +182,7 @@ async fn a_transaction_is_seen_when_it_is_committed_and_named_when_it_is_aborted
 }
 
 #[tokio::test]
-async fn whoever_takes_the_id_shuts_out_its_holder_in_the_words_of_each_version() {
+async fn taking_over_a_transactional_id_fences_its_holder_in_every_version() {
     let rig = Rig::with_topic(1).await;
     let mut old = Producer::begin(&rig).await;
     assert_eq!(old.add(3, &[0]).await, [0]);
@@ -236,7 +236,7 @@ async fn offsets_are_a_groups_from_the_commit_on() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_is_refused_with_the_error_that_says_so() {
+async fn invalid_requests_get_the_matching_error() {
     let rig = Rig::with_topic(1).await;
     let mut producer = Producer::begin(&rig).await;
     assert_eq!(

@@ -166,7 +166,7 @@ impl Client {
         let what = format!("look up the offsets of {topic:?} partition {partition}");
         let found = answer.topics.iter().flat_map(|t| &t.partitions).next();
         let found =
-            found.ok_or_else(|| self.confused(&format!("{what}: the response is empty")))?;
+            found.ok_or_else(|| self.protocol_error(&format!("{what}: the response is empty")))?;
         if found.error_code == ErrorCode::UnknownTopicOrPartition.code() {
             return Ok(None);
         }

@@ -148,17 +148,17 @@ impl Client {
             .with_topics(topics.collect());
         let answer = self.call(COMMIT_VERSION, &request, Duration::ZERO).await?;
         let what = format!("commit offsets of group {group:?}");
-        let mut said = 0;
+        let mut covered = 0;
         for partition in answer.topics.iter().flat_map(|t| &t.partitions) {
             if partition.error_code != ErrorCode::UnknownTopicId.code() {
                 ClientError::check(&what, partition.error_code, None)?;
             }
-            said += 1;
+            covered += 1;
         }
-        match said == next.len() {
+        match covered == next.len() {
             true => Ok(()),
-            false => Err(self.confused(&format!(
-                "{what}: the response covers only {said} partitions"
+            false => Err(self.protocol_error(&format!(
+                "{what}: the response covers only {covered} partitions"
             ))),
         }
     }
@@ -184,7 +184,7 @@ impl Client {
             joined = self.join_as(options, known.insert(id)).await?;
         }
         let Joined::Member(member, members) = joined else {
-            return Err(self.confused(&"the broker assigned a group member id twice"));
+            return Err(self.protocol_error(&"the broker assigned a group member id twice"));
         };
         *known = Some(member.id.clone());
         let assignments = match members.is_empty() {
@@ -196,7 +196,7 @@ impl Client {
 
     async fn join_as(&self, options: &JoinOptions, id: &str) -> Result<Joined, ClientError> {
         let subscription =
-            codec::write_subscription(&options.topics).map_err(|e| self.confused(&e))?;
+            codec::write_subscription(&options.topics).map_err(|e| self.protocol_error(&e))?;
         let protocol = JoinGroupRequestProtocol::default()
             .with_name(text(PROTOCOL))
             .with_metadata(subscription);
@@ -221,7 +221,7 @@ impl Client {
         let mut members = Vec::with_capacity(answer.members.len());
         for member in answer.members {
             let subscription =
-                codec::read_subscription(member.metadata).map_err(|e| self.confused(&e))?;
+                codec::read_subscription(member.metadata).map_err(|e| self.protocol_error(&e))?;
             members.push((member.member_id.to_string(), subscription));
         }
         let member = Member {
@@ -241,7 +241,8 @@ impl Client {
         let partitions = self.topics().await?;
         let mut assignments = Vec::with_capacity(members.len());
         for (id, partitions) in spread(&members, &partitions) {
-            let assignment = codec::write_assignment(&partitions).map_err(|e| self.confused(&e))?;
+            let assignment =
+                codec::write_assignment(&partitions).map_err(|e| self.protocol_error(&e))?;
             assignments.push(
                 SyncGroupRequestAssignment::default()
                     .with_member_id(text(&id))
@@ -271,7 +272,7 @@ impl Client {
             None,
         )?;
         let partitions =
-            codec::read_assignment(answer.assignment).map_err(|e| self.confused(&e))?;
+            codec::read_assignment(answer.assignment).map_err(|e| self.protocol_error(&e))?;
         Ok(Assignment { member, partitions })
     }
 
@@ -370,9 +371,9 @@ fn spread(
             .collect();
         takers.sort_unstable();
         let mut next = 0;
-        for (place, id) in takers.iter().enumerate() {
+        for (position, id) in takers.iter().enumerate() {
             let count = partitions as usize;
-            let share = count / takers.len() + usize::from(place < count % takers.len());
+            let share = count / takers.len() + usize::from(position < count % takers.len());
             let until = next + share as u32;
             if let Some(own) = spread.get_mut(*id) {
                 own.extend((next..until).map(|partition| (topic.clone(), partition)));
@@ -420,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_is_left_over_gets_nothing_and_is_told_so() {
+    fn a_surplus_member_gets_an_empty_assignment() {
         let members = members(&[("a", &["t"]), ("b", &["t"])]);
         let spread = spread(&members, &[("t".into(), 1)].into());
         assert_eq!(spread["a"].len(), 1);

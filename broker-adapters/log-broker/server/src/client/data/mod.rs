@@ -108,7 +108,7 @@ impl Client {
     }
 
     /// Returns the error for a malformed response.
-    fn confused(&self, reason: &dyn std::fmt::Display) -> ClientError {
+    fn protocol_error(&self, reason: &dyn std::fmt::Display) -> ClientError {
         ClientError::Protocol {
             address: self.options.address.clone(),
             reason: reason.to_string(),

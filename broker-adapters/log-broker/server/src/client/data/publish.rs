@@ -117,10 +117,10 @@ impl Client {
     /// may not publish, and [`PublishRefusal::Client`] if the request fails.
     pub async fn check_publishes(&self) -> Result<(), PublishRefusal> {
         let nothing = Publication::default();
-        let mut answer = self.call_ours(self.question(), &nothing).await?;
-        let said = answer.unknown_tagged_fields.remove(&PUBLICATION);
-        let said = said.ok_or_else(|| self.not_ours())?;
-        match codec::read_published(said) {
+        let mut answer = self.call_ours(self.probe(), &nothing).await?;
+        let reported = answer.unknown_tagged_fields.remove(&PUBLICATION);
+        let reported = reported.ok_or_else(|| self.not_ours())?;
+        match codec::read_published(reported) {
             Ok(Published::Unavailable(problem)) => Err(PublishRefusal::Unavailable {
                 address: self.address().to_owned(),
                 problem,
@@ -130,7 +130,7 @@ impl Client {
     }
 
     /// Builds a probe: a request whose publication the broker must reject.
-    fn question(&self) -> ProduceRequest {
+    fn probe(&self) -> ProduceRequest {
         ProduceRequest::default()
             .with_acks(ACKS_REFUSED)
             .with_timeout_ms(self.timeout_ms())
@@ -147,7 +147,7 @@ impl Client {
         loop {
             let (mut connection, is_new) = self.take(&mut slot).await?;
             match self
-                .ask_and_call(&mut connection, &mut request, publication)
+                .probe_and_call(&mut connection, &mut request, publication)
                 .await
             {
                 Ok(answer) => {
@@ -163,7 +163,7 @@ impl Client {
     }
 
     /// Returns `None` if the broker does not support publications.
-    async fn ask_and_call(
+    async fn probe_and_call(
         &self,
         connection: &mut Connection,
         request: &mut ProduceRequest,
@@ -172,10 +172,8 @@ impl Client {
         let version = version_of(connection);
         if request.acks == ACKS_ALL && !connection.knows_publications {
             let nothing = codec::write_publication(&Publication::default(), version);
-            let question = self
-                .question()
-                .with_unknown_tagged_field(PUBLICATION, nothing);
-            let answer = connection.call(PUBLICATION_FROM, &question).await?;
+            let probe = self.probe().with_unknown_tagged_field(PUBLICATION, nothing);
+            let answer = connection.call(PUBLICATION_FROM, &probe).await?;
             if !answer.unknown_tagged_fields.contains_key(&PUBLICATION) {
                 return Ok(None);
             }
@@ -223,7 +221,7 @@ impl Client {
             return Err(self.not_ours());
         };
         let outcome = codec::read_published(outcome.clone());
-        match outcome.map_err(|e| self.confused(&e))? {
+        match outcome.map_err(|e| self.protocol_error(&e))? {
             Published::Stored => {
                 let partitions = answer.responses.iter().flat_map(|t| &t.partition_responses);
                 let first_offsets = partitions.map(|p| p.base_offset).collect();

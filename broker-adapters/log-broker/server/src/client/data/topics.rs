@@ -101,13 +101,18 @@ impl Client {
             .with_unknown_tagged_field(MADE_FOR, Bytes::copy_from_slice(destination.as_bytes()));
         let answer = self.call(CREATE_VERSION, &request, Duration::ZERO).await?;
         let what = format!("create topic {name:?}");
-        let said = answer.topics.first();
-        let said = said.ok_or_else(|| self.confused(&format!("{what}: the response is empty")))?;
-        if said.error_code == ErrorCode::TopicAlreadyExists.code() {
+        let reported = answer.topics.first();
+        let reported = reported
+            .ok_or_else(|| self.protocol_error(&format!("{what}: the response is empty")))?;
+        if reported.error_code == ErrorCode::TopicAlreadyExists.code() {
             // Another client created it first.
             return Ok(self.topic(name).await?.unwrap_or(partitions));
         }
-        ClientError::check(&what, said.error_code, said.error_message.as_deref())?;
+        ClientError::check(
+            &what,
+            reported.error_code,
+            reported.error_message.as_deref(),
+        )?;
         Ok(partitions)
     }
 

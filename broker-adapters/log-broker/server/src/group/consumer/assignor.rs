@@ -43,7 +43,7 @@ impl Assignor {
 
     /// Returns the target assignment of each of `readers`. Every partition of a subscribed topic
     /// goes to exactly one.
-    pub fn share_out(self, topics: &Topics, readers: &[Reader<'_>]) -> Vec<Partitions> {
+    pub fn assign(self, topics: &Topics, readers: &[Reader<'_>]) -> Vec<Partitions> {
         match self {
             Self::Uniform => uniform(topics, readers),
             Self::Range => range(topics, readers),
@@ -79,30 +79,30 @@ fn uniform(topics: &Topics, readers: &[Reader<'_>]) -> Vec<Partitions> {
         }
     }
     let mut loads = vec![0; readers.len()];
-    let mut scales: Vec<Scale> = Vec::new();
+    let mut balancers: Vec<Balancer> = Vec::new();
     for class in &classes {
-        let mut scale = Scale::default();
+        let mut balancer = Balancer::default();
         for partition in class.partitions() {
             let keeper = had.get(&partition).copied();
             match keeper.filter(|member| class.members.binary_search(member).is_ok()) {
                 Some(member) => {
-                    scale.held.entry(member).or_default().push(partition);
+                    balancer.held.entry(member).or_default().push(partition);
                     loads[member] += 1;
                 }
-                None => scale.free.push(partition),
+                None => balancer.free.push(partition),
             }
         }
-        scales.push(scale);
+        balancers.push(balancer);
     }
     for _ in 0..ROUNDS_MAX {
-        let moved = classes.iter().zip(&mut scales);
+        let moved = classes.iter().zip(&mut balancers);
         let moved: usize = moved.map(|(class, s)| s.settle(class, &mut loads)).sum();
         if moved == 0 {
             break;
         }
     }
     let mut shares = vec![Partitions::new(); readers.len()];
-    for (member, held) in scales.into_iter().flat_map(|scale| scale.held) {
+    for (member, held) in balancers.into_iter().flat_map(|balancer| balancer.held) {
         shares[member].extend(held);
     }
     shares
@@ -124,12 +124,12 @@ impl Class {
 
 /// The assignment of one class while it is being balanced.
 #[derive(Default)]
-struct Scale {
+struct Balancer {
     free: Vec<Partition>,
     held: HashMap<usize, Vec<Partition>>,
 }
 
-impl Scale {
+impl Balancer {
     /// Gives unassigned partitions to the least loaded members, then balances. Returns the number
     /// of partitions moved.
     fn settle(&mut self, class: &Class, loads: &mut [usize]) -> usize {

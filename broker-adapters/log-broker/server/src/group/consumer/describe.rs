@@ -10,7 +10,7 @@ use crate::group::{Client, GroupState};
 
 /// The details of a KIP-848 group.
 #[derive(Clone, Debug)]
-pub struct SharedOut {
+pub struct DescribedConsumerGroup {
     /// The group's state.
     pub state: GroupState,
     /// The group epoch, which rises with each new target assignment.
@@ -18,12 +18,12 @@ pub struct SharedOut {
     /// The assignor in use.
     pub assignor: Assignor,
     /// Its members.
-    pub members: Vec<DescribedReader>,
+    pub members: Vec<DescribedConsumer>,
 }
 
 /// The details of one member.
 #[derive(Clone, Debug)]
-pub struct DescribedReader {
+pub struct DescribedConsumer {
     /// Its id.
     pub id: Arc<str>,
     /// The group instance id of a static member.
@@ -55,8 +55,8 @@ impl ConsumerGroup {
     }
 
     /// Describes the group and its members.
-    pub fn describe(&self) -> SharedOut {
-        let members = self.members.iter().map(|(id, member)| DescribedReader {
+    pub fn describe(&self) -> DescribedConsumerGroup {
+        let members = self.members.iter().map(|(id, member)| DescribedConsumer {
             id: id.clone(),
             instance: member.instance.clone(),
             client: member.client.clone(),
@@ -66,7 +66,7 @@ impl ConsumerGroup {
             assigned: member.assigned.clone(),
             target: member.target.clone(),
         });
-        SharedOut {
+        DescribedConsumerGroup {
             state: self.state(),
             epoch: self.epoch,
             assignor: self.assignor(),

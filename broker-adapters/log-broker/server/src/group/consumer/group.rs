@@ -7,19 +7,19 @@ use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
 use super::assignor::{Assignor, Reader};
-use super::heartbeat::{Beat, JOINS, LEAVES, PAUSES, Told};
+use super::heartbeat::{Heartbeat, HeartbeatOutcome, JOINS, LEAVES, PAUSES};
 use super::member::Member;
 use super::names::{KnownNames, Names};
 use super::topics::{Partition, Partitions, Topic, Topics};
 use crate::group::{Commit, GroupError, GroupOptions, MemberRef, limits};
 
 /// The context of a heartbeat.
-pub struct Scene<'a> {
+pub struct HeartbeatContext<'a> {
     /// Monotonic time, in ms.
     pub now: u64,
     pub options: &'a GroupOptions,
     /// How many more bytes the group may use.
-    pub room: usize,
+    pub budget: usize,
     /// Looks up a topic by name.
     pub topic: &'a dyn Fn(&str) -> Option<Topic>,
 }
@@ -38,11 +38,11 @@ pub struct ConsumerGroup {
     known: KnownNames,
     /// The subscribed topics, as of the last refresh.
     pub topics: Topics,
-    looked_ms: u64,
+    refreshed_ms: u64,
     /// Whether the target assignment must be recomputed.
     stale: bool,
     /// The earliest time to recompute it.
-    rests_until_ms: u64,
+    backoff_until_ms: u64,
     /// The partitions that are assigned or still being revoked.
     taken: HashSet<Partition>,
     /// The group's accounted memory.
@@ -54,8 +54,8 @@ pub struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// Creates an empty group. Its first assignment waits until `rests_until_ms`.
-    pub fn new(now: u64, owner: Option<Arc<str>>, rests_until_ms: u64) -> Self {
+    /// Creates an empty group. Its first assignment waits until `backoff_until_ms`.
+    pub fn new(now: u64, owner: Option<Arc<str>>, backoff_until_ms: u64) -> Self {
         Self {
             owner,
             epoch: 1,
@@ -63,9 +63,9 @@ impl ConsumerGroup {
             instances: BTreeMap::new(),
             known: KnownNames::default(),
             topics: Topics::new(),
-            looked_ms: now,
+            refreshed_ms: now,
             stale: false,
-            rests_until_ms,
+            backoff_until_ms,
             taken: HashSet::new(),
             bytes: 0,
             wake_ms: None,
@@ -75,9 +75,11 @@ impl ConsumerGroup {
 
     /// Returns how many bytes a heartbeat can add to the group. Zero if the subscription is
     /// unchanged.
-    pub fn adds(&self, beat: &Beat) -> usize {
-        match self.members.get(self.earlier_self(beat)) {
-            Some(member) => beat.wanted_bytes().saturating_sub(member.wanted_bytes()),
+    pub fn adds(&self, beat: &Heartbeat) -> usize {
+        match self.members.get(self.stored_id(beat)) {
+            Some(member) => beat
+                .subscription_bytes()
+                .saturating_sub(member.subscription_bytes()),
             None if beat.epoch == JOINS => beat.bytes(),
             // The heartbeat will fail with UNKNOWN_MEMBER_ID.
             None => 0,
@@ -86,49 +88,57 @@ impl ConsumerGroup {
 
     /// Returns the id under which the member is stored. A restarted static member sends a different
     /// one.
-    fn earlier_self<'a>(&'a self, beat: &'a Beat) -> &'a Arc<str> {
+    fn stored_id<'a>(&'a self, beat: &'a Heartbeat) -> &'a Arc<str> {
         let named = beat.instance.as_ref().and_then(|i| self.instances.get(i));
         named.unwrap_or(&beat.member)
     }
 
     /// Handles a heartbeat: updates the member, reconciles it, and returns its assignment.
-    pub fn beat(&mut self, beat: Beat, scene: &Scene<'_>) -> Result<Told, GroupError> {
+    pub fn beat(
+        &mut self,
+        beat: Heartbeat,
+        context: &HeartbeatContext<'_>,
+    ) -> Result<HeartbeatOutcome, GroupError> {
         let joined = match beat.epoch {
-            LEAVES | PAUSES => return self.go(&beat, scene.now),
-            JOINS => self.admit(&beat, scene)?,
+            LEAVES | PAUSES => return self.handle_leave(&beat, context.now),
+            JOINS => self.admit(&beat, context)?,
             _ => self.check(&beat).map(|()| false)?,
         };
         // The member may have missed the last response, or lost its state.
         let lacks = self.members[&beat.member].epoch != beat.epoch || beat.epoch == JOINS;
-        let says_all = beat.owned.is_some()
+        let is_full_request = beat.owned.is_some()
             && beat.rebalance_timeout_ms.is_some()
             && (beat.names.is_some() || beat.pattern.is_some());
         let (member, owned) = (beat.member.clone(), beat.owned.clone());
         let joins = beat.epoch == JOINS;
-        self.stale |= self.update(beat, scene) || joined;
-        if let Err(error) = self.catch_up(joins, scene) {
-            self.give_up(&member, scene.now);
+        self.stale |= self.update(beat, context) || joined;
+        if let Err(error) = self.catch_up(joins, context) {
+            self.remove_member(&member, context.now);
             return Err(error);
         }
-        let differs = self.reconcile(&member, owned.as_ref(), scene.now);
+        let differs = self.reconcile(&member, owned.as_ref(), context.now);
         let is_settled = self.is_settled();
         let member = &self.members[&member];
-        let tell = lacks || says_all || differs;
-        Ok(Told {
+        let sends_assignment = lacks || is_full_request || differs;
+        Ok(HeartbeatOutcome {
             epoch: member.epoch,
             interval_ms: match is_settled {
-                true => limits::CONSUMER_BEAT_MS,
-                false => limits::CONSUMER_QUICK_BEAT_MS,
+                true => limits::CONSUMER_HEARTBEAT_MS,
+                false => limits::CONSUMER_QUICK_HEARTBEAT_MS,
             },
-            assignment: tell.then(|| member.assigned.clone()),
+            assignment: sends_assignment.then(|| member.assigned.clone()),
         })
     }
 
     /// Adds a member, resets a rejoining one, or replaces a static member's previous instance.
     /// Returns whether the group grew.
-    fn admit(&mut self, beat: &Beat, scene: &Scene<'_>) -> Result<bool, GroupError> {
+    fn admit(
+        &mut self,
+        beat: &Heartbeat,
+        context: &HeartbeatContext<'_>,
+    ) -> Result<bool, GroupError> {
         let id = &beat.member;
-        let before = self.earlier_self(beat).clone();
+        let before = self.stored_id(beat).clone();
         if let Some(mut member) = self.members.remove(&before) {
             if before != *id && !member.is_away() {
                 self.members.insert(before, member);
@@ -142,23 +152,23 @@ impl ConsumerGroup {
             self.name(beat);
             return Ok(false);
         }
-        if self.members.len() >= scene.options.members_max {
+        if self.members.len() >= context.options.members_max {
             return Err(GroupError::GroupFull);
         }
         self.members
-            .insert(id.clone(), Member::new(beat, scene.now));
+            .insert(id.clone(), Member::new(beat, context.now));
         self.name(beat);
         Ok(true)
     }
 
-    fn name(&mut self, beat: &Beat) {
+    fn name(&mut self, beat: &Heartbeat) {
         if let Some(instance) = &beat.instance {
             self.instances.insert(instance.clone(), beat.member.clone());
         }
     }
 
     /// Validates the member's identity and epoch.
-    fn check(&self, beat: &Beat) -> Result<(), GroupError> {
+    fn check(&self, beat: &Heartbeat) -> Result<(), GroupError> {
         let member = self.member(&beat.member, beat.instance.as_ref())?;
         // A member that missed the last response has the previous epoch, and a subset of its
         // assignment.
@@ -182,15 +192,15 @@ impl ConsumerGroup {
 
     /// Applies the heartbeat's fields to the member. Returns whether its subscription or assignor
     /// changed.
-    fn update(&mut self, beat: Beat, scene: &Scene<'_>) -> bool {
-        let now = scene.now;
+    fn update(&mut self, beat: Heartbeat, context: &HeartbeatContext<'_>) -> bool {
+        let now = context.now;
         let names = beat.names.map(|names| self.known.shared(names));
         let matched = beat.matched.map(|names| self.known.shared(names));
         let Some(member) = self.members.get_mut(&beat.member) else {
             return false;
         };
         member.client = beat.client;
-        member.expires_ms = now.saturating_add(scene.options.session_timeout_ms);
+        member.expires_ms = now.saturating_add(context.options.session_timeout_ms);
         member.rebalance_timeout_ms = beat
             .rebalance_timeout_ms
             .unwrap_or(member.rebalance_timeout_ms);
@@ -227,36 +237,38 @@ impl ConsumerGroup {
     /// Refreshes topic metadata periodically, and recomputes the target assignment after a change.
     /// In a large group both block the coordinator for milliseconds. A backoff follows, so that a
     /// member that keeps joining and leaving cannot stall the others.
-    fn catch_up(&mut self, joins: bool, scene: &Scene<'_>) -> Result<(), GroupError> {
+    fn catch_up(&mut self, joins: bool, context: &HeartbeatContext<'_>) -> Result<(), GroupError> {
         let due = match self.stale {
-            true => self.rests_until_ms,
-            false => self.looked_ms.saturating_add(limits::CONSUMER_LOOK_MS),
+            true => self.backoff_until_ms,
+            false => self
+                .refreshed_ms
+                .saturating_add(limits::CONSUMER_REFRESH_MS),
         };
-        if scene.now < due {
+        if context.now < due {
             return Ok(());
         }
-        let differ = match self.look(scene) {
+        let differ = match self.refresh_topics(context) {
             // Existing members continue with the old metadata. A joining member gets the error,
             // because its subscription may be what exceeds the limit.
             Err(_) if !joins => false,
-            looked => looked?,
+            refreshed => refreshed?,
         };
         if self.stale || differ {
-            self.share_out();
+            self.assign();
         }
         let rest = self.bytes / limits::CONSUMER_BYTES_EACH_MS;
-        self.rests_until_ms = scene.now.saturating_add(rest as u64);
+        self.backoff_until_ms = context.now.saturating_add(rest as u64);
         Ok(())
     }
 
     /// Refreshes the subscribed topics' metadata. Returns whether it changed.
-    fn look(&mut self, scene: &Scene<'_>) -> Result<bool, GroupError> {
-        self.looked_ms = scene.now;
+    fn refresh_topics(&mut self, context: &HeartbeatContext<'_>) -> Result<bool, GroupError> {
+        self.refreshed_ms = context.now;
         let mut topics = Topics::new();
         for names in self.subscriptions() {
             for name in names.iter() {
                 if !topics.contains_key(name) {
-                    let topic = (scene.topic)(name);
+                    let topic = (context.topic)(name);
                     topics.extend(topic.map(|topic| (name.clone(), topic)));
                 }
             }
@@ -265,7 +277,7 @@ impl ConsumerGroup {
             return Ok(false);
         }
         let more = weight(&topics).saturating_sub(weight(&self.topics));
-        if more > scene.room {
+        if more > context.budget {
             tracing::debug!(
                 "a group subscribes to more partitions than the coordinator's limit allows"
             );
@@ -296,7 +308,7 @@ impl ConsumerGroup {
     }
 
     /// Recomputes the target assignment.
-    fn share_out(&mut self) {
+    fn assign(&mut self) {
         self.epoch += 1;
         self.stale = false;
         let readers = self.members.values().map(|member| Reader {
@@ -304,7 +316,7 @@ impl ConsumerGroup {
             had: &member.target,
         });
         let readers: Vec<Reader<'_>> = readers.collect();
-        let shares = self.assignor().share_out(&self.topics, &readers);
+        let shares = self.assignor().assign(&self.topics, &readers);
         for (member, share) in self.members.values_mut().zip(shares) {
             member.target = share;
         }
@@ -317,7 +329,7 @@ impl ConsumerGroup {
         let Some(member) = self.members.get_mut(id) else {
             return false;
         };
-        member.hand_back(owned, &mut self.taken);
+        member.complete_revocation(owned, &mut self.taken);
         if !member.revoking.is_empty() {
             return false;
         }
@@ -327,7 +339,7 @@ impl ConsumerGroup {
             member.assigned = &member.assigned & &member.target;
             // The member never acknowledges revoking partitions that it was assigned in a lost
             // response, so release those now.
-            member.hand_back(owned, &mut self.taken);
+            member.complete_revocation(owned, &mut self.taken);
         }
         if !member.revoking.is_empty() {
             let revoke_by = now.saturating_add(member.rebalance_timeout_ms);
@@ -350,15 +362,15 @@ impl ConsumerGroup {
     }
 
     /// Handles a member that leaves, permanently or temporarily.
-    fn go(&mut self, beat: &Beat, now: u64) -> Result<Told, GroupError> {
+    fn handle_leave(&mut self, beat: &Heartbeat, now: u64) -> Result<HeartbeatOutcome, GroupError> {
         self.member(&beat.member, beat.instance.as_ref())?;
         match self.members.get_mut(&beat.member) {
             Some(member) if beat.epoch == PAUSES && member.instance.is_some() => {
                 member.epoch = PAUSES;
             }
-            _ => self.give_up(&beat.member.clone(), now),
+            _ => self.remove_member(&beat.member.clone(), now),
         }
-        Ok(Told {
+        Ok(HeartbeatOutcome {
             epoch: beat.epoch,
             interval_ms: 0,
             assignment: None,
@@ -373,12 +385,12 @@ impl ConsumerGroup {
             false => leaver.id.clone(),
         };
         self.member(&id, leaver.instance.as_ref())?;
-        self.give_up(&id, now);
+        self.remove_member(&id, now);
         Ok(())
     }
 
     /// Removes a member. Its partitions are reassigned on a later heartbeat of another member.
-    fn give_up(&mut self, id: &Arc<str>, now: u64) {
+    fn remove_member(&mut self, id: &Arc<str>, now: u64) {
         let Some(mut member) = self.members.remove(id) else {
             return;
         };
@@ -405,19 +417,19 @@ impl ConsumerGroup {
 
     /// Handles expired deadlines. Returns whether the group can be dropped.
     pub fn expire(&mut self, now: u64) -> bool {
-        let late = self.members.iter().filter(|(_, m)| m.gives_out_ms() <= now);
+        let late = self.members.iter().filter(|(_, m)| m.deadline_ms() <= now);
         let late: Vec<Arc<str>> = late.map(|(id, _)| id.clone()).collect();
         for id in &late {
             tracing::info!(
                 member = &**id,
                 "removed a member that timed out or did not release its revoked partitions"
             );
-            self.give_up(id, now);
+            self.remove_member(id, now);
         }
         let kept_until = self
             .empty_since_ms
             .saturating_add(limits::EMPTY_GROUP_KEPT_MS);
-        let next = self.members.values().map(Member::gives_out_ms).min();
+        let next = self.members.values().map(Member::deadline_ms).min();
         self.wake_ms = Some(next.unwrap_or(kept_until));
         self.members.is_empty() && kept_until <= now
     }
@@ -466,7 +478,7 @@ impl ConsumerGroup {
     /// Asserts the invariants: no partition has two owners, `taken` is accurate, and equal
     /// subscriptions are interned.
     #[cfg(test)]
-    pub fn check_books(&self) {
+    pub fn check_invariants(&self) {
         let mut taken = HashSet::new();
         for member in self.members.values() {
             for partition in member.assigned.iter().chain(&member.revoking) {
@@ -486,7 +498,7 @@ impl ConsumerGroup {
 
 /// The accounted bytes for tracking these topics' partition assignments.
 fn weight(topics: &Topics) -> usize {
-    partitions(topics) * limits::SHARED_PARTITION_BYTES
+    partitions(topics) * limits::ASSIGNED_PARTITION_BYTES
 }
 
 /// The total number of partitions.

@@ -16,7 +16,7 @@ pub const PAUSES: i32 = -2;
 
 /// A heartbeat. A subscription or assignment field that is `None` is unchanged.
 #[derive(Clone, Debug, Default)]
-pub struct Beat {
+pub struct Heartbeat {
     /// The member id.
     pub member: Arc<str>,
     /// The last epoch that the member received.
@@ -41,15 +41,15 @@ pub struct Beat {
     pub owned: Option<Partitions>,
 }
 
-impl Beat {
+impl Heartbeat {
     /// The bytes that this member would add to the group.
     pub fn bytes(&self) -> usize {
         let texts = [&self.member, &self.client.id, &self.client.host];
-        text_bytes(texts.into_iter().chain(&self.instance)) + self.wanted_bytes()
+        text_bytes(texts.into_iter().chain(&self.instance)) + self.subscription_bytes()
     }
 
     /// The size of the subscription, in bytes.
-    pub fn wanted_bytes(&self) -> usize {
+    pub fn subscription_bytes(&self) -> usize {
         let names = self.names.iter().chain(&self.matched).flatten();
         text_bytes(names.chain(&self.pattern))
     }
@@ -62,7 +62,7 @@ pub fn text_bytes<'a>(texts: impl Iterator<Item = &'a Arc<str>>) -> usize {
 
 /// The response to a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Told {
+pub struct HeartbeatOutcome {
     /// The member's epoch from now on.
     pub epoch: i32,
     /// How long to wait until the next heartbeat, in ms.

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 
 use super::assignor::Assignor;
-use super::heartbeat::{Beat, JOINS, PAUSES, text_bytes};
+use super::heartbeat::{Heartbeat, JOINS, PAUSES, text_bytes};
 use super::names::Names;
 use super::topics::{Partition, Partitions};
 use crate::group::{Client, limits};
@@ -41,7 +41,7 @@ pub struct Member {
 
 impl Member {
     /// Creates a member with no subscription or assignment.
-    pub fn new(beat: &Beat, now: u64) -> Self {
+    pub fn new(beat: &Heartbeat, now: u64) -> Self {
         Self {
             instance: beat.instance.clone(),
             client: beat.client.clone(),
@@ -74,13 +74,17 @@ impl Member {
     }
 
     /// When the member is removed.
-    pub fn gives_out_ms(&self) -> u64 {
+    pub fn deadline_ms(&self) -> u64 {
         let revoke_by = self.revoke_by_ms.unwrap_or(u64::MAX);
         self.expires_ms.min(revoke_by)
     }
 
     /// Completes the revocation if `owned` contains none of the revoked partitions.
-    pub fn hand_back(&mut self, owned: Option<&Partitions>, taken: &mut HashSet<Partition>) {
+    pub fn complete_revocation(
+        &mut self,
+        owned: Option<&Partitions>,
+        taken: &mut HashSet<Partition>,
+    ) {
         if owned.is_some_and(|owned| owned.is_disjoint(&self.revoking)) {
             for partition in std::mem::take(&mut self.revoking) {
                 taken.remove(&partition);
@@ -98,8 +102,8 @@ impl Member {
             .chain(revoking)
     }
 
-    /// The size of its subscription, as [`Beat::wanted_bytes`] counts it.
-    pub fn wanted_bytes(&self) -> usize {
+    /// The size of its subscription, as [`Heartbeat::subscription_bytes`] counts it.
+    pub fn subscription_bytes(&self) -> usize {
         let names = self.names.iter().chain(&*self.matched);
         text_bytes(names.chain(&self.pattern))
     }

@@ -22,6 +22,6 @@ pub mod topics;
 mod tests;
 
 pub use assignor::Assignor;
-pub use describe::{DescribedReader, SharedOut, by_topic};
-pub use heartbeat::{Beat, Told};
+pub use describe::{DescribedConsumer, DescribedConsumerGroup, by_topic};
+pub use heartbeat::{Heartbeat, HeartbeatOutcome};
 pub use topics::{Partitions, Topic};

@@ -8,9 +8,9 @@ use proptest::prelude::*;
 use uuid::Uuid;
 
 use super::assignor::{Assignor, Reader};
-use super::heartbeat::{Beat, JOINS, LEAVES, PAUSES, Told};
+use super::heartbeat::{Heartbeat, HeartbeatOutcome, JOINS, LEAVES, PAUSES};
 use super::topics::{Partitions, Topic, Topics};
-use crate::group::limits::CONSUMER_LOOK_MS;
+use crate::group::limits::CONSUMER_REFRESH_MS;
 use crate::group::{Commit, GroupError, GroupOptions, GroupState, Groups, MemberRef};
 
 const SESSION_MS: u64 = 45_000;
@@ -22,9 +22,9 @@ struct Client {
     /// The partitions that it currently owns.
     owned: Partitions,
     /// The last assignment that it received.
-    told: Partitions,
+    received: Partitions,
     /// Whether its next heartbeat must report its partitions.
-    says: bool,
+    must_report: bool,
     /// Whether it missed a response, and so resends all fields.
     lost: bool,
     reads: BTreeSet<Arc<str>>,
@@ -56,11 +56,11 @@ impl World {
         }
     }
 
-    fn send(&mut self, beat: Beat) -> Result<Told, GroupError> {
+    fn send(&mut self, beat: Heartbeat) -> Result<HeartbeatOutcome, GroupError> {
         let topic = |name: &str| self.topics.get(name).copied();
-        let told = self.groups.beat(&self.group, beat, &topic, self.now);
-        self.groups.check_books();
-        told
+        let received = self.groups.beat(&self.group, beat, &topic, self.now);
+        self.groups.check_invariants();
+        received
     }
 
     fn join(&mut self, name: &str, reads: &[&str]) {
@@ -80,24 +80,24 @@ impl World {
             return;
         };
         let all = client.epoch == JOINS || client.lost;
-        let told = self.send(Beat {
+        let received = self.send(Heartbeat {
             member: id.clone(),
             epoch: client.epoch,
             rebalance_timeout_ms: all.then_some(60_000),
             names: all.then(|| client.reads.clone()),
-            owned: (all || client.says).then(|| client.owned.clone()),
-            ..Beat::default()
+            owned: (all || client.must_report).then(|| client.owned.clone()),
+            ..Heartbeat::default()
         });
         let client = self.clients.get_mut(&id).expect("it is there");
-        match told {
+        match received {
             _ if !arrives => client.lost = true,
-            Ok(told) => {
-                client.epoch = told.epoch;
-                (client.says, client.lost) = (false, false);
-                if let Some(assignment) = told.assignment {
+            Ok(received) => {
+                client.epoch = received.epoch;
+                (client.must_report, client.lost) = (false, false);
+                if let Some(assignment) = received.assignment {
                     // Like the Java client, it does not acknowledge an unchanged assignment.
-                    client.says = assignment != client.told;
-                    client.told = assignment;
+                    client.must_report = assignment != client.received;
+                    client.received = assignment;
                 }
             }
             Err(GroupError::UnknownMember | GroupError::FencedEpoch) => {
@@ -109,16 +109,16 @@ impl World {
             Err(error) => panic!("{error}"),
         }
         // It owns exactly its assignment.
-        client.owned = client.told.clone();
+        client.owned = client.received.clone();
         self.check_readers();
     }
 
     fn leave(&mut self, name: &str) {
         if self.clients.remove(name).is_some() {
-            let leaves = Beat {
+            let leaves = Heartbeat {
                 member: name.into(),
                 epoch: LEAVES,
-                ..Beat::default()
+                ..Heartbeat::default()
             };
             // It may have been removed already.
             let _ = self.send(leaves);
@@ -153,7 +153,7 @@ impl World {
 }
 
 #[test]
-fn who_joins_gets_a_part_once_the_others_have_given_it_up_and_they_keep_the_rest() {
+fn a_new_member_gets_partitions_once_revoked_and_others_keep_the_rest() {
     let mut world = World::new(&[("a", 6), ("b", 6)]);
     world.join("one", &["a", "b"]);
     assert_eq!(world.read("one"), 12);
@@ -189,7 +189,7 @@ fn what_only_a_lost_answer_gave_to_a_member_is_free_for_others() {
 }
 
 #[test]
-fn who_is_silent_is_given_up_and_must_begin_anew() {
+fn a_timed_out_member_is_removed_and_must_rejoin() {
     let mut world = World::new(&[("a", 4)]);
     world.join("one", &["a"]);
     world.join("two", &["a"]);
@@ -204,56 +204,56 @@ fn who_is_silent_is_given_up_and_must_begin_anew() {
     let group = world.group.clone();
     let read = |world: &World| world.groups.subscribed(&group).expect("it can be told");
     assert!(read(&world).contains("a"));
-    let late = world.send(Beat {
+    let late = world.send(Heartbeat {
         member: "two".into(),
         epoch: dead.epoch,
-        ..Beat::default()
+        ..Heartbeat::default()
     });
     assert_eq!(late, Err(GroupError::UnknownMember));
-    let leaves = Beat {
+    let leaves = Heartbeat {
         member: "one".into(),
         epoch: LEAVES,
-        ..Beat::default()
+        ..Heartbeat::default()
     };
     world.send(leaves).expect("it leaves");
     assert!(!read(&world).contains("a"), "its offsets may be deleted");
-    assert_eq!(world.groups.shared_partitions("g"), 0, "room for others");
+    assert_eq!(world.groups.assigned_partitions("g"), 0, "room for others");
 }
 
 #[test]
-fn a_member_that_is_back_under_its_lasting_name_has_its_share_again_and_nobody_else_notices() {
+fn a_returning_static_member_regains_its_assignment_without_a_rebalance() {
     let mut world = World::new(&[("a", 4)]);
     world.join("other", &["a"]);
-    let join = |member: &str| Beat {
+    let join = |member: &str| Heartbeat {
         member: member.into(),
         instance: Some("seat".into()),
         rebalance_timeout_ms: Some(60_000),
         names: Some(BTreeSet::from(["a".into()])),
         owned: Some(Partitions::new()),
-        ..Beat::default()
+        ..Heartbeat::default()
     };
-    let told = world.send(join("first")).expect("it joins");
+    let received = world.send(join("first")).expect("it joins");
     world.settle();
     let again = world.send(join("second"));
     assert_eq!(again, Err(GroupError::UnreleasedInstance));
-    let beat = |member: &str, epoch| Beat {
+    let beat = |member: &str, epoch| Heartbeat {
         member: member.into(),
         instance: Some("seat".into()),
         epoch,
-        ..Beat::default()
+        ..Heartbeat::default()
     };
-    let had = world.send(beat("first", told.epoch)).expect("it lives");
+    let had = world.send(beat("first", received.epoch)).expect("it lives");
     let had = had.assignment.expect("something is free now");
     world.send(beat("first", PAUSES)).expect("it leaves");
     let back = world.send(join("second")).expect("it is back");
-    assert_eq!((back.epoch, back.assignment), (told.epoch, Some(had)));
-    let fenced = world.send(beat("first", told.epoch));
+    assert_eq!((back.epoch, back.assignment), (received.epoch, Some(had)));
+    let fenced = world.send(beat("first", received.epoch));
     assert_eq!(fenced, Err(GroupError::FencedInstance));
     assert_eq!(world.read("other"), 2);
 }
 
 #[test]
-fn after_a_restart_of_the_broker_nobody_gets_what_others_still_work_on_at_once() {
+fn the_first_assignment_after_a_broker_restart_is_delayed() {
     let mut world = World::new(&[("a", 4)]);
     world.groups = Groups::new(GroupOptions::default());
     world.join("one", &["a"]);
@@ -266,7 +266,7 @@ fn after_a_restart_of_the_broker_nobody_gets_what_others_still_work_on_at_once()
 }
 
 #[test]
-fn only_who_is_up_to_date_commits() {
+fn a_commit_requires_the_current_member_epoch() {
     let mut world = World::new(&[("a", 4)]);
     world.join("one", &["a"]);
     let mut commit = |member: &str, generation, transactional| {
@@ -301,13 +301,13 @@ fn a_topic_that_grows_or_comes_into_being_is_read() {
     world
         .topics
         .insert("later".into(), Topic { id, partitions });
-    world.now += CONSUMER_LOOK_MS;
+    world.now += CONSUMER_REFRESH_MS;
     world.beat("one", true);
     assert_eq!(world.read("one"), 8);
 }
 
 #[test]
-fn a_large_group_rests_after_it_was_shared_out() {
+fn a_large_group_backs_off_after_an_assignment() {
     let mut world = World::new(&[("a", 50_000)]);
     world.join("one", &["a"]);
     world.join("two", &["a"]);
@@ -323,7 +323,7 @@ enum Event {
     Join(u8, u8),
     Leave(u8),
     Die(u8),
-    Beat(u8, bool),
+    Heartbeat(u8, bool),
     Grow(u8),
     Wait(u16),
 }
@@ -336,9 +336,9 @@ fn event() -> impl Strategy<Value = Event> {
         (member(), 1..8u8).prop_map(|(member, topics)| Event::Join(member, topics)),
         member().prop_map(Event::Leave),
         member().prop_map(Event::Die),
-        (member(), any::<bool>()).prop_map(|(member, arrives)| Event::Beat(member, arrives)),
-        (member(), any::<bool>()).prop_map(|(member, arrives)| Event::Beat(member, arrives)),
-        (member(), Just(true)).prop_map(|(member, arrives)| Event::Beat(member, arrives)),
+        (member(), any::<bool>()).prop_map(|(member, arrives)| Event::Heartbeat(member, arrives)),
+        (member(), any::<bool>()).prop_map(|(member, arrives)| Event::Heartbeat(member, arrives)),
+        (member(), Just(true)).prop_map(|(member, arrives)| Event::Heartbeat(member, arrives)),
         (0..3u8).prop_map(Event::Grow),
         (0..10_000u16).prop_map(Event::Wait),
     ]
@@ -362,7 +362,7 @@ proptest! {
                 Event::Leave(member) => world.leave(&name(member)),
                 // Its partitions are not consumed until its session times out.
                 Event::Die(member) => drop(world.clients.remove(&*name(member))),
-                Event::Beat(member, arrives) => world.beat(&name(member), arrives),
+                Event::Heartbeat(member, arrives) => world.beat(&name(member), arrives),
                 Event::Grow(topic) => {
                     let topic = world.topics.get_mut(TOPICS[topic as usize]);
                     topic.expect("it is there").partitions += 1;
@@ -397,15 +397,15 @@ proptest! {
             (format!("t{n}").into(), Topic { id, partitions })
         }).collect();
         let names = Arc::new(topics.keys().cloned().collect());
-        let share_out = |had: &[Partitions]| {
+        let assign = |had: &[Partitions]| {
             let readers: Vec<_> = had.iter().map(|had| Reader { topics: &names, had }).collect();
-            Assignor::Uniform.share_out(&topics, &readers)
+            Assignor::Uniform.assign(&topics, &readers)
         };
         let all = partitions.iter().sum::<u32>() as usize;
-        let mut had = share_out(&vec![Partitions::new(); members]);
-        prop_assert_eq!(&share_out(&had), &had, "nothing has changed");
+        let mut had = assign(&vec![Partitions::new(); members]);
+        prop_assert_eq!(&assign(&had), &had, "nothing has changed");
         had.push(Partitions::new());
-        let shares = share_out(&had);
+        let shares = assign(&had);
         let sizes: Vec<usize> = shares.iter().map(Partitions::len).collect();
         prop_assert_eq!(sizes.iter().sum::<usize>(), all);
         prop_assert!(sizes.iter().max() <= sizes.iter().min().map(|least| least + 1).as_ref());
@@ -427,7 +427,7 @@ fn by_range_partitions_of_the_same_number_are_read_by_the_same_member() {
         topics: &names,
         had: &had,
     });
-    let shares = Assignor::Range.share_out(&topics, &readers);
+    let shares = Assignor::Range.assign(&topics, &readers);
     let of = |topic| (0..3).map(move |partition| (Uuid::from_u128(topic), partition));
     assert_eq!(shares[0], of(1).chain(of(2)).collect());
     assert_eq!(shares[1].len(), 4);

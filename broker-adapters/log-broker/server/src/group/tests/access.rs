@@ -31,7 +31,7 @@ fn a_consumer_that_uses_offsets_only_commits_while_the_group_has_no_members() {
 }
 
 #[test]
-fn a_commit_of_an_earlier_generation_or_a_stranger_is_refused() {
+fn a_commit_from_an_old_generation_or_unknown_member_is_rejected() {
     let mut rig = Rig::new();
     // After a broker restart, all members are unknown.
     assert_eq!(
@@ -48,7 +48,7 @@ fn a_commit_of_an_earlier_generation_or_a_stranger_is_refused() {
 }
 
 #[test]
-fn a_commit_passes_while_members_join_and_waits_for_the_share_out() {
+fn a_commit_passes_during_the_join_phase_but_not_the_sync_phase() {
     let mut rig = Rig::new();
     let generation = rig.stable(&["a", "b"]);
     let a = rig.join("", joining("a"));
@@ -62,7 +62,7 @@ fn a_commit_passes_while_members_join_and_waits_for_the_share_out() {
 }
 
 #[test]
-fn offsets_of_a_transaction_need_no_member_but_one_that_is_named_must_be_right() {
+fn a_transactional_commit_needs_no_member_but_a_named_one_must_be_valid() {
     let mut rig = Rig::new();
     let generation = rig.stable(&["a"]);
     let transactional = true;

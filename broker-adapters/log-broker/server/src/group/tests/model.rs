@@ -6,7 +6,7 @@ use std::sync::Arc;
 use proptest::prelude::*;
 
 use super::super::request::{Join, MemberRef, Ticket};
-use super::super::response::{Answer, GroupError};
+use super::super::response::{GroupError, Response};
 use super::super::{GroupOptions, limits};
 use super::rig::*;
 
@@ -150,9 +150,9 @@ impl Play {
             Op::Sync { client, stale } => self.sync(client, stale),
             Op::Heartbeat { client } => {
                 let generation = self.processes[client].generation;
-                let told = self.rig.heartbeat(&self.who(client), generation);
+                let reported = self.rig.heartbeat(&self.who(client), generation);
                 if matches!(
-                    told,
+                    reported,
                     Err(GroupError::UnknownMember | GroupError::FencedInstance)
                 ) {
                     self.processes[client].id = None;
@@ -199,21 +199,21 @@ impl Play {
 
     /// Checks the new responses against the invariants.
     fn hear(&mut self) {
-        let answers: Vec<Answer> = self.rig.answered().cloned().collect();
-        for answer in answers {
-            let (Answer::Join(ticket, _) | Answer::Sync(ticket, _)) = &answer;
+        let responses: Vec<Response> = self.rig.answered().cloned().collect();
+        for answer in responses {
+            let (Response::Join(ticket, _) | Response::Sync(ticket, _)) = &answer;
             if !self.seen.insert(*ticket) {
                 continue;
             }
             let waiting = self.processes.iter().position(|p| p.waits == Some(*ticket));
             match answer {
-                Answer::Join(_, Ok(joined)) => {
-                    let told = (joined.protocol.clone(), joined.protocol_type.clone());
+                Response::Join(_, Ok(joined)) => {
+                    let reported = (joined.protocol.clone(), joined.protocol_type.clone());
                     let before = self
                         .generations
                         .entry(joined.generation)
-                        .or_insert(told.clone());
-                    assert_eq!(*before, told, "a generation has one protocol");
+                        .or_insert(reported.clone());
+                    assert_eq!(*before, reported, "a generation has one protocol");
                     let names: Vec<Arc<str>> =
                         joined.members.iter().map(|m| m.id.clone()).collect();
                     if !names.is_empty() {
@@ -230,7 +230,7 @@ impl Play {
                         process.leads = (!names.is_empty()).then_some(names);
                     }
                 }
-                Answer::Join(_, Err(refused)) => {
+                Response::Join(_, Err(refused)) => {
                     if let Some(client) = waiting {
                         self.processes[client].id = match refused.error {
                             GroupError::MemberIdRequired => Some(refused.member),
@@ -239,10 +239,10 @@ impl Play {
                         };
                     }
                 }
-                Answer::Sync(ticket, Ok(synced)) => {
+                Response::Sync(ticket, Ok(synced)) => {
                     let (id, generation) = &self.syncs[&ticket];
-                    let told = (synced.protocol.clone(), synced.protocol_type.clone());
-                    assert_eq!(self.generations.get(generation), Some(&told));
+                    let reported = (synced.protocol.clone(), synced.protocol_type.clone());
+                    assert_eq!(self.generations.get(generation), Some(&reported));
                     // A static member inherits the assignment of its previous instance, whose id
                     // has the same prefix.
                     let share = String::from_utf8(synced.assignment.to_vec()).expect("text");
@@ -251,7 +251,7 @@ impl Play {
                         && share.ends_with(&format!("@{generation}"));
                     assert!(share.is_empty() || own, "{id} in {generation} got {share}");
                 }
-                Answer::Sync(_, Err(_)) => {}
+                Response::Sync(_, Err(_)) => {}
             }
             if let Some(client) = waiting {
                 self.processes[client].waits = None;
@@ -267,7 +267,7 @@ impl Play {
             let names: BTreeSet<_> = instances.iter().collect();
             assert_eq!(names.len(), instances.len(), "an instance is one member");
         }
-        self.rig.groups.check_books();
+        self.rig.groups.check_invariants();
     }
 
     /// Once all members stop, every request must get a response and the group must expire.
@@ -278,7 +278,7 @@ impl Play {
         let open: Vec<_> = self.tickets.difference(&self.seen).collect();
         assert!(open.is_empty(), "not answered: {open:?}");
         assert_eq!(self.rig.groups.list(), []);
-        self.rig.groups.check_books();
+        self.rig.groups.check_invariants();
     }
 }
 

@@ -1,12 +1,12 @@
 //! Joining, syncing and rebalancing.
 
 use super::super::request::{Join, Sync, Ticket};
-use super::super::response::{Answer, GroupError};
+use super::super::response::{GroupError, Response};
 use super::super::{GroupOptions, GroupState};
 use super::rig::*;
 
 #[test]
-fn the_first_member_waits_for_others_and_each_of_them_begins_the_wait_anew() {
+fn each_new_member_restarts_the_initial_rebalance_delay() {
     let mut rig = Rig::new();
     let a = rig.join("a", joining(""));
     rig.advance(DELAY_MS - 1);
@@ -69,7 +69,7 @@ fn a_member_must_come_again_with_the_id_that_it_is_given() {
 }
 
 #[test]
-fn a_rebalance_waits_for_a_member_that_was_told_its_id_but_not_for_ever() {
+fn a_rebalance_waits_a_limited_time_for_a_pending_member() {
     let mut rig = Rig::new();
     let generation = rig.stable(&["a"]);
     rig.join(
@@ -93,8 +93,8 @@ fn a_member_that_joins_a_stable_group_makes_the_others_join_again() {
     let generation = rig.stable(&["a", "b"]);
     let c = rig.join("c", joining(""));
     for id in ["a", "b"] {
-        let told = rig.heartbeat(&member(id), generation);
-        assert_eq!(told, Err(GroupError::RebalanceInProgress));
+        let reported = rig.heartbeat(&member(id), generation);
+        assert_eq!(reported, Err(GroupError::RebalanceInProgress));
         assert!(rig.waits(c));
         rig.join("", joining(id));
     }
@@ -201,7 +201,7 @@ fn a_first_member_without_any_protocol_is_refused() {
 }
 
 #[test]
-fn a_follower_that_repeats_its_join_is_told_the_generation_it_is_in() {
+fn a_follower_that_repeats_its_join_gets_the_current_generation() {
     let mut rig = Rig::new();
     let generation = rig.stable(&["a", "b"]);
     let again = rig.join("", joining("b"));
@@ -226,7 +226,7 @@ fn a_join_that_is_repeated_on_another_connection_answers_the_first_one_too() {
 }
 
 #[test]
-fn a_join_during_the_share_out_sends_those_who_wait_for_it_back_to_joining() {
+fn a_join_during_sync_makes_waiting_members_rejoin() {
     let mut rig = Rig::new();
     let (a, b) = (rig.join("a", joining("")), rig.join("b", joining("")));
     rig.advance(2 * DELAY_MS);
@@ -277,12 +277,12 @@ fn a_sync_for_another_generation_protocol_or_type_is_refused() {
         let mut out = Vec::new();
         rig.groups.sync(&GROUP.into(), sync, rig.now, &mut out);
         let refused = Err(GroupError::InconsistentProtocol);
-        assert_eq!(out, [Answer::Sync(Ticket(u64::MAX), refused)]);
+        assert_eq!(out, [Response::Sync(Ticket(u64::MAX), refused)]);
     }
 }
 
 #[test]
-fn members_that_leave_make_the_others_share_out_anew() {
+fn leaving_members_trigger_a_rebalance() {
     let mut rig = Rig::new();
     let generation = rig.stable(&["a", "b"]);
     assert_eq!(rig.leave(&member("a")), Ok(()));
@@ -317,7 +317,7 @@ fn a_member_that_leaves_while_it_waits_is_answered() {
 }
 
 #[test]
-fn a_full_group_takes_nobody_in_but_lets_its_members_join_again() {
+fn a_full_group_rejects_new_members_but_allows_rejoins() {
     let options = GroupOptions {
         members_max: 2,
         ..GroupOptions::default()

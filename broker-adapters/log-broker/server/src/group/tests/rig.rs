@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::super::request::{Client, Commit, Join, MemberRef, Protocol, Sync, Ticket};
-use super::super::response::{Answer, GroupError, JoinRefused, Joined, Synced};
+use super::super::response::{GroupError, JoinRefused, Joined, Response, Synced};
 use super::super::{GroupOptions, GroupState, Groups};
 
 pub const GROUP: &str = "billing";
@@ -18,7 +18,7 @@ pub struct Rig {
     pub groups: Groups,
     pub now: u64,
     tickets: u64,
-    answers: BTreeMap<Ticket, Answer>,
+    responses: BTreeMap<Ticket, Response>,
 }
 
 /// A join request with default fields.
@@ -83,7 +83,7 @@ impl Rig {
             groups: Groups::new(options),
             now: 1_000,
             tickets: 0,
-            answers: BTreeMap::new(),
+            responses: BTreeMap::new(),
         }
     }
 
@@ -92,10 +92,10 @@ impl Rig {
         Ticket(self.tickets)
     }
 
-    fn keep(&mut self, answers: Vec<Answer>) {
-        for answer in answers {
-            let (Answer::Join(ticket, _) | Answer::Sync(ticket, _)) = &answer;
-            let before = self.answers.insert(*ticket, answer.clone());
+    fn keep(&mut self, responses: Vec<Response>) {
+        for answer in responses {
+            let (Response::Join(ticket, _) | Response::Sync(ticket, _)) = &answer;
+            let before = self.responses.insert(*ticket, answer.clone());
             assert_eq!(before, None, "a request is answered once");
         }
     }
@@ -196,30 +196,30 @@ impl Rig {
     }
 
     pub fn waits(&self, ticket: Ticket) -> bool {
-        !self.answers.contains_key(&ticket)
+        !self.responses.contains_key(&ticket)
     }
 
-    pub fn answered(&self) -> impl Iterator<Item = &Answer> {
-        self.answers.values()
+    pub fn answered(&self) -> impl Iterator<Item = &Response> {
+        self.responses.values()
     }
 
     pub fn joined(&self, ticket: Ticket) -> Joined {
-        match self.answers.get(&ticket) {
-            Some(Answer::Join(_, Ok(joined))) => joined.clone(),
+        match self.responses.get(&ticket) {
+            Some(Response::Join(_, Ok(joined))) => joined.clone(),
             other => panic!("{ticket:?} is not joined: {other:?}"),
         }
     }
 
     pub fn refused(&self, ticket: Ticket) -> JoinRefused {
-        match self.answers.get(&ticket) {
-            Some(Answer::Join(_, Err(refused))) => refused.clone(),
+        match self.responses.get(&ticket) {
+            Some(Response::Join(_, Err(refused))) => refused.clone(),
             other => panic!("{ticket:?} is not refused: {other:?}"),
         }
     }
 
     pub fn synced(&self, ticket: Ticket) -> Result<Synced, GroupError> {
-        match self.answers.get(&ticket) {
-            Some(Answer::Sync(_, result)) => result.clone(),
+        match self.responses.get(&ticket) {
+            Some(Response::Sync(_, result)) => result.clone(),
             other => panic!("{ticket:?} is not synced: {other:?}"),
         }
     }

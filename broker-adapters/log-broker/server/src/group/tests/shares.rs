@@ -6,8 +6,8 @@ use bytes::Bytes;
 use uuid::Uuid;
 
 use super::super::consumer::heartbeat::{JOINS, LEAVES};
-use super::super::consumer::{Beat, Partitions, Topic};
-use super::super::limits::{CONSUMER_LOOK_MS, SHARED_PARTITION_BYTES};
+use super::super::consumer::{Heartbeat, Partitions, Topic};
+use super::super::limits::{ASSIGNED_PARTITION_BYTES, CONSUMER_REFRESH_MS};
 use super::super::request::{Join, Protocol};
 use super::super::response::GroupError;
 use super::rig::*;
@@ -35,16 +35,16 @@ fn crowd(rig: &mut Rig) {
 }
 
 #[test]
-fn members_that_share_out_take_again_what_they_had_however_others_have_grown() {
+fn a_classic_group_keeps_its_budget_when_other_groups_grow() {
     let mut rig = Rig::new();
     let first = rig.join("a", saying("shop", 4 * MIB));
     rig.advance(DELAY_MS);
     let mut generation = rig.joined(first).generation;
-    let share_out = |rig: &mut Rig, generation, bytes| {
+    let assign = |rig: &mut Rig, generation, bytes| {
         let sync = rig.sync(member("a"), generation, &[("a", &"x".repeat(bytes))]);
         rig.synced(sync).map(|synced| synced.assignment.len())
     };
-    assert_eq!(share_out(&mut rig, generation, 8 * MIB), Ok(8 * MIB));
+    assert_eq!(assign(&mut rig, generation, 8 * MIB), Ok(8 * MIB));
     crowd(&mut rig);
     // Like a cooperative member, it sends more metadata now that it owns partitions.
     for (says, gets, outcome) in [
@@ -57,8 +57,8 @@ fn members_that_share_out_take_again_what_they_had_however_others_have_grown() {
         };
         let again = rig.join("", again);
         generation = rig.joined(again).generation;
-        assert_eq!(share_out(&mut rig, generation, gets), outcome);
-        rig.groups.check_books();
+        assert_eq!(assign(&mut rig, generation, gets), outcome);
+        rig.groups.check_invariants();
     }
     let new = rig.join("b", saying("shop", 8 * MIB));
     assert_eq!(rig.refused(new).error, GroupError::NoRoom);
@@ -69,25 +69,25 @@ type Reader = (i32, Partitions);
 
 /// Sends a full heartbeat, for a topic with this many `partitions`.
 fn beat(rig: &mut Rig, name: &str, it: &mut Reader, partitions: usize) -> Result<(), GroupError> {
-    let beat = Beat {
+    let beat = Heartbeat {
         member: name.into(),
         epoch: it.0,
         user: Some("shop".into()),
         rebalance_timeout_ms: Some(REBALANCE_MS),
         names: Some(BTreeSet::from(["orders".into()])),
         owned: Some(it.1.clone()),
-        ..Beat::default()
+        ..Heartbeat::default()
     };
     let (id, partitions) = (Uuid::nil(), partitions as u32);
     let topic = |_: &str| Some(Topic { id, partitions });
-    let told = rig.groups.beat(&GROUP.into(), beat, &topic, rig.now)?;
-    *it = (told.epoch, told.assignment.unwrap_or_default());
+    let reported = rig.groups.beat(&GROUP.into(), beat, &topic, rig.now)?;
+    *it = (reported.epoch, reported.assignment.unwrap_or_default());
     Ok(())
 }
 
 #[test]
-fn members_for_whom_the_broker_shares_out_go_on_however_others_have_grown() {
-    let (mut rig, all) = (Rig::new(), 12 * MIB / SHARED_PARTITION_BYTES);
+fn a_consumer_protocol_group_keeps_working_when_other_groups_grow() {
+    let (mut rig, all) = (Rig::new(), 12 * MIB / ASSIGNED_PARTITION_BYTES);
     let (mut a, mut b) = (Reader::default(), Reader::default());
     rig.now += 60_000;
     for _ in 0..3 {
@@ -107,7 +107,7 @@ fn members_for_whom_the_broker_shares_out_go_on_however_others_have_grown() {
     let gone = beat(&mut rig, "b", &mut b, all);
     assert_eq!(gone, Err(GroupError::UnknownMember), "it must know");
     // One more partition would exceed the limit, but the existing ones stay assigned.
-    rig.now += CONSUMER_LOOK_MS;
+    rig.now += CONSUMER_REFRESH_MS;
     assert_eq!(beat(&mut rig, "a", &mut a, all + 1), Ok(()));
     assert_eq!(a.1.len(), all);
 }

@@ -44,7 +44,7 @@ fn a_static_member_that_restarts_gets_its_share_back_without_a_rebalance() {
 }
 
 #[test]
-fn a_static_leader_that_restarts_is_not_asked_to_share_out() {
+fn a_restarted_static_leader_is_not_asked_to_assign() {
     let mut rig = Rig::new();
     let generation = stable_pair(&mut rig);
     let a = rig.join("a2", joining_as("a", ""));
@@ -59,7 +59,7 @@ fn a_static_leader_that_restarts_is_not_asked_to_share_out() {
 }
 
 #[test]
-fn a_static_leader_that_restarts_and_can_be_told_so_knows_that_it_leads() {
+fn a_restarted_static_leader_with_skip_assignment_learns_that_it_leads() {
     let mut rig = Rig::new();
     let generation = stable_pair(&mut rig);
     for (instance, id, count) in [("a", "a2", 2), ("b", "b2", 0)] {
@@ -77,7 +77,7 @@ fn a_static_leader_that_restarts_and_can_be_told_so_knows_that_it_leads() {
 }
 
 #[test]
-fn the_earlier_self_of_a_static_member_is_fenced() {
+fn the_previous_instance_of_a_static_member_is_fenced() {
     let mut rig = Rig::new();
     let generation = stable_pair(&mut rig);
     rig.join("b2", joining_as("b", ""));
@@ -139,7 +139,7 @@ fn a_static_member_that_restarts_while_it_waits_fences_the_one_that_waited() {
 }
 
 #[test]
-fn a_static_member_that_restarts_during_the_share_out_causes_another_rebalance() {
+fn a_static_member_restart_during_sync_causes_another_rebalance() {
     let mut rig = Rig::new();
     let a = rig.join("a1", joining_as("a", ""));
     rig.join("b1", joining_as("b", ""));
@@ -160,8 +160,8 @@ fn a_static_member_keeps_its_share_while_it_is_away_until_its_session_ends() {
     rig.advance(SESSION_MS - 1);
     assert_eq!(rig.heartbeat(&static_member("a1", "a"), generation), Ok(()));
     rig.advance(1);
-    let told = rig.heartbeat(&static_member("a1", "a"), generation);
-    assert_eq!(told, Err(GroupError::RebalanceInProgress));
+    let reported = rig.heartbeat(&static_member("a1", "a"), generation);
+    assert_eq!(reported, Err(GroupError::RebalanceInProgress));
     assert_eq!(rig.groups.describe(GROUP).map(|d| d.members.len()), Some(1));
 }
 

@@ -70,12 +70,12 @@ fn a_member_that_never_asks_for_its_share_is_removed() {
         rig.heartbeat(&member("b"), generation),
         Err(GroupError::UnknownMember)
     );
-    let told = rig.heartbeat(&member("a"), generation);
-    assert_eq!(told, Err(GroupError::RebalanceInProgress));
+    let reported = rig.heartbeat(&member("a"), generation);
+    assert_eq!(reported, Err(GroupError::RebalanceInProgress));
 }
 
 #[test]
-fn a_leader_that_dies_before_it_shares_out_does_not_hold_up_the_others() {
+fn a_leader_that_dies_before_assigning_does_not_block_the_group() {
     let mut rig = Rig::new();
     let (a, b) = (rig.join("a", joining("")), rig.join("b", joining("")));
     rig.advance(2 * DELAY_MS);

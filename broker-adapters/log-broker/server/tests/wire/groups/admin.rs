@@ -114,7 +114,7 @@ async fn a_group_is_described_with_its_members_and_their_shares() {
 }
 
 #[tokio::test]
-async fn a_group_is_deleted_with_its_offsets_when_nobody_is_in_it() {
+async fn an_empty_group_is_deleted_with_its_offsets() {
     let rig = hasty_broker().await;
     let mut member = Member::alone(&rig).await;
     let mut client = rig.connect().await;

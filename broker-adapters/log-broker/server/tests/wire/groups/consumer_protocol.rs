@@ -11,7 +11,7 @@ use super::rig::*;
 use crate::rig::{Rig, TOPIC, topic_name};
 
 /// The newest version served.
-const BEAT: i16 = 1;
+const CONSUMER_HEARTBEAT: i16 = 1;
 
 fn joins(member: &str) -> ConsumerGroupHeartbeatRequest {
     ConsumerGroupHeartbeatRequest::default()
@@ -23,13 +23,13 @@ fn joins(member: &str) -> ConsumerGroupHeartbeatRequest {
 }
 
 #[tokio::test]
-async fn a_member_reads_what_matches_its_pattern_and_can_be_looked_at() {
+async fn a_member_subscribes_by_regex_and_can_be_described() {
     let rig = Rig::start_with(hasty).await;
     rig.create_topic(TOPIC, 3).await;
     rig.create_topic("disorder", 2).await;
     let id = rig.broker.log().topic_id(TOPIC).expect("its id");
     let mut client = rig.connect().await;
-    let joined = client.call(BEAT, &joins("one")).await;
+    let joined = client.call(CONSUMER_HEARTBEAT, &joins("one")).await;
     assert_eq!((joined.error_code, joined.member_epoch), (0, 2));
     let told = joined.assignment.expect("it is told").topic_partitions;
     let told: Vec<_> = told
@@ -78,12 +78,18 @@ async fn members_of_the_two_protocols_are_not_in_one_group() {
     let rig = hasty_broker().await;
     let mut member = Member::alone(&rig).await;
     let mut client = rig.connect().await;
-    let refused = client.call(BEAT, &joins("one")).await;
+    let refused = client.call(CONSUMER_HEARTBEAT, &joins("one")).await;
     assert_eq!(refused.error_code, 69);
     let said = refused.error_message.unwrap_or_default();
     assert!(said.contains("stop them all"), "{said:?}");
     assert_eq!(member.leave().await, 0);
-    assert_eq!(client.call(BEAT, &joins("one")).await.error_code, 0);
+    assert_eq!(
+        client
+            .call(CONSUMER_HEARTBEAT, &joins("one"))
+            .await
+            .error_code,
+        0
+    );
     let refused = client.call(JOIN, &join_request("")).await;
     assert_eq!(refused.error_code, 23);
 }
@@ -127,7 +133,7 @@ async fn a_heartbeat_that_makes_no_sense_is_refused_with_a_reason() {
         (one().with_member_epoch(-2), 42, "instance"),
     ];
     for (request, error, part) in refused {
-        let answer = client.call(BEAT, &request).await;
+        let answer = client.call(CONSUMER_HEARTBEAT, &request).await;
         let said = answer.error_message.unwrap_or_default();
         assert!(said.contains(part), "{said:?} does not say {part:?}");
         assert_eq!(answer.error_code, error, "{said:?}");

@@ -14,7 +14,7 @@ const REBALANCE: i16 = 27;
 const FENCED: i16 = 82;
 
 #[tokio::test]
-async fn two_members_share_out_what_there_is() {
+async fn two_members_divide_the_partitions() {
     let rig = hasty_broker().await;
     let mut first = Member::alone(&rig).await;
     let mut second = Member::new(&rig).await;
@@ -48,7 +48,7 @@ async fn two_members_share_out_what_there_is() {
 }
 
 #[tokio::test]
-async fn a_leader_shares_out_megabytes_and_members_say_as_much_of_themselves() {
+async fn assignments_and_member_metadata_can_be_megabytes() {
     let rig = hasty_broker().await;
     let large = text(&"x".repeat(2 << 20));
     let mut first = Member::new(&rig).await;
@@ -150,7 +150,7 @@ async fn the_coordinator_of_everything_is_this_broker() {
 }
 
 #[tokio::test]
-async fn a_member_that_falls_silent_makes_room_for_one_that_waits() {
+async fn a_session_timeout_unblocks_a_waiting_member() {
     let rig = hasty_broker().await;
     let mut dead = Member::new(&rig).await;
     let mut request = join_request(&dead.id);
@@ -183,7 +183,7 @@ async fn a_member_without_an_id_whose_connection_breaks_is_not_waited_for() {
 }
 
 #[tokio::test]
-async fn a_static_member_that_restarts_fences_its_earlier_self() {
+async fn a_restarted_static_member_fences_its_previous_instance() {
     let rig = hasty_broker().await;
     let mut old = rig.connect().await;
     let mut request = join_request("");
@@ -228,7 +228,7 @@ async fn a_static_member_that_restarts_fences_its_earlier_self() {
 }
 
 #[tokio::test]
-async fn a_static_leader_that_restarts_is_told_that_it_leads_where_it_need_not_share_out() {
+async fn a_restarted_static_leader_gets_skip_assignment_where_supported() {
     let rig = hasty_broker().await;
     let mut client = rig.connect().await;
     let mut request = join_request("");
@@ -270,7 +270,7 @@ async fn after_a_restart_of_the_broker_members_join_again() {
 }
 
 #[tokio::test]
-async fn refusals_say_what_clients_expect() {
+async fn rejections_have_the_errors_that_clients_expect() {
     let rig = hasty_broker().await;
     let mut client = rig.connect().await;
     let mut ask = async |change: fn(&mut JoinGroupRequest)| {

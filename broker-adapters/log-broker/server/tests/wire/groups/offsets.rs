@@ -198,7 +198,7 @@ async fn several_groups_are_asked_for_at_once() {
 }
 
 #[tokio::test]
-async fn whoever_wants_stable_offsets_waits_for_open_transactions() {
+async fn stable_offsets_wait_for_open_transactions() {
     let rig = hasty_broker().await;
     let mut client = rig.connect().await;
     commit(&mut client, 8, &commit_request(&[(0, 1, ""), (1, 1, "")])).await;
@@ -233,7 +233,7 @@ async fn whoever_wants_stable_offsets_waits_for_open_transactions() {
 }
 
 #[tokio::test]
-async fn offsets_go_when_nobody_uses_their_group_and_stay_while_it_has_a_member() {
+async fn offsets_expire_only_when_their_group_is_unused() {
     let rig = Rig::start_with(|options| {
         hasty(options);
         options.groups.offsets_expiry_ms = 500;

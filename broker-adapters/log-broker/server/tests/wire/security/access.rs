@@ -39,7 +39,7 @@ async fn name_topic(rig: &Rig, user: &str, topic: &str, partitions: u32) -> Resu
 }
 
 #[tokio::test]
-async fn a_user_who_names_ever_new_topics_takes_no_room_of_others() {
+async fn auto_created_topics_count_against_their_own_user() {
     let rig = guarded(|options| {
         let rule = |user: &str, cluster| Rule {
             topics: vec![Pattern::from("*")],
@@ -75,7 +75,7 @@ async fn a_user_who_names_ever_new_topics_takes_no_room_of_others() {
 }
 
 #[tokio::test]
-async fn who_only_asks_whether_there_is_room_for_partitions_hears_the_truth() {
+async fn validate_only_checks_the_partition_limit() {
     let rig = guarded(|options| {
         options.security.rules = vec![Rule {
             topics: vec![Pattern::from("*")],
@@ -153,7 +153,7 @@ async fn users_do_what_a_rule_allows_and_see_what_they_may_see() {
 }
 
 #[tokio::test]
-async fn whoever_may_not_see_a_topic_learns_nothing_of_it_by_its_id() {
+async fn a_topic_id_reveals_nothing_without_describe_permission() {
     let rig = guarded(|options| {
         options.security.rules = vec![Rule {
             topics: vec![Pattern::from("ord*")],
@@ -176,7 +176,7 @@ async fn whoever_may_not_see_a_topic_learns_nothing_of_it_by_its_id() {
 }
 
 #[tokio::test]
-async fn who_may_elect_no_leader_is_told_so_in_every_version() {
+async fn unauthorized_leader_election_is_denied_in_every_version() {
     let rig = guarded(|options| {
         let topics = vec![TOPIC.into()];
         options.security.rules = vec![Rule {

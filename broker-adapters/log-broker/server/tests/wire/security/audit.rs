@@ -57,7 +57,7 @@ async fn see_transactions(rig: &Rig, shop: &mut Client) {
 }
 
 #[tokio::test]
-async fn who_logged_in_was_refused_and_changed_a_topic_is_written_down() {
+async fn logins_denials_and_topic_changes_are_audited() {
     let elsewhere = tempfile::tempdir().expect("a folder");
     let path = elsewhere.path().join("audit.jsonl");
     let rig = guarded(|options| {

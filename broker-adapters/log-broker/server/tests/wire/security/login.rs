@@ -38,7 +38,7 @@ async fn a_user_logs_in_by_every_mechanism() {
 }
 
 #[tokio::test]
-async fn whoever_has_not_logged_in_is_closed_but_may_ask_for_versions() {
+async fn an_unauthenticated_client_is_closed_but_may_request_api_versions() {
     let rig = guarded(|_| {}).await;
     let mut client = rig.connect().await;
     let versions = client.call(3, &ApiVersionsRequest::default()).await;
@@ -54,7 +54,7 @@ async fn whoever_has_not_logged_in_is_closed_but_may_ask_for_versions() {
 }
 
 #[tokio::test]
-async fn nobody_asks_for_ever_without_logging_in() {
+async fn requests_before_login_are_limited() {
     let rig = guarded(|_| {}).await;
     let (mut unknown, mut known) = (rig.connect().await, logged_in(&rig, "shop").await);
     let ask = ApiVersionsRequest::default();
@@ -89,7 +89,7 @@ fn message(text: String) -> SaslAuthenticateRequest {
 
 /// A client would give up after a wrong-password error, although its password may be correct.
 #[tokio::test]
-async fn who_logs_in_amid_too_many_guesses_is_closed_and_told_nothing() {
+async fn a_login_amid_too_many_guesses_is_closed_without_a_response() {
     let rig = guarded(|_| {}).await;
     let guess = async || {
         let mut client = rig.connect().await;
@@ -148,7 +148,7 @@ async fn a_mechanism_that_is_not_offered_is_refused_with_those_that_are() {
 }
 
 #[tokio::test]
-async fn where_nobody_needs_to_log_in_nobody_can() {
+async fn login_fails_when_authentication_is_disabled() {
     let rig = crate::rig::Rig::start().await;
     let refused = handshake(&mut rig.connect().await, "PLAIN").await;
     assert_eq!((refused.error_code, refused.mechanisms.len()), (33, 0));
@@ -182,7 +182,7 @@ async fn a_hash_that_was_made_elsewhere_serves_as_a_password() {
 }
 
 #[tokio::test]
-async fn somebody_who_is_nobody_yet_gets_little_memory() {
+async fn an_unauthenticated_client_gets_little_memory() {
     let rig = guarded(|_| {}).await;
     let mut request = BytesMut::new();
     request.put_i16(0);

@@ -68,7 +68,7 @@ async fn alter_user(client: &mut Client, request: AlterUserScramCredentialsReque
 }
 
 #[tokio::test]
-async fn a_user_who_is_made_logs_in_at_once_and_after_a_restart_until_he_is_removed() {
+async fn a_created_user_can_log_in_across_restarts_until_deleted() {
     let rig = guarded(administered).await;
     let mut admin = logged_in(&rig, "mail").await;
     let make =
@@ -123,7 +123,7 @@ async fn is_cut_off(client: &mut Client) {
 }
 
 #[tokio::test]
-async fn who_has_logged_in_as_a_removed_user_is_not_the_one_who_is_made_again() {
+async fn recreating_a_user_does_not_revive_old_connections() {
     let rig = guarded(administered).await;
     rig.create_topic(TOPIC, 1).await;
     let mut admin = logged_in(&rig, "mail").await;
@@ -152,7 +152,7 @@ async fn who_has_logged_in_as_a_removed_user_is_not_the_one_who_is_made_again() 
 }
 
 #[tokio::test]
-async fn an_old_password_is_not_right_again_when_its_user_is_no_longer_configured() {
+async fn removing_a_configured_user_does_not_revive_an_old_password() {
     let rig = guarded(administered).await;
     let made = credential("new", "leaked", 4_096);
     let make = AlterUserScramCredentialsRequest::default().with_upsertions(vec![made]);
@@ -289,7 +289,7 @@ async fn where_everybody_may_do_everything_no_rule_locks_the_others_out() {
 }
 
 #[tokio::test]
-async fn what_is_configured_anew_is_taken_over_while_clients_are_connected() {
+async fn a_reload_applies_to_connected_clients() {
     let rig = guarded(administered).await;
     rig.create_topic(TOPIC, 1).await;
     let mut shop = logged_in(&rig, "shop").await;

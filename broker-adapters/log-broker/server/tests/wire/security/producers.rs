@@ -26,7 +26,7 @@ async fn rig() -> Rig {
 }
 
 /// `mail` tries to write with the producer id of `shop` before `shop` does.
-async fn in_the_place_of(transactional_id: Option<&str>) {
+async fn impersonate(transactional_id: Option<&str>) {
     let rig = rig().await;
     let log = rig.broker.log();
     let user = Some("shop".into());
@@ -55,11 +55,11 @@ async fn in_the_place_of(transactional_id: Option<&str>) {
 }
 
 #[tokio::test]
-async fn nobody_writes_into_the_transaction_of_another_user() {
-    in_the_place_of(Some("shop-1")).await;
+async fn a_user_cannot_write_into_another_users_transaction() {
+    impersonate(Some("shop-1")).await;
 }
 
 #[tokio::test]
-async fn nobody_takes_the_sequence_numbers_of_another_users_producer() {
-    in_the_place_of(None).await;
+async fn a_user_cannot_take_another_users_sequence_numbers() {
+    impersonate(None).await;
 }

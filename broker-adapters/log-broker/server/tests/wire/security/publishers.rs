@@ -45,7 +45,7 @@ fn refused(answer: Result<PublishAnswer, PublishRefusal>) -> String {
 }
 
 #[tokio::test]
-async fn a_publication_needs_its_right_also_when_nothing_is_written() {
+async fn an_empty_publication_still_needs_permission() {
     let rig = guarded(|options| {
         let rule = |user: &str, publishers: &[&str]| Rule {
             users: vec![user.to_owned()],
@@ -104,7 +104,7 @@ async fn a_publisher_is_neither_used_nor_fenced_by_another_user_until_it_is_rele
 }
 
 #[tokio::test]
-async fn a_user_who_has_as_many_publishers_as_he_may_have_leaves_room_for_others() {
+async fn a_user_at_the_publisher_limit_does_not_block_others() {
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 1).await;
     for n in 0..PUBLISHERS_OF_USER_MAX {

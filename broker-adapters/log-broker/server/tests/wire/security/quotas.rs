@@ -67,7 +67,7 @@ async fn described(client: &mut Client, entity_type: &str) -> Vec<(Option<String
 }
 
 #[tokio::test]
-async fn whoever_exceeds_his_quota_is_told_to_be_silent_and_nobody_else_waits() {
+async fn exceeding_a_quota_throttles_only_that_user() {
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 1).await;
     let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
@@ -95,7 +95,7 @@ async fn whoever_exceeds_his_quota_is_told_to_be_silent_and_nobody_else_waits() 
 }
 
 #[tokio::test]
-async fn who_connects_again_still_pays_for_what_he_took() {
+async fn reconnecting_does_not_clear_quota_debt() {
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 1).await;
     let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
@@ -116,7 +116,7 @@ async fn who_connects_again_still_pays_for_what_he_took() {
 }
 
 #[tokio::test]
-async fn many_connections_let_nobody_write_more_than_his_quota() {
+async fn many_connections_cannot_exceed_the_produce_quota() {
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 1).await;
     let mut mail = logged_in(&rig, "mail").await;
@@ -143,7 +143,7 @@ async fn many_connections_let_nobody_write_more_than_his_quota() {
 }
 
 #[tokio::test]
-async fn many_connections_let_nobody_read_more_than_his_quota() {
+async fn many_connections_cannot_exceed_the_fetch_quota() {
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 1).await;
     let mut mail = logged_in(&rig, "mail").await;
@@ -167,7 +167,7 @@ async fn many_connections_let_nobody_read_more_than_his_quota() {
 }
 
 #[tokio::test]
-async fn many_connections_give_nobody_more_turns_than_his_quota_of_time() {
+async fn many_connections_cannot_exceed_the_request_time_quota() {
     const MANY: usize = 32;
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 1).await;
@@ -217,7 +217,7 @@ async fn a_request_that_is_too_large_counts_for_the_quota_like_any_other() {
 }
 
 #[tokio::test]
-async fn batches_are_opened_for_nobody_beyond_his_quota_of_time() {
+async fn decompression_counts_against_the_request_time_quota() {
     let rig = guarded(|_| {}).await;
     rig.create_topic(TOPIC, 3).await;
     let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
@@ -232,7 +232,7 @@ async fn batches_are_opened_for_nobody_beyond_his_quota_of_time() {
 }
 
 #[tokio::test]
-async fn whoever_makes_and_deletes_more_partitions_than_his_quota_waits_and_nobody_else() {
+async fn exceeding_the_mutation_quota_delays_only_that_user() {
     let rig = guarded(|options| options.topic.partitions = 1).await;
     let (mut shop, mut mail) = (logged_in(&rig, "shop").await, logged_in(&rig, "mail").await);
     let quota = ("controller_mutation_rate", 100.0);

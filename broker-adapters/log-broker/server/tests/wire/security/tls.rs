@@ -23,11 +23,11 @@ use super::rig::*;
 use crate::rig::{Client, Rig, TOPIC, batch, options, values};
 
 /// A CA, and its certificates for the broker and for clients.
-struct Papers {
+struct Certificates {
     dir: tempfile::TempDir,
 }
 
-impl Papers {
+impl Certificates {
     fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
@@ -36,10 +36,10 @@ impl Papers {
         let name = uuid::Uuid::now_v7().to_string();
         params.distinguished_name.push(DnType::CommonName, name);
         let authority = CertifiedIssuer::self_signed(params, key).expect("an authority");
-        let papers = Self {
+        let certificates = Self {
             dir: tempfile::tempdir().expect("a folder"),
         };
-        papers.write("ca.pem", &authority.pem());
+        certificates.write("ca.pem", &authority.pem());
         for name in ["broker", "client", "expired", "early"] {
             let key = KeyPair::generate().expect("a key");
             let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("params");
@@ -51,10 +51,10 @@ impl Papers {
             }
             params.distinguished_name.push(DnType::CommonName, name);
             let certificate = params.signed_by(&key, &authority).expect("signed");
-            papers.write(&format!("{name}.pem"), &certificate.pem());
-            papers.write(&format!("{name}.key"), &key.serialize_pem());
+            certificates.write(&format!("{name}.pem"), &certificate.pem());
+            certificates.write(&format!("{name}.key"), &key.serialize_pem());
         }
-        papers
+        certificates
     }
 
     fn write(&self, name: &str, pem: &str) {
@@ -118,10 +118,10 @@ impl Papers {
 
 #[tokio::test]
 async fn an_encrypted_connection_carries_everything() {
-    let papers = Papers::new();
-    let rig = guarded(|options| options.security.tls = Some(papers.options(false))).await;
+    let certificates = Certificates::new();
+    let rig = guarded(|options| options.security.tls = Some(certificates.options(false))).await;
     rig.create_topic(TOPIC, 1).await;
-    let tunnel = papers.tunnel(rig.broker.local_addr(), false).await;
+    let tunnel = certificates.tunnel(rig.broker.local_addr(), false).await;
     let mut client = Client::connect(tunnel).await;
     assert_eq!(plain(&mut client, "shop", PASSWORD).await, 0);
     let large = "x".repeat(900_000);
@@ -134,9 +134,9 @@ async fn an_encrypted_connection_carries_everything() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_encrypt_is_closed_and_nobody_else_notices() {
-    let papers = Papers::new();
-    let tls = papers.options(false);
+async fn a_plaintext_client_is_closed_without_affecting_others() {
+    let certificates = Certificates::new();
+    let tls = certificates.options(false);
     let rig = Rig::start_with(|options| options.security.tls = Some(tls)).await;
     let mut rude = rig.connect().await;
     rude.send(9, &MetadataRequest::default()).await;
@@ -144,59 +144,63 @@ async fn a_client_that_does_not_encrypt_is_closed_and_nobody_else_notices() {
     use tokio::io::AsyncReadExt;
     let _ = rude.stream.read_to_end(&mut rest).await;
     assert!(rest.len() < 16, "an alert of TLS at most: {rest:?}");
-    let tunnel = papers.tunnel(rig.broker.local_addr(), false).await;
+    let tunnel = certificates.tunnel(rig.broker.local_addr(), false).await;
     let mut client = Client::connect(tunnel).await;
     client.call(3, &ApiVersionsRequest::default()).await;
 }
 
 #[tokio::test]
-async fn where_clients_need_a_certificate_nobody_without_one_gets_in() {
-    let papers = Papers::new();
-    let tls = papers.options(true);
+async fn a_client_without_a_required_certificate_is_rejected() {
+    let certificates = Certificates::new();
+    let tls = certificates.options(true);
     let rig = Rig::start_with(|options| options.security.tls = Some(tls)).await;
     let addr = rig.broker.local_addr();
-    let mut stranger = Client::connect(papers.tunnel(addr, false).await).await;
+    let mut stranger = Client::connect(certificates.tunnel(addr, false).await).await;
     stranger.send(3, &ApiVersionsRequest::default()).await;
     stranger.expect_closed().await;
-    let mut client = Client::connect(papers.tunnel(addr, true).await).await;
+    let mut client = Client::connect(certificates.tunnel(addr, true).await).await;
     let answer = client.call(9, &MetadataRequest::default()).await;
     assert_eq!(answer.brokers.len(), 1);
 
     let mut ours = ClientOptions::new(format!("localhost:{}", addr.port()));
     let mut connect = async |own| {
-        let ca = Some(papers.path("ca.pem"));
+        let ca = Some(certificates.path("ca.pem"));
         ours.tls = Some(ClientTls { ca, own });
         Admin::connect(&ours).await
     };
     connect(None).await.expect_err("our own client neither");
     let own = ClientCertificate {
-        certificate: papers.path("client.pem"),
-        private_key: papers.path("client.key"),
+        certificate: certificates.path("client.pem"),
+        private_key: certificates.path("client.key"),
     };
     connect(Some(own)).await.expect("it is shown");
 }
 
 #[tokio::test]
 async fn whose_certificate_is_of_no_use_hears_what_to_do() {
-    let (papers, others) = (Papers::new(), Papers::new());
-    let tls = papers.options(true);
+    let (certificates, others) = (Certificates::new(), Certificates::new());
+    let tls = certificates.options(true);
     let rig = Rig::start_with(|options| options.security.tls = Some(tls)).await;
     let own = |certificate: &str, key: &str| {
         Some(ClientCertificate {
-            certificate: papers.path(certificate),
-            private_key: papers.path(key),
+            certificate: certificates.path(certificate),
+            private_key: certificates.path(key),
         })
     };
     for (trusted, own, cure) in [
-        (&papers, None, "Hint: pass --certificate"),
-        (&papers, own("expired.pem", "expired.key"), "Hint: renew it"),
+        (&certificates, None, "Hint: pass --certificate"),
         (
-            &papers,
+            &certificates,
+            own("expired.pem", "expired.key"),
+            "Hint: renew it",
+        ),
+        (
+            &certificates,
             own("client.pem", "broker.key"),
             "Hint: use the key",
         ),
         (
-            &papers,
+            &certificates,
             own("client.pem", "client.pem"),
             "check for swapped paths",
         ),
@@ -211,23 +215,24 @@ async fn whose_certificate_is_of_no_use_hears_what_to_do() {
         assert!(refused.to_string().contains(cure), "{refused}");
     }
     let mut by_number = ClientOptions::new(rig.broker.local_addr().to_string());
-    let ca = Some(papers.path("ca.pem"));
+    let ca = Some(certificates.path("ca.pem"));
     by_number.tls = Some(ClientTls { ca, own: None });
     let refused = Admin::connect(&by_number).await.expect_err("another name");
     assert!(refused.to_string().contains("subjectAltName"), "{refused}");
 }
 
 #[tokio::test]
-async fn who_is_refused_for_his_certificate_is_written_down() {
-    let papers = Papers::new();
-    let path = papers.path("audit.log");
+async fn a_rejected_certificate_is_audited() {
+    let certificates = Certificates::new();
+    let path = certificates.path("audit.log");
     let rig = Rig::start_with(|options| {
-        options.security.tls = Some(papers.options(true));
+        options.security.tls = Some(certificates.options(true));
         let path = path.clone();
         options.audit = Some(AuditOptions { path, json: false });
     })
     .await;
-    let mut stranger = Client::connect(papers.tunnel(rig.broker.local_addr(), false).await).await;
+    let mut stranger =
+        Client::connect(certificates.tunnel(rig.broker.local_addr(), false).await).await;
     stranger.send(3, &ApiVersionsRequest::default()).await;
     stranger.expect_closed().await;
     rig.broker.stop().await;
@@ -236,8 +241,8 @@ async fn who_is_refused_for_his_certificate_is_written_down() {
 }
 
 #[tokio::test]
-async fn a_client_is_whom_its_certificate_names_where_that_is_said() {
-    let papers = Papers::new();
+async fn the_common_name_identifies_the_user_when_configured() {
+    let certificates = Certificates::new();
     let rule = |user: &str, topic: &str| Rule {
         users: vec![user.to_owned()],
         allow: vec![Operation::Write],
@@ -247,7 +252,7 @@ async fn a_client_is_whom_its_certificate_names_where_that_is_said() {
     let rig = Rig::start_with(|options| {
         options.security.tls = Some(TlsOptions {
             common_name_is_user: true,
-            ..papers.options(true)
+            ..certificates.options(true)
         });
         options.security.rules = vec![rule("client", TOPIC), rule("broker", "other")];
     })
@@ -255,7 +260,7 @@ async fn a_client_is_whom_its_certificate_names_where_that_is_said() {
     rig.create_topic(TOPIC, 1).await;
     rig.create_topic("other", 1).await;
     let addr = rig.broker.local_addr();
-    let mut client = Client::connect(papers.tunnel(addr, true).await).await;
+    let mut client = Client::connect(certificates.tunnel(addr, true).await).await;
     assert_eq!(client.produce(0, batch(&["x"])).await.error_code, 0);
     let all = MetadataRequest::default().with_topics(None);
     let seen = client.call(9, &all).await.topics;
@@ -263,9 +268,9 @@ async fn a_client_is_whom_its_certificate_names_where_that_is_said() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_clients_refuse_takes_no_valid_ones_place() {
-    let papers = Papers::new();
-    let mut options = papers.options(false);
+async fn an_invalid_certificate_never_replaces_a_valid_one() {
+    let certificates = Certificates::new();
+    let mut options = certificates.options(false);
     let security = |tls: &TlsOptions| SecurityOptions {
         tls: Some(tls.clone()),
         ..SecurityOptions::default()
@@ -275,8 +280,8 @@ async fn a_certificate_that_clients_refuse_takes_no_valid_ones_place() {
         ("early", "not valid before 2101-01-01"),
         ("expired", "expired at 2001-01-01"),
     ] {
-        options.certificate = papers.path(&format!("{name}.pem"));
-        options.key = papers.path(&format!("{name}.key"));
+        options.certificate = certificates.path(&format!("{name}.pem"));
+        options.key = certificates.path(&format!("{name}.key"));
         let refused = rig.broker.reload(security(&options)).await;
         let refused = refused.expect_err("refused").to_string();
         assert!(refused.contains(why), "{refused}");
@@ -288,11 +293,11 @@ async fn a_certificate_that_clients_refuse_takes_no_valid_ones_place() {
 }
 
 #[tokio::test]
-async fn whoever_needed_a_certificate_needs_one_until_a_restart() {
-    let papers = Papers::new();
+async fn a_reload_cannot_stop_requiring_client_certificates() {
+    let certificates = Certificates::new();
     let security = |client_ca| SecurityOptions {
         users: vec![super::rig::user("shop")],
-        tls: Some(papers.options(client_ca)),
+        tls: Some(certificates.options(client_ca)),
         ..SecurityOptions::default()
     };
     let rig = Rig::start_with(|broker| broker.security = security(true)).await;
@@ -302,12 +307,12 @@ async fn whoever_needed_a_certificate_needs_one_until_a_restart() {
 }
 
 #[tokio::test]
-async fn whoever_was_named_by_his_certificate_is_not_everybody_until_a_restart() {
-    let papers = Papers::new();
+async fn a_reload_cannot_stop_identifying_users_by_certificate() {
+    let certificates = Certificates::new();
     let security = |common_name_is_user| SecurityOptions {
         tls: Some(TlsOptions {
             common_name_is_user,
-            ..papers.options(true)
+            ..certificates.options(true)
         }),
         ..SecurityOptions::default()
     };
@@ -321,29 +326,29 @@ async fn whoever_was_named_by_his_certificate_is_not_everybody_until_a_restart()
 }
 
 #[tokio::test]
-async fn who_is_connected_is_cut_off_when_an_authority_goes_and_not_when_one_comes() {
-    let (papers, others) = (Papers::new(), Papers::new());
+async fn removing_a_ca_disconnects_clients_but_adding_one_does_not() {
+    let (certificates, others) = (Certificates::new(), Certificates::new());
     let security = SecurityOptions {
         tls: Some(TlsOptions {
-            client_ca: Some(papers.path("trusted.pem")),
-            ..papers.options(true)
+            client_ca: Some(certificates.path("trusted.pem")),
+            ..certificates.options(true)
         }),
         ..SecurityOptions::default()
     };
-    let trust = |authorities: &[&Papers]| {
-        let read = |of: &&Papers| std::fs::read_to_string(of.path("ca.pem")).expect("there");
+    let trust = |authorities: &[&Certificates]| {
+        let read = |of: &&Certificates| std::fs::read_to_string(of.path("ca.pem")).expect("there");
         let pems: String = authorities.iter().map(read).collect();
-        papers.write("trusted.pem", &pems);
+        certificates.write("trusted.pem", &pems);
         security.clone()
     };
-    let rig = Rig::start_with(|broker| broker.security = trust(&[&papers])).await;
-    let tunnel = papers.tunnel(rig.broker.local_addr(), true).await;
+    let rig = Rig::start_with(|broker| broker.security = trust(&[&certificates])).await;
+    let tunnel = certificates.tunnel(rig.broker.local_addr(), true).await;
     let (mut client, ask) = (Client::connect(tunnel).await, MetadataRequest::default());
     client.call(9, &ask).await;
-    let both = rig.broker.reload(trust(&[&others, &papers])).await;
+    let both = rig.broker.reload(trust(&[&others, &certificates])).await;
     both.expect("taken over");
     client.call(9, &ask).await;
-    let own = rig.broker.reload(trust(&[&papers])).await;
+    let own = rig.broker.reload(trust(&[&certificates])).await;
     own.expect("taken over");
     // The broker does not record a connection's CA, so the client must reconnect.
     client.send(9, &ask).await;
@@ -353,14 +358,14 @@ async fn who_is_connected_is_cut_off_when_an_authority_goes_and_not_when_one_com
 
 #[tokio::test]
 async fn a_name_in_certificates_that_would_not_count_is_refused() {
-    let papers = Papers::new();
+    let certificates = Certificates::new();
     for (client_ca, users) in [(false, vec![]), (true, vec![super::rig::user("shop")])] {
         let dir = tempfile::tempdir().expect("a folder");
         let mut options = options(&dir);
         options.security.users = users;
         options.security.tls = Some(TlsOptions {
             common_name_is_user: true,
-            ..papers.options(client_ca)
+            ..certificates.options(client_ca)
         });
         let refused = Broker::start(options).await.expect_err("refused");
         assert!(
@@ -372,8 +377,8 @@ async fn a_name_in_certificates_that_would_not_count_is_refused() {
 
 #[tokio::test]
 async fn files_that_are_of_no_use_are_named_without_a_word_of_what_is_in_them() {
-    let papers = Papers::new();
-    papers.write("odd.pem", "hunter2");
+    let certificates = Certificates::new();
+    certificates.write("odd.pem", "hunter2");
     let refuse = async |tls: TlsOptions, path: &Path| {
         let dir = tempfile::tempdir().expect("a folder");
         let mut options = options(&dir);
@@ -384,9 +389,9 @@ async fn files_that_are_of_no_use_are_named_without_a_word_of_what_is_in_them() 
         assert!(text.contains(&*path.to_string_lossy()), "{text}");
         assert!(!text.contains("hunter2"), "{text}");
     };
-    let good = papers.options(true);
+    let good = certificates.options(true);
     for name in ["odd.pem", "missing.pem"] {
-        let path = papers.path(name);
+        let path = certificates.path(name);
         let certificate = TlsOptions {
             certificate: path.clone(),
             ..good.clone()
@@ -410,11 +415,13 @@ async fn files_that_are_of_no_use_are_named_without_a_word_of_what_is_in_them() 
 
 #[tokio::test]
 async fn a_handshake_that_is_never_ended_holds_up_no_stop() {
-    let papers = Papers::new();
-    let rig = Rig::start_with(|options| options.security.tls = Some(papers.options(false))).await;
+    let certificates = Certificates::new();
+    let rig =
+        Rig::start_with(|options| options.security.tls = Some(certificates.options(false))).await;
     let mut slow = rig.connect().await;
     slow.send_raw(&[0x16]).await;
-    let mut later = Client::connect(papers.tunnel(rig.broker.local_addr(), false).await).await;
+    let mut later =
+        Client::connect(certificates.tunnel(rig.broker.local_addr(), false).await).await;
     later.call(3, &ApiVersionsRequest::default()).await;
     let stopped = timeout(STOP_TIME_MAX * 9 / 10, rig.broker.stop()).await;
     stopped.expect("nothing is under way");

@@ -53,7 +53,7 @@ async fn make_equal(rig: &Rig) {
 }
 
 #[tokio::test]
-async fn many_connections_give_a_user_without_rights_no_more_time_until_he_has_one() {
+async fn many_connections_give_an_unprivileged_user_no_extra_time() {
     let rig = guarded(unequal).await;
     let mut mail = logged_in(&rig, "mail").await;
     assert_eq!(alter(&mut mail, ("user", "shop"), NEXT_TO_NO_TIME).await, 0);
@@ -69,7 +69,7 @@ async fn many_connections_give_a_user_without_rights_no_more_time_until_he_has_o
 }
 
 #[tokio::test]
-async fn who_has_a_right_from_another_address_has_none_from_here_and_costs_that_one_nothing() {
+async fn an_unprivileged_address_does_not_throttle_the_same_user_elsewhere() {
     let rig = guarded(unequal).await;
     let mut mail = logged_in(&rig, "mail").await;
     let elsewhere = acl("shop", TOPIC, READ, ALLOW).with_host(text("127.0.0.2"));
@@ -114,7 +114,7 @@ async fn connections_that_come_to_nothing_have_a_pace_with_a_log_in_and_without(
 }
 
 #[tokio::test]
-async fn a_long_name_is_not_said_again_for_each_of_its_partitions() {
+async fn a_long_name_is_not_repeated_for_each_partition() {
     const PARTITIONS: i32 = 16_000;
     let rig = guarded(unequal).await;
     let partitions = (0..PARTITIONS).map(|n| PartitionProduceData::default().with_index(n));
@@ -133,7 +133,7 @@ async fn a_long_name_is_not_said_again_for_each_of_its_partitions() {
 }
 
 #[tokio::test]
-async fn who_has_no_rights_has_little_time_though_no_quota_is_set_and_all_once_he_has_one() {
+async fn a_user_without_a_quota_is_throttled_only_while_unprivileged() {
     let rig = guarded(unequal).await;
     let topic = |n: i32| {
         TopicProduceData::default()
@@ -165,7 +165,7 @@ async fn who_has_no_rights_has_little_time_though_no_quota_is_set_and_all_once_h
 }
 
 #[tokio::test]
-async fn whoever_asks_for_much_and_does_not_read_it_is_cut_off() {
+async fn a_client_with_too_many_unread_responses_is_disconnected() {
     const CLIENTS: usize = 8;
     let rig = guarded(unequal).await;
     let topics = (0..8_000).map(|n| {
@@ -236,7 +236,7 @@ async fn a_group_that_is_there_is_refused_like_one_that_is_not() {
 }
 
 #[tokio::test]
-async fn whoever_may_write_nowhere_is_no_producer_and_has_the_log_write_nothing() {
+async fn a_user_who_cannot_write_gets_no_producer_id_and_causes_no_write() {
     let rig = guarded(unequal).await;
     let frames = rig.broker.log().version();
     let ask = InitProducerIdRequest::default().with_transactional_id(None);
@@ -248,7 +248,7 @@ async fn whoever_may_write_nowhere_is_no_producer_and_has_the_log_write_nothing(
 }
 
 #[tokio::test]
-async fn nor_is_he_one_who_may_write_only_from_elsewhere_or_is_banned() {
+async fn a_denied_user_or_one_allowed_only_from_other_hosts_gets_no_producer_id() {
     let write = || acl("shop", TOPIC, WRITE, ALLOW);
     for acls in [
         vec![write().with_host(text("127.0.0.2"))],
@@ -279,7 +279,7 @@ async fn the_name_of_a_topic_is_not_found_out_by_asking_for_it_beside_its_id() {
 }
 
 #[tokio::test]
-async fn whoever_connected_before_there_were_users_must_log_in_like_all_others() {
+async fn enabling_authentication_forces_existing_connections_to_log_in() {
     let rig = Rig::with_topic(1).await;
     let mut early = rig.connect().await;
     assert_eq!(early.produce(0, batch(&["a"])).await.error_code, 0);
