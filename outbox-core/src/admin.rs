@@ -13,19 +13,18 @@ use crate::{
     TopicPattern, Unrouted,
 };
 
-/// What the operator's tools ask of a store. None of it needs, or disturbs, a running relay.
+/// The store operations behind operator tools. None needs or disturbs a running relay.
 #[async_trait]
 pub trait Admin: Operate + CommitLedger {
-    /// Creates or upgrades the schema; answers the version it now has. Running it again does
-    /// nothing.
+    /// Creates or upgrades the schema, and returns its version. It is idempotent.
     async fn migrate(&self) -> Result<u32, StoreError>;
 
-    /// Makes the store's destinations be these: new ones are created, known ones updated (a
-    /// change of patterns takes effect at the current last seq), others left alone.
+    /// Creates or updates these destinations, and leaves all others unchanged. A change of patterns
+    /// takes effect at the current last seq.
     async fn declare(&self, destinations: &[Destination]) -> Result<(), StoreError>;
 
-    /// The store's destinations as they were declared last, by name. Each relay that starts declares those of its
-    /// file, so that of two files the later one is in force.
+    /// Returns the destinations as they were last declared, by name. Each relay declares those of
+    /// its configuration when it starts, so the relay that started last wins.
     async fn declared(&self) -> Result<Vec<Destination>, StoreError>;
 
     /// Backlog, age, rate and delivery records of each destination. It counts every record, and no
@@ -37,13 +36,14 @@ pub trait Admin: Operate + CommitLedger {
         Ok(self.status().await?.into())
     }
 
-    /// Delivery rows that match, by seq and destination.
+    /// Returns the matching delivery records, by seq and destination.
     async fn exceptions(&self, filter: &ExceptionFilter) -> Result<ExceptionPage, StoreError>;
 
     /// One message with its state at every destination, by id; `None` when it is not retained.
     async fn message(&self, id: Uuid) -> Result<Option<MessageDetail>, StoreError>;
 
-    /// Leaves a request for the leader of `destination`; answers how many messages it names.
+    /// Stores a request for the leader of `destination`, and returns the number of selected
+    /// messages.
     async fn request(
         &self,
         destination: &str,
@@ -51,50 +51,53 @@ pub trait Admin: Operate + CommitLedger {
         selection: &Selection,
     ) -> Result<u64, StoreError>;
 
-    /// Has `destination` be sent something else in place of messages that are dead there, and asks for those again;
-    /// answers how many they are. What is not dead is left alone. The messages stay as they were committed.
+    /// Stores edited copies of messages that are dead at `destination`, requests their resend, and
+    /// returns their number. It skips messages that are not dead. The original messages stay
+    /// unchanged.
     ///
     /// # Errors
-    /// When one of them is out of bounds: then none was edited.
+    /// An edit exceeds a limit. Then no edit is stored.
     async fn edit(&self, destination: &str, edits: &[Edit]) -> Result<u64, StoreError>;
 
     /// What [`Admin::adopt`] would do.
     async fn adoption(&self) -> Result<Adoption, StoreError>;
 
-    /// Declares that this store is now the one: a new history of it begins here, which no broker
-    /// knows, and progress goes on where it stands. Answers the destinations.
+    /// Makes this store the authoritative one, and returns the names of its destinations. It starts
+    /// a new incarnation, which no broker knows. Delivery resumes at the current cursors.
     ///
-    /// It does so for a store at home as well, for one that was set back does not always know it:
-    /// then messages are sent again that were sent since.
+    /// This also applies to a store that was not copied or moved, because a store cannot always
+    /// detect that it was restored from a backup. Messages that were sent since the backup are then
+    /// sent again.
     async fn adopt(&self) -> Result<Vec<String>, StoreError>;
 
-    /// Notes that `destination` is delivered to the log with the id `log`, under the address that was
-    /// declared. For addresses that mean another log on each machine: a folder's.
+    /// Records that the declared address of `destination` leads to the broker log with the id
+    /// `log`. This is for directories, whose path names a different log on each machine.
     ///
     /// # Errors
-    /// [`StoreError::Refused`] when that address led to another log before, until the address is
-    /// changed or the store adopted: what was sent is not in this one. And, whatever the address, while a
-    /// relay that is alive delivers it to another log.
+    /// [`StoreError::Refused`] if that address led to another log before, because this one lacks
+    /// the sent messages. That lasts until the address changes or the store is adopted. It also
+    /// fails, whatever the address, while a live relay delivers the destination to another log.
     async fn note_log(&self, destination: &str, log: Uuid) -> Result<(), StoreError>;
 
-    /// What operators have decided, newest first.
+    /// Returns the audit log, newest first.
     async fn audit(&self, filter: &AuditFilter) -> Result<Vec<Decision>, StoreError>;
 
-    /// Notes what was found when the ledgers of `destination` were compared: [`Admin::status`] tells it.
+    /// Records the result of a reconciliation of `destination`, for [`Admin::status`].
     async fn note_reconciled(
         &self,
         destination: &str,
         found: &Reconciled,
     ) -> Result<(), StoreError>;
 
-    /// Looks for everything that is known to hurt.
+    /// Checks the store for known problems.
     async fn doctor(&self) -> Result<Vec<Finding>, StoreError>;
 
     /// Enqueues `messages` and moves the position of `source` from `from` to `to`, in one
     /// transaction.
     ///
     /// # Errors
-    /// [`StoreError::Refused`] when the position is not `from`: somebody else imports the source.
+    /// [`StoreError::Refused`] when the position is not `from`: another process is importing the
+    /// source.
     async fn import(
         &self,
         source: &str,
@@ -176,17 +179,17 @@ pub trait Admin: Operate + CommitLedger {
 /// A store that is about to be adopted.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Adoption {
-    /// Where it was last at home; `None` when no relay has ever opened it.
+    /// Its last recorded location; `None` if no relay has ever opened it.
     pub was: Option<String>,
     /// Where it is now.
     pub is: String,
     /// Why a relay does not open it here; `None` when it does.
     pub problem: Option<String>,
-    /// Where each destination goes on, by name.
+    /// Where each destination resumes, by name.
     pub destinations: Vec<Standing>,
 }
 
-/// Where a destination stands.
+/// The position of a destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Standing {
     /// Its name.
@@ -204,7 +207,7 @@ pub struct Status {
     pub destinations: Vec<DestinationStatus>,
     /// Messages that no route covers, by topic.
     pub unrouted: Vec<UnroutedStatus>,
-    /// Relays that have beaten here lately, by name.
+    /// Relays with a recent heartbeat, by name.
     pub relays: Vec<RelayStatus>,
     /// Consumers, as the relay that watches them sees them.
     pub consumers: Vec<ConsumerStatus>,
@@ -215,14 +218,14 @@ pub struct Status {
 pub struct RelayStatus {
     /// Its name.
     pub instance: String,
-    /// Seconds since its last beat.
+    /// Seconds since its last heartbeat.
     pub silent_seconds: f64,
-    /// It has beaten within its own lease's time.
+    /// Its last heartbeat is within its lease TTL.
     pub alive: bool,
 }
 
 impl RelayStatus {
-    /// Of a relay that reports its time to live, or not: older programs do not.
+    /// Returns a relay's status. Older relays report no lease TTL, and get a default.
     pub fn new(instance: String, silent_seconds: f64, report: &RelayReport) -> Self {
         let ttl = match report.lease_ttl_seconds {
             ttl if ttl > 0.0 => ttl,
@@ -236,7 +239,7 @@ impl RelayStatus {
     }
 }
 
-/// Seconds after which a relay that does not say its time to live counts as dead.
+/// The lease TTL in seconds of a relay that reports none.
 const LEASE_TTL_UNKNOWN: f64 = 30.0;
 
 /// As [`Unrouted`], for `--json`.
@@ -268,70 +271,70 @@ impl From<Unrouted> for UnroutedStatus {
 pub struct DestinationStatus {
     /// Its name.
     pub name: String,
-    /// Topic patterns in force.
+    /// Its effective topic patterns.
     pub patterns: Vec<String>,
     /// Broker URL without secrets.
     pub broker: String,
-    /// Relay that holds its lease. A dead one does until another takes over.
+    /// The relay that holds its lease. A dead relay holds it until another takes over.
     pub owner: Option<String>,
-    /// What that relay says of it; `None` when it does not beat any more, or has said nothing yet.
+    /// That relay's report; `None` if its heartbeats have stopped, or it has not reported yet.
     #[serde(flatten, serialize_with = "crate::deprecated::lead_and_rate")]
     pub lead: Option<LeadReport>,
     /// Lease epoch.
     pub epoch: i64,
     /// It is paused.
     pub paused: bool,
-    /// Every seq at or below is accounted for, but for gaps.
+    /// Every seq at or below is accounted for, except for gaps.
     pub cursor: Seq,
     /// Messages that are due and that no relay has tried yet, those in gaps included.
     pub pending: u64,
-    /// Whether `pending` was counted to the last one; a large one is estimated.
+    /// Whether `pending` is an exact count. A large backlog is estimated.
     pub pending_exact: bool,
     /// Seconds since the oldest of them became due; `None` when there is none.
     pub oldest_pending_seconds: Option<f64>,
     /// Open gaps.
     pub gaps: u64,
-    /// Rows by state.
+    /// Delivery records in the state `retrying`.
     pub retrying: u64,
-    /// Rows by state.
+    /// Delivery records in the state `parked`.
     pub parked: u64,
     /// Keys whose messages wait behind a failed one.
     pub blocked_keys: u64,
     /// Of those, keys with a marker.
     pub parked_keys: u64,
-    /// Rows by state, and unread messages that are not due.
+    /// Delivery records in the state `scheduled`, and unread messages that are not due.
     pub scheduled: u64,
-    /// Rows by state.
+    /// Delivery records in the state `dead`.
     pub dead: u64,
-    /// Rows by state.
+    /// Delivery records in the state `expired`.
     pub expired: u64,
-    /// What was found when its ledgers were last compared on a schedule; `None`: they never were.
+    /// The result of its last scheduled reconciliation, if any.
     pub reconciled: Option<Reconciled>,
 }
 
-/// Which delivery rows.
+/// Selects delivery records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExceptionFilter {
     /// Of this destination only.
     pub destination: Option<String>,
     /// In this state only.
     pub state: Option<DeliveryState>,
-    /// Behind this row: what the page before says.
+    /// Starts after this record: pass the previous page's `next`.
     pub after: Option<ExceptionCursor>,
-    /// At most so many; 0 counts as 100. A store may end a page earlier.
+    /// The page size; 0 counts as 100. A store may end a page earlier.
     pub limit: usize,
 }
 
-/// Some delivery rows, and where to go on.
+/// One page of delivery records.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ExceptionPage {
     /// The rows.
     pub rows: Vec<ExceptionRow>,
-    /// Behind the last of them; `None`: there are no more.
+    /// The cursor for the next page; `None` on the last page.
     pub next: Option<ExceptionCursor>,
 }
 
-/// A delivery row with the head of its message.
+/// A delivery record with its message's metadata.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct ExceptionRow {
     /// The destination.
@@ -350,17 +353,18 @@ pub struct ExceptionRow {
     pub attempts: u32,
     /// When it is due.
     pub next_attempt: Option<DateTime<Utc>>,
-    /// What the broker said last.
+    /// The broker's last error.
     pub last_error: Option<String>,
     /// Its key waits for it.
     pub blocks_key: bool,
     /// When it was enqueued.
     pub created_at: DateTime<Utc>,
-    /// Since when the row is as it is: of a dead message, when it failed for good. `None`: nobody has noted it.
+    /// When the record last changed: for a dead message, when it was dead-lettered. `None` if that
+    /// was not recorded.
     pub updated_at: Option<DateTime<Utc>>,
 }
 
-/// One message, whole, with its state at every destination.
+/// A complete message with its state at every destination.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct MessageDetail {
     /// Its position.
@@ -383,7 +387,7 @@ pub struct MessageDetail {
     /// (destination, status): `pending`, `sent`, a [`DeliveryState`] word (`discarded` among them), or
     /// `unrouted`.
     pub statuses: Vec<(String, String)>,
-    /// What destinations are sent in its place.
+    /// The edited copies that destinations get instead.
     #[serde(skip)]
     pub edits: Vec<Edited>,
 }
@@ -393,13 +397,13 @@ pub struct MessageDetail {
 pub enum Selection {
     /// These, by id. Unknown ids are not counted.
     Ids(Vec<Uuid>),
-    /// These, by id, as long as somebody may decide about them: not those that were sent or discarded.
+    /// These, by id, except those that were sent or discarded.
     Open(Vec<Uuid>),
     /// These, by position. Those that are not retained are not counted.
     Seqs(Vec<Seq>),
     /// These, by position, as long as they are dead or expired.
     Still(Vec<Seq>),
-    /// Every dead (and, if so, expired) message of the destination, created in this window.
+    /// Every dead (and optionally expired) message of the destination, created in this window.
     Dead {
         /// Created at or after.
         since: Option<DateTime<Utc>>,
@@ -421,27 +425,27 @@ pub enum Selection {
     },
 }
 
-/// Which decisions.
+/// Selects audit records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AuditFilter {
-    /// Made since.
+    /// Recorded at or after this time.
     pub since: Option<DateTime<Utc>>,
-    /// Made before the one with this id.
+    /// Older than the record with this id.
     pub before: Option<i64>,
-    /// At most so many, the newest ones.
+    /// The most records to return, newest first.
     pub limit: u32,
 }
 
-/// Something that an operator has decided.
+/// An audit record of an operator's action.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Decision {
-    /// Counts up.
+    /// Increases with each record.
     pub id: i64,
     /// When.
     pub at: DateTime<Utc>,
-    /// By whom, as the database knows it; `None` where a store has no logins.
+    /// The database login; `None` if the store has no logins.
     pub login: Option<String>,
-    /// From where; `None` on the same machine.
+    /// The client's address; `None` for a local connection.
     pub address: Option<String>,
     /// `resend`, `discard`, `unblock`, `cancel`, `pause`, `resume`, `declare`, `rename`, `remove`, `adopt`, `retention`,
     /// `forget_unrouted` or `recover`.
@@ -452,7 +456,7 @@ pub struct Decision {
     pub messages: u64,
 }
 
-/// One thing the doctor found.
+/// The result of one check of `outbox doctor`.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Finding {
     /// How bad.
@@ -461,7 +465,7 @@ pub struct Finding {
     pub check: String,
     /// One sentence with the numbers.
     pub text: String,
-    /// What to do; empty when all is well.
+    /// A hint on how to fix it; empty if the check passed.
     pub cure: String,
 }
 
@@ -478,9 +482,9 @@ impl Finding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Severity {
-    /// As it should be.
+    /// The check passed.
     Ok,
-    /// Look at it soon.
+    /// It needs attention soon.
     Warning,
     /// Messages stop, or could be lost.
     Error,

@@ -1,4 +1,4 @@
-//! What an operator is told.
+//! Alerts, and the ports that deliver and keep them.
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
@@ -11,7 +11,7 @@ use crate::StoreError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertKind {
-    /// Messages are dead: attempts exhausted, or refused for good.
+    /// Messages are dead: attempts exhausted, or rejected permanently.
     Dead,
     /// A broker or the store cannot be reached.
     Outage,
@@ -25,14 +25,14 @@ pub enum AlertKind {
     DefaultPartition,
     /// A broker dropped messages as duplicates that this relay had not sent before.
     UnexpectedDuplicate,
-    /// Ledgers were compared on a schedule: messages are missing, unexpected or dead, or nobody could tell.
+    /// A scheduled reconciliation found missing, unexpected or dead messages, or was inconclusive.
     Losses,
     /// A consumer has not applied what was sent long ago.
     Unapplied,
-    /// Messages that a service has prepared, and says nothing about however often it is asked. The alert's destination
-    /// is the name of that client.
+    /// Prepared messages stay undecided after repeated checks with their service. The alert's
+    /// destination is the name of that client.
     Undecided,
-    /// A destination stopped and needs a person (foreign store, sequence behind, schema).
+    /// A destination stopped and needs an operator (foreign store, sequence behind, schema).
     Stopped,
 }
 
@@ -40,13 +40,13 @@ pub enum AlertKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertState {
-    /// It is so now.
+    /// The condition holds.
     Firing,
-    /// It was so, and no longer is.
+    /// The condition has ended.
     Resolved,
 }
 
-/// One notice, already grouped and rate-limited.
+/// One notification, already grouped and rate-limited.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Alert {
     /// What it is about.
@@ -57,7 +57,7 @@ pub struct Alert {
     pub destination: Option<String>,
     /// One sentence for a person, with the numbers and what to do.
     pub text: String,
-    /// How many events this notice stands for.
+    /// The number of events that this notification groups.
     pub count: u64,
     /// When.
     pub at: DateTime<Utc>,
@@ -199,7 +199,7 @@ pub trait AlertSink: Send + Sync {
     /// Delivers one alert; the caller bounds it in time and logs a failure.
     ///
     /// # Errors
-    /// Whatever the sink could not do, for the log.
+    /// Why delivery failed. The caller logs it.
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
     /// Like [`AlertSink::send`], for an alert about one of several stores. Its text names the store.

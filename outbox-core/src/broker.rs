@@ -15,29 +15,45 @@ pub use inbox::{
 };
 pub use loss::{HeldRecords, Loss};
 
-/// Where messages are published. One value serves one destination.
+/// The port that a broker adapter implements. One value serves one destination.
+///
+/// # What to implement
+///
+/// An adapter needs only [`capabilities`](Self::capabilities), [`check`](Self::check) and
+/// [`publish`](Self::publish). The other methods have defaults:
+///
+/// | override | if the adapter |
+/// |---|---|
+/// | [`targets`](Self::targets) | has targets other than topics, or allows concurrent calls |
+/// | [`deliver`](Self::deliver) | reports more than outcomes, or treats retries differently |
+/// | [`publish_with_positions`](Self::publish_with_positions) | can report offsets to a redrive |
+/// | [`local_log`](Self::local_log) | writes to a directory on this machine |
+///
+/// The relay calls `deliver`, whose default calls `publish`. A wrapper around another broker must
+/// therefore forward these methods too.
 #[async_trait]
 pub trait Broker: Send + Sync {
-    /// What this broker can promise.
+    /// Returns the guarantees that this broker offers.
     fn capabilities(&self) -> Capabilities;
 
     /// Whether messages could be published now. Called when a relay starts, while publishing keeps
     /// failing, and by `doctor`. Nothing is written. The caller bounds it in time.
     ///
     /// # Errors
-    /// [`CheckError::Unavailable`] for what may pass, [`CheckError::Unfit`] where nothing must be published.
+    /// [`CheckError::Unavailable`] if the problem may be temporary, and [`CheckError::Unfit`] if
+    /// nothing must be published.
     async fn check(&self) -> Result<(), CheckError>;
 
-    /// Publishes `batch` and answers for each message.
+    /// Publishes `batch`, and returns an outcome for each message.
     ///
     /// Return [`Outcome::Sent`] for each message that the broker has durably acknowledged, and never for
     /// one that is only in a buffer. For the others, report what is known and guess nothing:
     ///
     /// | what is known | report | the relay |
     /// |---|---|---|
-    /// | This message can never pass | [`crate::Class::Permanent`] | dead-letters it |
+    /// | This message can never succeed | [`crate::Class::Permanent`] | dead-letters it |
     /// | Its target takes nothing now: throttled, full, forbidden, no leader | [`crate::Class::Outage`] | backs off from the target, and uses no attempt |
-    /// | It failed, and the cause is unknown | [`crate::Class::Transient`] | uses an attempt if others pass at the target |
+    /// | It failed, and the cause is unknown | [`crate::Class::Transient`] | uses an attempt if others succeed at the target |
     /// | The connection for all targets failed | [`Stopped::Outage`] | backs off from the broker |
     ///
     /// The relay owns windows and backoffs, so remember no failure beyond the call. After a target has
@@ -104,18 +120,20 @@ impl Position {
     }
 }
 
-/// What a broker can promise.
+/// The guarantees that a broker offers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Capabilities {
-    /// A batch with an older epoch than one already seen is refused.
+    /// A batch with an older epoch than one already seen is rejected.
     pub fences: bool,
     /// A message already stored is not stored again: one with the same store, destination, seq,
-    /// redelivery **and id**. It remembers at least the last [`crate::limits::UNSETTLED_MAX`] of each
-    /// destination. A seq alone is not enough: a store that was set back gives it to another message.
+    /// redelivery **and id**. It remembers at least the last [`crate::limits::UNSETTLED_MAX`] of
+    /// each destination. A seq alone is not enough: a store that was restored from a backup reuses
+    /// it for another message.
     pub drops_duplicates: bool,
 }
 
-/// Who publishes: a newer epoch of the same incarnation and destination shuts out older ones.
+/// Identifies a publisher. A newer epoch of the same incarnation and destination fences out older
+/// ones.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Fence {
     /// The history of the store that the messages come from: [`crate::Opened::incarnation`].
@@ -129,27 +147,27 @@ pub struct Fence {
 /// Messages to publish, in order.
 #[derive(Clone, Debug)]
 pub struct Batch {
-    /// Who publishes.
+    /// The publisher and its epoch.
     pub fence: Fence,
     /// The messages. Never empty.
     pub messages: Vec<Pending>,
-    /// Messages of one key are stored in the batch's order, and behind one that was not sent none of
-    /// its key is tried. Without it each message stands alone.
+    /// Messages of one key must be stored in the batch's order. After one is not sent, no later
+    /// message of its key is tried. If `false`, the messages are independent.
     pub ordered: bool,
-    /// After so long no further message is begun: what is left is [`Outcome::Untried`].
+    /// The time limit for starting messages. Those not started by then are [`Outcome::Untried`].
     pub patience: Duration,
-    /// The last seq that the store has taken, as far as is known: never less than that of a message
-    /// that was published before. A broker that holds a higher one knows that the store was set
-    /// back. `None` when the seqs are not those of a store.
+    /// The store's last known seq, which is never below that of a published message. A broker that
+    /// holds a higher one knows that the store was restored from a backup. `None` if the seqs do
+    /// not come from a store.
     pub last_seq: Option<Seq>,
 }
 
-/// What a broker says to a batch.
+/// The result of publishing a batch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Answer {
     /// One for each message, in the batch's order.
     pub outcomes: Vec<Outcome>,
-    /// Why no more of it was tried, when that was the broker's doing.
+    /// Why the broker stopped accepting the batch, if it did.
     pub stopped: Option<Stopped>,
 }
 
@@ -165,7 +183,7 @@ impl Answer {
     /// The outcomes, unless the broker stopped.
     ///
     /// # Errors
-    /// Why it did.
+    /// Why the broker stopped.
     pub fn into_result(self) -> Result<Vec<Outcome>, Stopped> {
         self.stopped.map_or(Ok(self.outcomes), Err)
     }
@@ -176,19 +194,21 @@ impl Answer {
 pub enum Outcome {
     /// Durably stored.
     Sent {
-        /// It was there before this call, and was not stored again. An adapter that has itself sent it twice, for an
-        /// answer was lost, cannot tell, and says `false`: the relay takes what nobody has sent before for the work of
-        /// a copy of the store.
+        /// The broker had the message before this call, and did not store it again. An adapter that
+        /// has itself resent the message after a lost response cannot know, and must report
+        /// `false`: the relay treats an unexplained duplicate as a sign that a copy of the store is
+        /// publishing.
         duplicate: bool,
     },
     /// Not accepted. With [`crate::Class::Outage`] its target takes none for now, and it is retried
     /// without using an attempt.
     Failed(Failure),
-    /// Not tried: behind one of its key that was not sent, or there was no time left, or the broker stopped.
+    /// Not tried: an earlier message of its key was not sent, the time ran out, or the broker
+    /// stopped.
     Untried,
 }
 
-/// Why a broker took no further message at all.
+/// Why a broker stopped accepting messages for all targets.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum Stopped {
     /// Refused, timed out, disk full: nothing gets through for now. What was not sent is tried
@@ -201,7 +221,7 @@ pub enum Stopped {
         "publish: this relay is fenced: another relay now leads the destination and has published"
     )]
     Fenced {
-        /// The newest epoch that the broker has seen, if it says so.
+        /// The newest epoch that the broker has seen, if it reports it.
         newer: Option<i64>,
     },
     /// The broker holds a message of another history of this store: nothing of the batch is stored.
@@ -220,10 +240,10 @@ pub enum Stopped {
 /// Why nothing could be published now.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum CheckError {
-    /// It does not answer, or lets nobody in: a relay starts all the same, and waits for it.
+    /// The broker is unreachable, or rejects the login. A relay still starts, and waits for it.
     #[error("{0}")]
     Unavailable(String),
-    /// It is not what its address says: a relay does not start.
+    /// The broker does not match what its address declares. A relay does not start.
     #[error("{0}")]
     Unfit(String),
 }

@@ -26,7 +26,7 @@ const AGED_ROWS: i64 = 100;
 /// What is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
-    /// Everything, as precisely as this says.
+    /// Everything, with this precision.
     All(Counting),
     /// What [`Admin::status`](crate::Admin::status) has: a bounded count of the unread messages,
     /// and every delivery record.

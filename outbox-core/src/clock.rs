@@ -13,8 +13,8 @@ pub trait Clock: Send + Sync + 'static {
     fn boot(&self) -> Duration;
 }
 
-/// The machine's clocks, where nothing better is given: `boot` is [`Instant`], which stops while
-/// the machine sleeps. The relay brings one on `CLOCK_BOOTTIME`.
+/// The default [`Clock`]. Its `boot` uses [`Instant`], which stops while the machine sleeps. The
+/// relay has its own clock on `CLOCK_BOOTTIME`.
 #[derive(Clone, Debug)]
 pub struct SystemClock(Instant);
 

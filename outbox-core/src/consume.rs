@@ -1,4 +1,4 @@
-//! The ports of the consumer: where records come from, and where their effect is made once.
+//! The consumer's ports: the source of its records, and the inbox that applies each once.
 
 use async_trait::async_trait;
 use chrono::{DateTime, Utc};
@@ -8,25 +8,25 @@ use uuid::Uuid;
 
 use crate::{Absence, ConsumerReport, InboxContract, Pending, SubscriptionTerms, TopicPattern};
 
-/// What a source says of a partition, from the offset on that it was asked for.
+/// The result of a fetch: a range of a partition, starting at the requested offset.
 ///
-/// `next` is a statement, and the only one by which a consumer's offset moves: *between the offset
-/// asked for and `next` there is no record for a consumer but `records`*. A stretch without records
-/// and with `next` where it was asked for says nothing at all.
+/// Only `next` advances a consumer's offset. It guarantees that *`records` has every consumable
+/// record between the requested offset and `next`*. An empty range whose `next` is the requested
+/// offset carries no information.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Stretch {
     /// The records, by rising offset, all of them before `next`.
     pub records: Vec<Record>,
-    /// The next offset to read: behind the last record, or further on where the source knows that
-    /// nothing for a consumer follows it (what compaction removed, the ends of transactions, records
-    /// of aborted ones). Never before the offset asked for.
+    /// The next offset to read, never below the requested one. It follows the last record, and may
+    /// also skip offsets that the source knows to hold nothing consumable: compacted records,
+    /// transaction markers and aborted records.
     pub next: i64,
     /// Whether the partition ended at `next` when this was read. `false` where that is not known.
     pub ended: bool,
 }
 
 impl Stretch {
-    /// What begins at `offset` with these records, when nothing is known of what follows them.
+    /// Returns the range of `records` from `offset`, when nothing is known about later offsets.
     pub fn new(offset: i64, records: Vec<Record>) -> Self {
         Self {
             next: records.last().map_or(offset, |last| last.offset + 1),
@@ -39,35 +39,37 @@ impl Stretch {
 /// Where a consumer reads. Committed offsets are kept by the source, for each group.
 ///
 /// # What a source must do, and what it need not
-/// A consumer commits the offset behind whatever a source has said is there, so this is all that keeps
-/// messages from being skipped:
+/// A consumer commits the offset after whatever the source has returned. Only these rules keep it
+/// from skipping messages:
 ///
-/// - What [`Source::fetch`] says is true and complete, see [`Stretch`]. A record that is left out of one is
-///   lost. Offsets may have holes.
-/// - An offset that is no longer held is [`SourceError::OffsetOutOfRange`], never an empty stretch.
-/// - The records at an offset do not change. Where they did (a log restored from a backup), the source holds
-///   less than was committed and says so by the same error. Where a topic was deleted and made again, a source that can
-///   tell answers [`SourceError::Anew`], however much the new one holds, and takes no offsets of the old one for it.
+/// - The result of [`Source::fetch`] is complete: see [`Stretch`]. An omitted record is lost.
+///   Offsets may have holes.
+/// - An offset that is no longer held is [`SourceError::OffsetOutOfRange`], never an empty range.
+/// - The record at an offset never changes. A broker log that was restored from a backup ends
+///   before the committed offset, and the source returns the same error. A source that detects a
+///   recreated topic returns [`SourceError::Anew`], however much the new topic holds, and applies
+///   no offsets of the old topic to it.
 ///
-/// It may at any time give less than there is: one record, or none, because other partitions used up an
-/// answer, or for no reason. **That no record came does not mean that there is none.** The consumer
-/// asks again when [`Source::changed`] returns, and twice a second in any case.
+/// A fetch may always return fewer records than exist, or none, for example because other
+/// partitions filled the broker's response. **An empty fetch does not mean that the partition has
+/// ended.** The consumer fetches again when [`Source::changed`] returns, and at least twice a
+/// second.
 ///
-/// A source may share the partitions of a group among several processes: each is then told of its own
-/// ones only, and a partition may come and go. Records of one that went may still be in flight here
-/// while another process reads them; the inbox sees to it that they are applied once.
+/// A source may share a group's partitions among several processes. Each then sees only its own
+/// assignment, which can change. Records of a revoked partition may still be in flight here while
+/// another process reads them. The inbox ensures that they are applied once.
 #[async_trait]
 pub trait Source: Send + Sync {
     /// The partitions to read, of every topic that a pattern covers; others may appear later.
     async fn partitions(&self, topics: &[TopicPattern])
     -> Result<Vec<TopicPartition>, SourceError>;
 
-    /// The next offset to read for `group`; the partition's first when it never committed. What is fetched and committed
-    /// from now on is of the topic that is there now.
+    /// Returns the next offset to read for `group`, or the partition's first offset if it never
+    /// committed. If the topic was recreated, later fetches and commits refer to the new one.
     async fn committed(&self, group: &str, of: &TopicPartition) -> Result<i64, SourceError>;
 
-    /// What follows from `offset` on, at most about `max_bytes`; a single record may be larger, and must
-    /// come all the same sooner or later. Does not wait.
+    /// Returns records from `offset` on, up to about `max_bytes`, without waiting. A single larger
+    /// record must still be returned eventually.
     async fn fetch(
         &self,
         from: &TopicPartition,
@@ -75,38 +77,40 @@ pub trait Source: Send + Sync {
         max_bytes: usize,
     ) -> Result<Stretch, SourceError>;
 
-    /// Returns when there may be something new since the last call, or more than was given. Cancel-safe.
+    /// Waits until records may be available: new ones since the last call, or ones that a fetch
+    /// left out. Cancel-safe.
     async fn changed(&self);
 
     /// Stores the next offsets to read for `group`, durably.
     async fn commit(&self, group: &str, next: &[(TopicPartition, i64)]) -> Result<(), SourceError>;
 
-    /// These records are finished, though an earlier one of their partition is not: it is tried again, or slow, and no
-    /// offset behind it can be committed. A source that settles each record by itself does so now. One that keeps offsets
-    /// does nothing: after a restart they are read again, and skipped.
+    /// Reports finished records whose offsets cannot be committed yet, because an earlier record of
+    /// the partition is slow or retrying. A source with per-record acknowledgements sends them now.
+    /// A source with offsets does nothing: after a restart, the records are read again and skipped.
     async fn finished(&self, of: &TopicPartition, offsets: &[i64]) -> Result<(), SourceError> {
         let _ = (of, offsets);
         Ok(())
     }
 
-    /// How many records the partitions hold from these offsets on, all together; `None` where that cannot be told
-    /// quickly. Asked every few seconds, for people: about right will do.
+    /// Returns the total number of records from these offsets on, or `None` if that is not cheap to
+    /// find. It is called every few seconds for monitoring, so an estimate is enough.
     async fn backlog(&self, next: &[(TopicPartition, i64)]) -> Result<Option<u64>, SourceError> {
         let _ = next;
         Ok(None)
     }
 
-    /// Asked by whoever has read all that is held, of a topic that was asked for: what was enqueued earlier may have been
-    /// here, and have been removed since. Whatever is not here and is younger never was.
+    /// Returns the enqueue time from which `topic` is complete. It is called for a requested topic,
+    /// after all its records were read. The broker may have deleted older records. A newer record
+    /// that is absent never arrived.
     ///
-    /// `None`: the source does not tell, and any hole between offsets may be where a record was removed.
+    /// `None`: unknown, so any hole between offsets may be a deleted record.
     fn whole_since(&self, topic: &str) -> Option<DateTime<Utc>> {
         let _ = topic;
         None
     }
 
     /// Called by a reconciliation before anything else: the source may leave out the records that
-    /// were enqueued before `since`. It must then answer [`Source::whole_since`].
+    /// were enqueued before `since`. It must then implement [`Source::whole_since`].
     fn skip_before(&self, since: DateTime<Utc>) {
         let _ = since;
     }
@@ -199,27 +203,27 @@ impl Source for InboxSource {
     }
 }
 
-/// Why a source could not answer.
+/// Why a call to a source failed.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum SourceError {
-    /// It cannot be reached now; the same call may pass later.
+    /// The source is unavailable. The same call may succeed later.
     #[error("reach the source: {0}")]
     Outage(String),
-    /// The offset is no longer there (retention) or not yet: the first one held is given.
+    /// The offset was deleted by retention, or is beyond the partition's end.
     #[error("read offset {offset}: the partition contains offsets {first} to {end}")]
     OffsetOutOfRange {
         /// The offset asked for.
         offset: i64,
         /// The first offset held.
         first: i64,
-        /// The offset behind the last.
+        /// The offset after the last record.
         end: i64,
     },
-    /// The topic was deleted, and may have been made again: other records are at its offsets. [`Source::committed`] tells where
-    /// to begin.
+    /// The topic was deleted, and may have been recreated with other records at the same offsets.
+    /// [`Source::committed`] returns where to resume.
     #[error("continue reading: the topic was deleted and may have been recreated")]
     Anew,
-    /// The data is damaged, or the call was wrong.
+    /// The data is corrupt, or the call was invalid.
     #[error("read the source: {0}")]
     Permanent(String),
 }
@@ -227,16 +231,17 @@ pub enum SourceError {
 /// The dedup table in the consumer's own database: the inbox row and the business effect commit
 /// in one transaction, so that a message is applied exactly once.
 ///
-/// A *weak* inbox ([`Inbox::takes_back`] is `false`) only remembers ids, beside effects that it has no hold on.
-/// It marks an id as applied at [`Inbox::commit`] and never before, so that a crash repeats an effect and loses none.
+/// A *weak* inbox ([`Inbox::takes_back`] is `false`) only records ids, and cannot roll back a
+/// handler's effects. It marks an id as applied at [`Inbox::commit`] and never before, so that a
+/// crash repeats an effect and loses none.
 #[async_trait]
 pub trait Inbox: Send + Sync + 'static {
     /// The consumer's own transaction.
     type Tx: Send;
 
-    /// Whether dropping a transaction takes back what handlers did in it. Where it does not, a batch that
-    /// fails repeats what its other records did: consumers then give each record a transaction of its own,
-    /// unless told otherwise.
+    /// Returns whether dropping a transaction rolls back the handlers' effects. If not, a failed
+    /// batch repeats the effects of its other records, so consumers default to one transaction for
+    /// each record.
     fn takes_back(&self) -> bool {
         true
     }
@@ -254,8 +259,8 @@ pub trait Inbox: Send + Sync + 'static {
     async fn accept(&self, tx: &mut Self::Tx, consumer: &str, id: Uuid)
     -> Result<bool, InboxError>;
 
-    /// [`Inbox::accept`] for each of `ids`, with one answer for each, in their order. Of an id
-    /// that stands there twice only the first can be `true`.
+    /// Like [`Inbox::accept`] for each of `ids`, with the results in the same order. Only the first
+    /// occurrence of a repeated id can be `true`.
     ///
     /// Inboxes that can do it in one round trip should: it is the hot path.
     async fn accept_many(
@@ -281,16 +286,17 @@ pub trait Inbox: Send + Sync + 'static {
         error: &str,
     ) -> Result<(), InboxError>;
 
-    /// Commits. An `Ok` means that everything written in `tx` is there for good.
+    /// Commits. An `Ok` means that everything written in `tx` is durable.
     async fn commit(&self, tx: Self::Tx) -> Result<(), InboxError>;
 
-    /// The same for whoever needs another transaction at once, which an inbox may begin in the same round trip.
+    /// Like [`Inbox::commit`], for a caller that needs another transaction at once. An inbox may
+    /// begin it in the same round trip.
     async fn commit_and_begin(&self, tx: Self::Tx) -> Result<Option<Self::Tx>, InboxError> {
         self.commit(tx).await.map(|()| None)
     }
 
-    /// Leaves how far the process `instance` of `consumer` is, for `outbox status` and for relays that watch it. An inbox
-    /// without a place for that does nothing.
+    /// Records the progress of the process `instance` of `consumer`, for `outbox status` and the
+    /// relays' alerts. An inbox that cannot store it does nothing.
     async fn report(
         &self,
         consumer: &str,
@@ -314,28 +320,28 @@ pub trait Inbox: Send + Sync + 'static {
 pub struct DeadLetter {
     /// The inbox's number for it; later ones are larger.
     pub id: i64,
-    /// The consumer that gave it up.
+    /// The consumer that dead-lettered it.
     pub consumer: String,
     /// The message's id; a record from elsewhere may have none.
     pub message_id: Option<Uuid>,
-    /// Where it stands in the log.
+    /// The record's topic.
     pub topic: String,
-    /// See `topic`.
+    /// The record's partition.
     pub partition: i32,
-    /// See `topic`.
+    /// The record's offset.
     pub offset: i64,
     /// How often it was tried.
     pub attempts: i64,
-    /// What the handler said last.
+    /// The handler's last error.
     pub error: String,
-    /// When it was given up.
+    /// When it was dead-lettered.
     pub dead_at: DateTime<Utc>,
 }
 
-/// A dead letter with what it says.
+/// A dead letter with its key, headers and payload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetterContent {
-    /// Which one.
+    /// Its metadata.
     pub letter: DeadLetter,
     /// The record's key.
     pub key: Option<Vec<u8>>,
@@ -347,26 +353,26 @@ pub struct DeadLetterContent {
     pub payload: Vec<u8>,
 }
 
-/// Which dead letters are looked at.
+/// Selects dead letters.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeadLetterFilter {
     /// Of this consumer only.
     pub consumer: Option<String>,
-    /// Also those whose message was applied since, when it was sent again.
+    /// Includes those whose message has since been resent and applied.
     pub applied_since: bool,
-    /// Behind this id.
+    /// Starts after this id.
     pub after: i64,
-    /// At most so many.
+    /// The most letters to return.
     pub limit: u32,
 }
 
-/// Why the inbox could not answer: its database is away, or refused.
+/// Why a call to the inbox failed.
 #[derive(Debug, thiserror::Error)]
 pub enum InboxError {
-    /// Cannot be reached now: back off, burn no attempt.
+    /// The database is unavailable: back off, and use no retry attempt.
     #[error("reach the inbox: {0}")]
     Outage(#[source] Box<dyn std::error::Error + Send + Sync>),
-    /// Anything else the database said.
+    /// Any other error from the database.
     #[error("use the inbox: {0}")]
     Other(#[source] Box<dyn std::error::Error + Send + Sync>),
 }

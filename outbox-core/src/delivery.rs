@@ -1,4 +1,4 @@
-//! A message on its way: what the relay reads, and the exceptions it writes.
+//! The messages that the relay reads, and the delivery records that it writes.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use crate::{Headers, TopicPattern};
 
-/// Position of a message in the outbox's log: unique, growing, with holes where a transaction
+/// Position of a message in the message table: unique, growing, with holes where a transaction
 /// rolled back. Starts at 1; 0 means "before the first".
 pub type Seq = i64;
 
@@ -32,20 +32,20 @@ pub struct Pending {
     pub headers: Option<Arc<Headers>>,
     /// When it was enqueued, by the store's clock.
     pub created_at: DateTime<Utc>,
-    /// Not before.
+    /// It is not delivered before this time.
     pub deliver_after: Option<DateTime<Utc>>,
-    /// Not after.
+    /// It is not delivered after this time.
     pub expires_at: Option<DateTime<Utc>>,
     /// It became visible after a later seq had been handed out (a late commit): it is delivered,
-    /// flagged and counted, for its order is no longer promised.
+    /// flagged and counted, because its order is no longer guaranteed.
     pub late: bool,
     /// Failed attempts so far.
     pub attempts: u32,
-    /// How often an operator asked for it again: brokers that drop duplicates let a raised
-    /// number pass.
+    /// How often an operator has resent it. A broker that drops duplicates accepts it again when
+    /// this number grows.
     pub redelivery: u32,
-    /// What the store could not read of its row, which somebody wrote past the outbox's functions. Such a
-    /// message is never sent: it goes dead.
+    /// Why the store could not decode its row, which was written without the outbox's functions.
+    /// Such a message is dead-lettered instead of sent.
     pub unreadable: Option<Arc<str>>,
 }
 
@@ -59,8 +59,8 @@ impl Pending {
         })
     }
 
-    /// By what a broker knows it again. Its id alone is not enough: a service may have given the same one to two
-    /// messages, and both were committed.
+    /// Returns the values by which a broker detects a duplicate. The id alone is not enough,
+    /// because a service may commit two messages with the same id.
     pub fn identity(&self) -> (Seq, u32, Uuid) {
         (self.seq, self.redelivery, self.id)
     }
@@ -101,11 +101,11 @@ pub enum DeliveryState {
     ParkedFrom,
     /// It waits for its `deliver_after`.
     Scheduled,
-    /// It failed for good, and waits for an operator.
+    /// It failed permanently, and waits for an operator.
     Dead,
     /// It was not delivered before its `expires_at`.
     Expired,
-    /// An operator gave it up: it was not sent, and nothing waits for it.
+    /// An operator discarded it: it was not sent, and nothing waits for it.
     Discarded,
 }
 
@@ -123,7 +123,7 @@ impl DeliveryState {
         }
     }
 
-    /// The state of that word.
+    /// Parses the result of [`Self::as_str`].
     pub fn from_word(word: &str) -> Option<Self> {
         let all = [
             Self::Retrying,
@@ -144,7 +144,7 @@ impl std::fmt::Display for DeliveryState {
     }
 }
 
-/// A delivery row: one message at one destination that did not simply go through.
+/// A delivery record: the state of a message that a destination did not send at the first attempt.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Exception {
     /// The message.
@@ -161,9 +161,9 @@ pub struct Exception {
     pub next_attempt: Option<DateTime<Utc>>,
     /// Text of the last failure, cut to [`crate::limits::ERROR_TEXT_BYTES_MAX`].
     pub last_error: Option<String>,
-    /// How often an operator asked for it again.
+    /// How often an operator has resent it.
     pub redelivery: u32,
-    /// Whether it blocks the messages of its key behind it. `Retrying` and `Parked` rows of an
-    /// ordered destination do; a `Dead` one does under `on_dead = block_key`.
+    /// Whether it blocks later messages of its key. `Retrying` and `Parked` rows of an ordered
+    /// destination do; a `Dead` one does under `on_dead = block_key`.
     pub blocks_key: bool,
 }

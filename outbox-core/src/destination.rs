@@ -7,7 +7,7 @@ use crate::{RetryPolicy, TopicPattern};
 /// Name of a destination: 1 to 63 bytes of `[a-z0-9_-]`, as in `outbox.toml`.
 pub type DestinationName = String;
 
-/// One place messages go, with the topics it covers and how they are delivered.
+/// A broker, with the topics that it receives and how they are delivered.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Destination {
     /// Its name, unique in the store.
@@ -29,8 +29,7 @@ pub struct Destination {
 }
 
 impl Destination {
-    /// What would change if this was declared where `stored` is in force, in words; nothing when they say the
-    /// same.
+    /// Describes how this declaration differs from `stored`. Empty if they are equivalent.
     pub fn changes(&self, stored: &Self) -> Vec<String> {
         let topics = |of: &Self, without: &Self| {
             let missing = of.patterns.iter().filter(|p| !without.patterns.contains(p));
@@ -70,7 +69,7 @@ fn word(value: &impl Serialize) -> String {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Order {
-    /// Messages of one (topic, key) keep their order; a failing one parks those behind it.
+    /// Messages of one (topic, key) keep their order; a failing one parks the later ones.
     #[default]
     Key,
     /// No order: a failing message holds up nothing.
@@ -84,7 +83,7 @@ pub enum OnDead {
     /// The rest of the key waits until an operator resends or discards the dead message.
     #[default]
     BlockKey,
-    /// The rest of the key goes on without it.
+    /// Later messages of the key are delivered without it.
     Skip,
 }
 

@@ -1,11 +1,11 @@
-//! Messages that an operator has mended.
+//! Messages that an operator has edited.
 
 use bytes::Bytes;
 use chrono::{DateTime, Utc};
 
 use crate::{Headers, InvalidMessage, Message, Seq, limits};
 
-/// What a destination is to be sent in place of a message's own payload and headers.
+/// The payload and headers that a destination gets instead of a message's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edit {
     /// The message's position.
@@ -36,19 +36,19 @@ impl Edit {
     }
 }
 
-/// The same, as it is kept.
+/// A stored [`Edit`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Edited {
-    /// The destination that is sent it.
+    /// The destination that gets it.
     pub destination: String,
     /// When it was edited last.
     pub at: DateTime<Utc>,
-    /// By whom, as the database knows it; `None` where a store has no logins.
+    /// The database login that edited it; `None` if the store has no logins.
     pub by: Option<String>,
     /// The body.
     pub payload: Bytes,
     /// The headers.
     pub headers: Headers,
-    /// It is to be sent so, and its relay has not come to that yet.
+    /// Its resend is requested, and the relay has not applied that request yet.
     pub waits: bool,
 }

@@ -8,10 +8,10 @@ pub use commitsend_lite::Class;
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 #[error("{text}")]
 pub struct Failure {
-    /// What it means for the message. Where the whole broker is away, it says so for all of them at once:
-    /// [`crate::Stopped::Outage`].
+    /// What it means for the message. If the whole broker is unavailable, the adapter reports
+    /// [`crate::Stopped::Outage`] instead.
     pub class: Class,
-    /// What the broker said.
+    /// The broker's error.
     pub text: String,
 }
 
@@ -19,7 +19,8 @@ pub struct Failure {
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum StoreError {
-    /// The store cannot be reached, or the connection broke. Nothing that was known survives it.
+    /// The store cannot be reached, or the connection broke. The session's state is no longer
+    /// valid.
     #[error("reach the store: {0}")]
     Outage(#[source] Box<dyn StdError + Send + Sync>),
     /// Another relay leads this destination now: this session changed nothing and must end.
@@ -30,7 +31,7 @@ pub enum StoreError {
         /// The epoch that was lost.
         epoch: i64,
     },
-    /// The store is not where it was last at home: a restored dump, a clone, or one that has moved.
+    /// The store was copied or moved: for example, it is a restored dump or a clone.
     #[error(
         "start {destination:?}: {problem}. A copy must not publish. Hint: to make this store the \
          authoritative one, run `outbox adopt`"
@@ -53,10 +54,10 @@ pub enum StoreError {
         last: Seq,
         /// Highest seq known.
         high_water: Seq,
-        /// The exact statement that mends it.
+        /// The exact statement that fixes it.
         cure: String,
     },
-    /// The store refuses to be used like this (in recovery, half-detached partition, wrong role).
+    /// The store rejects the operation (in recovery, half-detached partition, wrong role).
     #[error("use the store: {problem}. Hint: {cure}")]
     Refused {
         /// What was found.
@@ -69,7 +70,7 @@ pub enum StoreError {
     Schema {
         /// What was found.
         problem: String,
-        /// The exact command that mends it.
+        /// The exact command that fixes it.
         cure: String,
     },
     /// The message breaks a limit. Nothing was written.
@@ -85,12 +86,12 @@ pub enum StoreError {
         /// What exists instead, or empty.
         hint: String,
     },
-    /// Anything else the store said: a bug or a damaged store.
+    /// Any other error from the store: a bug, or corruption.
     #[error("{context}: {source}")]
     Other {
         /// What was being done.
         context: String,
-        /// What the store said.
+        /// The store's error.
         #[source]
         source: Box<dyn StdError + Send + Sync>,
     },
@@ -98,7 +99,8 @@ pub enum StoreError {
 
 use crate::Seq;
 
-/// What a relay is told whose folder is not the log that `destination` was delivered to.
+/// Returns the error for a directory that is not the broker log that `destination` was delivered
+/// to.
 pub fn another_log(destination: &str, noted: uuid::Uuid, found: uuid::Uuid) -> StoreError {
     StoreError::Refused {
         problem: format!(
@@ -113,7 +115,8 @@ pub fn another_log(destination: &str, noted: uuid::Uuid, found: uuid::Uuid) -> S
     }
 }
 
-/// What a relay is told that would deliver `destination` to another log while `owner` delivers it to one.
+/// Returns the error for delivering `destination` to a second broker log while `owner` delivers it
+/// to the first.
 pub fn two_logs(destination: &str, owner: &str) -> StoreError {
     StoreError::Refused {
         problem: format!(
@@ -127,7 +130,7 @@ pub fn two_logs(destination: &str, owner: &str) -> StoreError {
 }
 
 impl StoreError {
-    /// What this means for whoever holds the session.
+    /// Returns how the caller should handle this error.
     pub fn class(&self) -> Class {
         match self {
             Self::Outage(_) => Class::Outage,

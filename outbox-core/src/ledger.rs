@@ -1,4 +1,4 @@
-//! What each side says it has of the messages: the ledgers that a reconciliation compares
+//! The ledgers that a reconciliation compares: each side's list of messages
 //! (`docs/operations/reconcile.md`).
 
 use std::ops::RangeInclusive;
@@ -14,16 +14,17 @@ use crate::{Pending, Reconciled, Seq, StoreError};
 /// The outbox as a ledger: what was committed, and what became of it.
 #[async_trait]
 pub trait CommitLedger: Send + Sync {
-    /// The stretch of the log that holds all messages created from `since` to `until`, and others: a few before them, and
-    /// maybe many behind.
+    /// Returns a range of seqs that contains all messages created from `since` to `until`. It may
+    /// also contain a few earlier messages, and many later ones.
     async fn extent(
         &self,
         since: DateTime<Utc>,
         until: DateTime<Utc>,
     ) -> Result<Extent, StoreError>;
 
-    /// The first messages from `from` to `to`, both included, by seq: at most `limit`, whatever their topic. Each
-    /// as it stands now; what was sent behind `sent_by` is [`Fate::SentLately`]. None: there are no more.
+    /// Returns up to `limit` messages of any topic from `from` through `to`, by seq, in their
+    /// current state. Those sent after `sent_by` are [`Fate::SentLately`]. Empty if there are no
+    /// more.
     async fn committed(
         &self,
         destination: &str,
@@ -33,8 +34,9 @@ pub trait CommitLedger: Send + Sync {
         limit: u32,
     ) -> Result<Vec<Committed>, StoreError>;
 
-    /// Returns the seqs from `from` to `to` of the messages whose `deliver_after` is still ahead, in
-    /// any order. By default they cannot be told from other [waiting](Fate::Waiting) ones.
+    /// Returns the seqs from `from` to `to` of the messages whose `deliver_after` is still ahead,
+    /// in any order. By default they cannot be distinguished from other [waiting](Fate::Waiting)
+    /// ones.
     async fn not_due(&self, from: Seq, to: Seq) -> Result<Vec<Seq>, StoreError> {
         let _ = (from, to);
         Ok(Vec::new())
@@ -72,16 +74,17 @@ impl ReconciledRun {
     }
 }
 
-/// A stretch of the outbox' log.
+/// A range of the message table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extent {
     /// Its first seq.
     pub from: Seq,
     /// Its last seq, which transactions that are still open may have taken.
     pub to: Seq,
-    /// The time by the clock that the messages have theirs from.
+    /// The current time by the store's clock.
     pub now: DateTime<Utc>,
-    /// What was created earlier may have left the log; `None`: nothing ever has.
+    /// Retention may have deleted messages created before this time. `None`: it has deleted
+    /// nothing.
     pub retained_since: Option<DateTime<Utc>>,
 }
 
@@ -109,13 +112,14 @@ pub enum Fate {
     Waiting,
     /// The broker has acknowledged it.
     Sent,
-    /// The same, but so lately that consumers may be on their way to it; give or take ten seconds.
+    /// Sent so recently that consumers may not have applied it yet. The boundary is accurate to
+    /// about ten seconds.
     SentLately,
-    /// It failed for good, and nobody has decided about it.
+    /// It failed permanently, and waits for an operator.
     Dead,
-    /// It was not sent before its time was over.
+    /// It expired before it was sent.
     Expired,
-    /// An operator gave it up.
+    /// An operator discarded it.
     Discarded,
 }
 
@@ -144,7 +148,7 @@ impl Fate {
         }
     }
 
-    /// The fate of that word.
+    /// Parses the result of [`Self::as_str`].
     pub fn from_word(word: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|fate| fate.as_str() == word)
     }
@@ -153,25 +157,25 @@ impl Fate {
 /// Where messages have arrived: a broker's log, a consumer's inbox, the list of any other system.
 #[async_trait]
 pub trait Ledger: Send {
-    /// The next messages, in any order, each as often as it is there. None: that was all.
+    /// Returns the next messages in any order, including duplicates. Empty at the end.
     async fn page(&mut self) -> Result<Vec<Sighting>, LedgerError>;
 
-    /// Asked after the last page: what was created earlier for this topic may have been here, and have been removed since.
-    /// `None`: whatever is not here never was.
+    /// Returns the creation time before which messages of `topic` may have been pruned. `None`: an
+    /// absent message never arrived. Called after the last page.
     fn held_since(&self, topic: &str) -> Option<DateTime<Utc>> {
         let _ = topic;
         None
     }
 
-    /// Asked after the last page, about each absent message that is older than
-    /// [`Ledger::held_since`], newest first. `message` has no payload.
+    /// Returns why a message is absent. Called after the last page, for each absent message that is
+    /// older than [`Ledger::held_since`], newest first. `message` has no payload.
     fn explain(&self, message: &Pending) -> Absence {
         let _ = message;
         Absence::Undecided
     }
 
     /// Returns the ranges of ids that the pages have left out, to save reading a long history.
-    /// Asked after the last page.
+    /// Called after the last page.
     fn skipped(&self) -> Vec<RangeInclusive<Uuid>> {
         Vec::new()
     }
@@ -184,7 +188,7 @@ pub trait Ledger: Send {
     }
 
     /// Returns whether messages can wait in a queue of this ledger before its pages show them.
-    /// Asked after the last page.
+    /// Called after the last page.
     fn has_queue(&self) -> bool {
         false
     }
@@ -209,7 +213,7 @@ pub enum Absence {
     Missing,
     /// Pruning may have removed it, but nothing shows that.
     Undecided,
-    /// Pruning has removed its place, provided that it was sent in time.
+    /// Pruning has removed the range that would contain it, provided that it was sent in time.
     Pruned {
         /// A message that was sent later is undecided.
         sent_by: DateTime<Utc>,
@@ -224,9 +228,9 @@ pub enum Absence {
 pub struct Sighting {
     /// The message.
     pub id: Uuid,
-    /// When it arrived; `None` where nobody has noted that.
+    /// When it arrived; `None` if that was not recorded.
     pub arrived_at: Option<DateTime<Utc>>,
-    /// It arrived and could not be applied: it lies with the dead letters.
+    /// It arrived, but was dead-lettered.
     pub dead: bool,
 }
 
@@ -236,16 +240,16 @@ pub enum LedgerError {
     /// It cannot be reached now.
     #[error("{0}")]
     Outage(String),
-    /// What it says makes no sense.
+    /// Its content is malformed.
     #[error("{0}")]
     Unreadable(String),
-    /// It lets nobody look, or is none.
+    /// Access was denied, or the address is not that of a ledger.
     #[error("{0}")]
     Refused(String),
 }
 
 impl Sighting {
-    /// Of a dead letter; `None` for a record that was no message of an outbox.
+    /// Converts a dead letter. Returns `None` for a record that did not come from an outbox.
     pub fn of_letter(letter: &crate::DeadLetter) -> Option<Self> {
         Some(Self {
             id: letter.message_id?,

@@ -5,8 +5,9 @@
 //! - [`Message`]: what a service enqueues, validated against [`limits`].
 //! - [`Timer`], [`Schedule`], [`Dedup`]: enqueue later, repeatedly, or only once.
 //! - [`TraceContext`]: the enqueuing span, for the message's headers.
-//! - [`TopicPattern`], [`Destination`], [`RetryPolicy`]: where messages go and how hard we try.
-//! - [`Rate`], [`Pacer`]: and how fast at most.
+//! - [`TopicPattern`], [`Destination`], [`RetryPolicy`]: where messages go and how they are
+//!   retried.
+//! - [`Rate`], [`Pacer`]: rate limits.
 //! - [`Pending`], [`Page`], [`Settlement`]: one turn of the relay's loop.
 //! - [`Store`] and [`Session`]: the contract of a store, as the relay sees it.
 //! - [`Admin`] and [`Operate`]: the contract of a store, as the operator sees it.
@@ -14,7 +15,7 @@
 //! - [`Inspect`]: searches and history, for the dashboard.
 //! - [`Erase`]: removes a subject's data.
 //! - [`store_rules`]: the rules that every store applies, for store implementers.
-//! - [`RelayReport`], [`delivery_findings`]: how relays do, and what waits all the same.
+//! - [`RelayReport`]: what a relay reports about its destinations and consumers.
 //! - [`Visitable`]: an idle store, as a relay for many stores sees it.
 //! - [`PreparedStore`]: messages of services whose data is in another database.
 //! - [`Broker`]: where a batch is published, with one [`Outcome`] for each message.
@@ -23,7 +24,7 @@
 //! - [`InboxContract`]: an inbox whose database keeps attempts and waiting messages.
 //! - [`InboxAdmin`]: the contract of an inbox, as the operator sees it.
 //! - [`CommitLedger`] and [`Ledger`]: what was committed, and what has arrived where.
-//! - [`AlertSink`] and [`Clock`]: the outside world.
+//! - [`AlertSink`] and [`Clock`]: notifications and time.
 
 pub mod capture;
 #[doc(hidden)]

@@ -1,6 +1,6 @@
 //! Every bound of the message model, with what it costs to raise it.
 //!
-//! The SQL functions and the SQLite store enforce the same numbers; a test holds them together.
+//! The SQL functions and the SQLite store enforce the same numbers; a test checks that they agree.
 
 pub use commitsend_lite::limits::*;
 
@@ -37,11 +37,11 @@ pub const PAGE_ROWS_MAX: usize = 16_384;
 
 /// Messages of one destination that may be published and not yet settled, so that the next leader
 /// publishes them again. A relay keeps to it, and a broker that drops duplicates remembers at least
-/// so many.
+/// this many.
 pub const UNSETTLED_MAX: usize = 65_536;
 
-/// Parked rows of one key after which the key becomes one marker `(key, from_seq)` whose
-/// followers are re-read from the log: one poisoned key must not fill the delivery table.
+/// Parked rows of one key after which the key becomes one marker `(key, from_seq)` whose followers
+/// are re-read from the message table: one poisoned key must not fill the delivery table.
 pub const PARKED_ROWS_PER_KEY_MAX: usize = 1_000;
 
 /// Longest error text kept with a delivery, in bytes. Longer texts are cut at a char boundary.

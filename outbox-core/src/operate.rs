@@ -1,4 +1,4 @@
-//! What an operator decides about destinations, resends, and messages that no destination covers.
+//! An operator's actions on destinations, resends and unrouted messages.
 
 use std::fmt;
 use std::str::FromStr;
@@ -21,31 +21,33 @@ impl ExceptionRow {
     }
 }
 
-/// The decisions of an operator that change more than one message. Those about a destination take effect on
-/// running relays with their next heart beat.
+/// The operator's actions that affect more than one message. Running relays apply a change to a
+/// destination at their next heartbeat.
 #[async_trait]
 pub trait Operate: Send + Sync {
-    /// Every destination of the store and who serves it, by name.
+    /// Returns every destination with its leader, by name.
     async fn destinations(&self) -> Result<Vec<Served>, StoreError>;
 
-    /// Pauses a destination, or lets it go on where it stands. It lasts until somebody decides otherwise: a
-    /// relay that starts changes it only when its file has changed what it says about it.
+    /// Pauses a destination, or resumes it at its cursor. The state persists: a starting relay
+    /// overrides it only if `paused` has changed in its configuration.
     async fn pause(&self, destination: &str, paused: bool) -> Result<(), StoreError>;
 
-    /// What [`Operate::remove`] would give up.
+    /// Returns what [`Operate::remove`] would discard.
     async fn removal(&self, destination: &str) -> Result<Removal, StoreError>;
 
-    /// Forgets a destination with its cursor, its rows and its routes. Messages stay in the log for the others.
+    /// Deletes a destination with its cursor, delivery records and routes. The messages stay for
+    /// the other destinations.
     ///
     /// # Errors
-    /// [`StoreError::Refused`] while a living relay leads it: that one would declare it again.
+    /// [`StoreError::Refused`] while a live relay leads it, because that relay would declare it
+    /// again.
     async fn remove(&self, destination: &str) -> Result<(), StoreError>;
 
-    /// Gives a destination another name; it goes on where it stands. The old name is refused from then on, so
-    /// that a relay whose file still has it does not send everything again.
+    /// Renames a destination, and keeps its cursor. The old name is rejected from then on, so that
+    /// a relay with an outdated configuration does not send everything again.
     ///
     /// # Errors
-    /// [`StoreError::Refused`] while a living relay leads it, or when the new name is taken.
+    /// [`StoreError::Refused`] while a live relay leads it, or when the new name is taken.
     async fn rename(&self, old: &str, new: &str) -> Result<(), StoreError>;
 
     /// How many messages a request would name.
@@ -75,61 +77,63 @@ pub trait Operate: Send + Sync {
         self.resend(destination, &selection, rate).await.map(drop)
     }
 
-    /// How many messages `destination` is still to be sent again: those that its relay has not come to yet.
+    /// Returns the number of messages in resends that the relay of `destination` has not applied
+    /// yet.
     async fn resends(&self, destination: &str) -> Result<u64, StoreError>;
 
-    /// Takes back every resend of `destination` that its relay has not come to yet; answers how many messages they
-    /// named.
+    /// Cancels every resend that the relay of `destination` has not applied yet, and returns the
+    /// number of their messages.
     async fn cancel_resends(&self, destination: &str) -> Result<u64, StoreError>;
 
-    /// Takes back the resends of these messages only, as far as the relay of `destination` has not come to them yet; answers
-    /// how many they are.
+    /// Like [`Operate::cancel_resends`], for these messages only.
     async fn take_back(&self, destination: &str, seqs: &[Seq]) -> Result<u64, StoreError>;
 
-    /// Has each of `destinations` deliver the messages of `topic` that no route covered and that are still
-    /// retained; answers how many they are. They no longer count as unrouted.
+    /// Sends the retained unrouted messages of `topic` to each of `destinations`, and returns their
+    /// number. They no longer count as unrouted.
     async fn resend_unrouted(
         &self,
         topic: &str,
         destinations: &[String],
     ) -> Result<u64, StoreError>;
 
-    /// Takes the unrouted messages of `topic` off the count, delivering none; answers how many they were.
+    /// Clears the count of unrouted messages of `topic` without delivering them, and returns that
+    /// count.
     async fn forget_unrouted(&self, topic: &str) -> Result<u64, StoreError>;
 }
 
-/// Who serves a destination.
+/// A destination and its leader.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Served {
     /// Its name.
     pub name: String,
-    /// Topic patterns in force.
+    /// Its effective topic patterns.
     pub patterns: Vec<String>,
     /// It is paused.
     pub paused: bool,
-    /// The living relay that leads it.
+    /// The live relay that leads it.
     pub led_by: Option<String>,
-    /// For so long no living relay has led it; `None` while one does.
+    /// How long no live relay has led it; `None` while one does.
     pub idle_seconds: Option<f64>,
 }
 
-/// What goes with a destination that is removed.
+/// What the removal of a destination discards.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Removal {
-    /// Messages behind its cursor that it covers and has not sent.
+    /// Messages after its cursor that it covers and has not sent.
     pub pending: u64,
     /// Messages that wait for another attempt, their time, or their key.
     pub waiting: u64,
-    /// Dead messages that nobody has decided about.
+    /// Dead messages that wait for an operator.
     pub dead: u64,
 }
 
-/// Where a page of delivery rows ended: the next one begins behind it. Written `SEQ/DESTINATION`.
+/// The end of a page of delivery records. The next page starts after it. Written `SEQ/DESTINATION`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExceptionCursor {
     /// The last row's seq.
     pub seq: Seq,
-    /// The last row's destination, for several may have a row of one seq; `None`: behind all of them.
+    /// The last record's destination, because several can have a record of one seq. `None`: after
+    /// all of them.
     pub destination: Option<String>,
 }
 

@@ -9,13 +9,13 @@ use uuid::Uuid;
 
 use crate::{Message, StoreError};
 
-/// What a client's transaction came to.
+/// The outcome of a client's transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Verdict {
     /// Its message is to be sent.
     Committed,
-    /// Its message is given up.
+    /// Its message is discarded.
     RolledBack,
 }
 
@@ -28,7 +28,7 @@ impl Verdict {
         }
     }
 
-    /// The verdict of that word.
+    /// Parses the result of [`Self::as_str`].
     pub fn from_word(word: &str) -> Option<Self> {
         [Self::Committed, Self::RolledBack]
             .into_iter()
@@ -41,7 +41,7 @@ impl Verdict {
 pub struct Prepare {
     /// The message; it keeps its id when it is enqueued.
     pub message: Message,
-    /// How long its client has before it is asked.
+    /// The delay before the relay first asks the client for the verdict.
     pub check_after: Duration,
     /// Most undecided messages of one client.
     pub undecided_max: u64,
@@ -60,25 +60,25 @@ pub enum Preparation {
     Full,
 }
 
-/// An undecided message whose client is to be asked now.
+/// An undecided message that is due for a check with its client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Question {
     /// The message.
     pub id: Uuid,
-    /// How often it was asked for, this time included.
+    /// The number of checks, including this one.
     pub checks: u32,
     /// When it was prepared.
     pub prepared_at: DateTime<Utc>,
 }
 
-/// A question that got no verdict.
+/// A check that returned no verdict.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PutOff {
-    /// How long until it is asked again.
+    /// The delay before the next check.
     pub wait: Duration,
-    /// What was answered, for a person; at most [`crate::limits::ERROR_TEXT_BYTES_MAX`].
+    /// The client's response, for operators; at most [`crate::limits::ERROR_TEXT_BYTES_MAX`].
     pub answer: String,
-    /// It was asked so often that a person should know.
+    /// It has had enough checks to alert an operator.
     pub overdue: bool,
 }
 
@@ -89,25 +89,25 @@ pub struct Undecided {
     pub client: String,
     /// How many.
     pub count: u64,
-    /// Of those, how many were asked for so often that a person should know.
+    /// Those that have had enough checks to alert an operator.
     pub overdue: u64,
     /// Age of the oldest.
     pub oldest_seconds: f64,
-    /// What was last answered about one that is overdue.
+    /// The client's last response about an overdue message.
     pub last_answer: Option<String>,
 }
 
 /// Where prepared messages are kept. A client sees and decides its own only.
 ///
 /// # Cancellation
-/// A call that was dropped is done as a whole or not at all; making it once more is always right.
+/// Every call is atomic and safe to repeat, even if its future is dropped.
 #[async_trait]
 pub trait PreparedStore: Send + Sync {
-    /// Stores a message that nobody is sent until it is decided.
+    /// Stores a message, which is not sent until it is decided.
     async fn prepare(&self, client: &str, prepare: &Prepare) -> Result<Preparation, StoreError>;
 
-    /// Enqueues a message or gives it up, in one transaction, unless it was decided before; answers its verdict
-    /// as it is now. `None`: the client has no such message.
+    /// Enqueues or discards a message in one transaction, unless it is already decided. Returns its
+    /// current verdict, or `None` if the client has no such message.
     async fn decide(
         &self,
         client: &str,
@@ -115,7 +115,8 @@ pub trait PreparedStore: Send + Sync {
         verdict: Verdict,
     ) -> Result<Option<Verdict>, StoreError>;
 
-    /// At most `limit` messages for which the client is to be asked now. Nobody else gets them for `patience`.
+    /// Claims up to `limit` messages that are due for a check. No other caller gets them for the
+    /// duration `patience`.
     async fn questions(
         &self,
         client: &str,
@@ -123,9 +124,9 @@ pub trait PreparedStore: Send + Sync {
         patience: Duration,
     ) -> Result<Vec<Question>, StoreError>;
 
-    /// Notes that a question got no verdict.
+    /// Records that a check returned no verdict, and schedules the next.
     async fn put_off(&self, id: Uuid, put_off: &PutOff) -> Result<(), StoreError>;
 
-    /// What is undecided, for each client that has something.
+    /// Summarizes the undecided messages of each client that has any.
     async fn undecided(&self) -> Result<Vec<Undecided>, StoreError>;
 }

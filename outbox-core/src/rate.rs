@@ -1,4 +1,4 @@
-//! So many messages a second, and no more.
+//! Rate limits, in messages per second.
 
 use std::fmt;
 use std::num::NonZeroU32;
@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Part of a second whose messages may go together: who receives them sees a steady stream, and not one burst
-/// for each second.
+/// Each second's messages are split into this many bursts, so that the receiver sees a steady
+/// stream.
 const BURSTS_A_SECOND: u32 = 10;
 
 /// A bound on messages for each second, written `2000/s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate(pub NonZeroU32);
 
-/// A text that is no [`Rate`].
+/// The error for text that is not a valid [`Rate`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "{0:?} is not a valid rate: expected an integer from 1 to 4294967295 followed by \"/s\", \
@@ -51,11 +51,11 @@ impl<'de> Deserialize<'de> for Rate {
     }
 }
 
-/// Says when messages may go, so that they keep to a [`Rate`]. Time that was not used is not made up for.
+/// Spaces messages out to keep to a [`Rate`]. Idle time earns no credit.
 #[derive(Debug)]
 pub struct Pacer {
     rate: Rate,
-    /// When everything that was granted has had its time.
+    /// When the time reserved for all earlier grants ends.
     free_at: Duration,
 }
 
@@ -73,7 +73,8 @@ impl Pacer {
         (self.rate.0.get() / BURSTS_A_SECOND).max(1) as usize
     }
 
-    /// Grants `messages`, and answers how long they have to wait. `now` is counted from wherever the caller likes.
+    /// Reserves time for `messages`, and returns how long they must wait. `now` can have any fixed
+    /// origin.
     pub fn grant(&mut self, messages: usize, now: Duration) -> Duration {
         let begin = self.free_at.max(now);
         self.free_at =
@@ -109,7 +110,8 @@ mod tests {
             let rate = Rate(NonZeroU32::new(rate).expect("not 0"));
             let mut pacer = Pacer::new(rate);
             let burst = pacer.burst();
-            // Five seconds of somebody who always wants more, after a pause that grants nothing extra.
+            // Five seconds of a caller that always wants more, after a pause that grants nothing
+            // extra.
             let (begin, mut now, mut gone) = (Duration::from_secs(60), Duration::from_secs(60), 0);
             loop {
                 now += pacer.grant(burst, now);

@@ -1,4 +1,4 @@
-//! What a relay says of itself beside its heart beat, for people and tools that look at the store.
+//! The reports that relays and consumers store for operator tools.
 
 use std::collections::BTreeMap;
 
@@ -7,11 +7,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::RelayStatus;
 
-/// How a relay does. Stores keep it as JSON; whoever reads it takes what it knows.
+/// A relay's state. Stores keep it as JSON, and readers ignore unknown fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RelayReport {
-    /// It counts as dead after so many seconds without a beat.
+    /// It counts as dead after this many seconds without a heartbeat.
     pub lease_ttl_seconds: f64,
     /// Destinations that it leads, and those that have stopped there.
     pub destinations: BTreeMap<String, LeadReport>,
@@ -20,7 +20,7 @@ pub struct RelayReport {
     pub consumers: Vec<ConsumerStatus>,
 }
 
-/// How one destination does at the relay that leads it.
+/// The state of one destination at the relay that leads it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct LeadReport {
@@ -31,8 +31,8 @@ pub struct LeadReport {
     pub sent_per_second: f64,
 }
 
-/// What the relay `owner` says of `destination`, if it is alive and leads it; or else one that is alive, and that cannot
-/// lead it without a person: it has given its lease back.
+/// Returns the report of `owner` on `destination`, if that relay is alive and leads it. Otherwise
+/// returns that of a live relay that has stopped the destination and released its lease.
 pub fn lead_of(
     relays: &[(RelayStatus, RelayReport)],
     owner: Option<&str>,
@@ -44,7 +44,7 @@ pub fn lead_of(
         let stopped = told.find(|lead| matches!(lead.state, LeadState::Stopped { .. }));
         return stopped.cloned();
     };
-    // A relay that has just taken it has not said anything yet.
+    // A relay that has just claimed it has not reported yet.
     Some(
         report
             .destinations
@@ -54,21 +54,21 @@ pub fn lead_of(
     )
 }
 
-/// What a process of a consumer says of itself, beside its inbox.
+/// The progress that a consumer's process stores in its inbox.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct ConsumerReport {
-    /// When the oldest record was enqueued that it has and has not applied, or since when it cannot read its source:
-    /// whichever was first. `None`: it has none.
+    /// When its oldest unapplied record was enqueued, or when its source became unreadable,
+    /// whichever is earlier. `None`: nothing waits.
     pub waits_since: Option<DateTime<Utc>>,
-    /// Records that wait for it in its source; `None` where that cannot be told.
+    /// Records that wait for it in its source; `None` if unknown.
     pub waiting: Option<u64>,
-    /// Records that it has dealt with each second, over the last seconds.
+    /// Records processed per second, over the last few seconds.
     pub applied_per_second: Option<f64>,
-    /// Records that have come each second.
+    /// Records arriving per second.
     pub arrived_per_second: Option<f64>,
 }
 
-/// How far a consumer is, all of its processes together.
+/// The progress of a consumer, across all its processes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ConsumerStatus {
@@ -76,23 +76,24 @@ pub struct ConsumerStatus {
     pub consumer: String,
     /// Age of the oldest message that waits for it, in seconds; `None`: none does.
     pub behind_seconds: Option<u64>,
-    /// Seconds since any of its processes has said something; `None`: they do.
+    /// Seconds since any of its processes reported; `None` while they report regularly.
     pub silent_seconds: Option<u64>,
-    /// Messages that wait for it; `None` where that cannot be told.
+    /// Messages that wait for it; `None` if unknown.
     pub waiting: Option<u64>,
-    /// Messages that it has dealt with each second, over the last seconds.
+    /// Messages processed per second, over the last few seconds.
     pub applied_per_second: Option<f64>,
-    /// Messages that have come for it each second.
+    /// Messages arriving per second.
     pub arrived_per_second: Option<f64>,
 }
 
-/// Processes of a consumer say every ten seconds how far they are. One that has not for so many has stopped.
+/// A consumer's processes report every ten seconds. One that is silent for this long has stopped.
 const SILENT_SECONDS: f64 = 30.0;
 
 impl ConsumerStatus {
-    /// Of the consumer `name`, whose last word is so many seconds old, and whose oldest message so many.
+    /// Returns the status of consumer `name`, from the ages of its last report and its oldest
+    /// message.
     pub fn new(name: String, silent_seconds: f64, behind_seconds: Option<f64>) -> Self {
-        // Clocks differ, and a message that is on its way is no backlog.
+        // Clocks differ, and a message in flight does not count as backlog.
         let whole = |seconds: f64| (seconds >= 1.0).then_some(seconds as u64);
         Self {
             consumer: name,
@@ -102,24 +103,25 @@ impl ConsumerStatus {
         }
     }
 
-    /// For how long something that was sent may have waited without being applied, in seconds.
+    /// Returns how long a sent message may have waited without being applied, in seconds.
     pub fn unapplied_seconds(&self) -> u64 {
         self.behind_seconds.max(self.silent_seconds).unwrap_or(0)
     }
 
-    /// Seconds until nothing waits any more, if it goes on like this; `None`: nobody can tell, or never.
+    /// Returns the seconds until the backlog is empty at the current rates. `None`: unknown, or
+    /// never.
     pub fn empty_in_seconds(&self) -> Option<f64> {
         let gain = self.applied_per_second? - self.arrived_per_second?;
         empty_in(self.waiting?, gain)
     }
 }
 
-/// Seconds until `waiting` messages are done with when they become fewer by `gain` each second.
+/// Returns the seconds until a backlog of `waiting` is empty, if it shrinks by `gain` per second.
 pub fn empty_in(waiting: u64, gain: f64) -> Option<f64> {
     (gain > 0.0).then(|| waiting as f64 / gain)
 }
 
-/// What the relay says of consumers that watches them.
+/// Returns the consumers in the report of the relay that watches them.
 pub fn consumers_of(relays: &[(RelayStatus, RelayReport)]) -> Vec<ConsumerStatus> {
     let alive = relays.iter().filter(|(relay, _)| relay.alive);
     let mut told = alive.map(|(_, report)| &report.consumers);
@@ -135,21 +137,21 @@ pub enum LeadState {
     /// A session is being opened.
     #[default]
     Opening,
-    /// Messages flow, or would.
+    /// Delivery works, whether or not there are messages.
     Running,
-    /// Nothing gets through: the broker takes nothing, or the store does not give it.
+    /// Nothing is delivered, because the broker or the store is unavailable.
     Outage {
         /// Why not.
         text: String,
     },
-    /// It needs a person.
+    /// It needs an operator.
     Stopped {
         /// Why.
         text: String,
     },
 }
 
-/// What was found when the ledgers of a destination were compared on a schedule.
+/// The result of a destination's scheduled reconciliation.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Reconciled {
@@ -161,28 +163,28 @@ pub struct Reconciled {
     pub missing: u64,
     /// In some ledger, and never committed.
     pub unexpected: u64,
-    /// Nobody could send or apply them.
+    /// Dead-lettered by the relay or by a consumer.
     pub dead: u64,
 }
 
 impl Reconciled {
-    /// Whether there is nothing to be done about it.
+    /// Returns whether nothing is missing, unexpected or dead.
     pub fn is_well(&self) -> bool {
         self.missing + self.unexpected + self.dead == 0
     }
 }
 
-/// What waits at a destination now. Large backlogs are estimated from a part of them, so that asking is
-/// cheap.
+/// What waits at a destination now. Large backlogs are estimated from a sample, so that the query
+/// is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Backlog {
     /// The destination.
     pub destination: String,
-    /// Who leads it.
+    /// The holder of its lease.
     pub owner: Option<String>,
-    /// Messages that are to be sent and have no delivery row: nobody has tried them yet.
+    /// Messages that no relay has tried yet. They have no delivery record.
     pub pending: u64,
-    /// Whether `pending` was counted to the last one.
+    /// Whether `pending` is an exact count.
     pub exact: bool,
     /// Age of the oldest of them in seconds; `None` when there is none.
     pub oldest_seconds: Option<f64>,
@@ -190,14 +192,14 @@ pub struct Backlog {
     pub dead: u64,
 }
 
-/// Part of a log that was read, and what stands for the rest.
+/// A sample of the message table, from which a backlog is estimated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sample {
-    /// Messages found that wait.
+    /// The waiting messages in the sample.
     pub found: u64,
     /// Positions that were read to find them.
     pub read: u64,
-    /// Positions that there are.
+    /// All positions of the range.
     pub all: u64,
 }
 

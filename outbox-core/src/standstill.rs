@@ -1,9 +1,9 @@
-//! The doctor's look at delivery itself: who should be sending, and what waits all the same.
+//! The doctor's checks of delivery: whether relays run, and whether a destination has stalled.
 
 use crate::{Count, DestinationStatus, Figure, Finding, LeadState, Severity, Status, Tally};
 
-/// Age in seconds of the oldest message at which a destination that is led stands still: an ordinary one is
-/// sent within milliseconds.
+/// A destination with a leader counts as stalled when its oldest message is this many seconds old.
+/// A message is normally sent within milliseconds.
 const WAITING_MAX: f64 = 60.0;
 
 const START: &str = "start `outbox relay` with this store's configuration";

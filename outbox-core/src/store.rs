@@ -1,8 +1,8 @@
 //! The contract of a store, as the relay sees it.
 //!
-//! A [`Store`] hands out leases; a [`Session`] is one leader's conversation about one destination.
-//! Everything a session knows is loaded when it opens and dies with it: after any error the relay
-//! drops the session, and opens a new one when it (still or again) holds the lease.
+//! A [`Store`] grants leases, and a [`Session`] reads and settles one destination for its leader. A
+//! session loads its state when it opens, and none outlives it. After any error the relay drops the
+//! session, and opens a new one when it holds the lease.
 
 use std::sync::Arc;
 
@@ -13,23 +13,24 @@ use crate::{
     Backlog, DeliveryState, Destination, Exception, KeyRef, Pending, RelayReport, Seq, StoreError,
 };
 
-/// Leases, beats and maintenance of one store. Cheap to share; safe from any task.
+/// Leases, heartbeats and maintenance of one store. Cheap to share; safe from any task.
 #[async_trait]
 pub trait Store: Send + Sync {
-    /// Checks that a relay may run here: schema version, not in recovery, whole partitions,
-    /// the role sees every row.
+    /// Checks that a relay may run here: schema version, not in recovery, intact partitions, the
+    /// role sees every row.
     ///
     /// # Errors
-    /// With the exact cure in the text.
+    /// The error's text includes the exact fix.
     async fn check(&self) -> Result<(), StoreError>;
 
-    /// Beats the heart of `instance` (creating it), and reads everybody's.
+    /// Records a heartbeat of `instance`, registering it if needed, and returns all heartbeats and
+    /// leases.
     ///
     /// Runs on a connection of its own, so that a slow page never delays it.
     async fn beat(&self, instance: &str) -> Result<Board, StoreError>;
 
-    /// Leaves what `instance` says of itself, beside its beat. A store that does nothing here is still
-    /// right; its status says less.
+    /// Stores the report of `instance` beside its heartbeat. Optional: without it, the status has
+    /// less detail.
     async fn report(&self, _instance: &str, _report: &RelayReport) -> Result<(), StoreError> {
         Ok(())
     }
@@ -44,22 +45,23 @@ pub trait Store: Send + Sync {
         self.report(instance, report).await
     }
 
-    /// Tells every relay of this store that there is something to send: see [`Store::rung`]. A store that
-    /// relays look into often anyway does nothing.
+    /// Sends a wake-up notification to every relay of this store: see [`Store::rung`]. A store that
+    /// relays always poll frequently does nothing.
     async fn ring(&self) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// Returns when somebody has rung since the last call. A store without a bell never does.
+    /// Waits until a wake-up notification has arrived since the last call. It never returns if the
+    /// store has no notifications.
     ///
     /// # Cancellation
-    /// Cancel-safe, but for a ring at that very moment.
+    /// Cancel-safe, except that a notification arriving at that moment may be lost.
     async fn rung(&self) -> Result<(), StoreError> {
         std::future::pending().await
     }
 
-    /// Returns the pending and dead messages of each destination, by name. A store that cannot tell
-    /// returns nothing.
+    /// Returns the pending and dead messages of each destination, by name. A store that cannot
+    /// count them returns nothing.
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
         Ok(Vec::new())
     }
@@ -72,15 +74,14 @@ pub trait Store: Send + Sync {
     }
 
     /// Takes the lease of `seen.destination` if it is still as `seen` (owner and epoch), with the
-    /// next epoch. `None`: somebody else was faster.
+    /// next epoch. `None`: another relay was faster.
     async fn claim(&self, seen: &LeaseRow, instance: &str) -> Result<Option<Lease>, StoreError>;
 
-    /// Gives a lease back, so that another relay takes it at once. Does nothing when it was lost.
+    /// Releases a lease, so that another relay takes it at once. Does nothing when it was lost.
     async fn release(&self, lease: &Lease) -> Result<(), StoreError>;
 
-    /// Takes `instance` off the board: it stops and will not beat again, so that others need not
-    /// wait for its silence before they take its share. A store that does nothing here is still
-    /// right, only slower.
+    /// Deregisters `instance` at shutdown, so that other relays take its share without waiting for
+    /// its TTL. Optional: without it, the handover is only slower.
     async fn leave(&self, _instance: &str) -> Result<(), StoreError> {
         Ok(())
     }
@@ -104,7 +105,7 @@ pub trait Store: Send + Sync {
         Ok(false)
     }
 
-    /// One round of house-keeping, safe to run anywhere at any time: partitions ahead, retention,
+    /// One round of maintenance, safe to run anywhere at any time: partitions ahead, retention,
     /// rotation of progress, dead instances. Never waits for a lock longer than 50 ms.
     async fn maintain(&self, policy: &Maintenance) -> Result<Maintained, StoreError>;
 
@@ -193,13 +194,13 @@ pub struct Board {
     pub now: Option<DateTime<Utc>>,
 }
 
-/// A relay's heart beat. It is dead when `beat` has not changed for the TTL on the *observer's*
+/// A relay's heartbeat. It is dead when `beat` has not changed for the TTL on the *observer's*
 /// monotonic clock; the store's clock is never compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Beat {
     /// The instance.
     pub instance: String,
-    /// Grows with every beat.
+    /// Grows with every heartbeat.
     pub beat: i64,
 }
 
@@ -208,11 +209,11 @@ pub struct Beat {
 pub struct LeaseRow {
     /// The destination.
     pub destination: String,
-    /// Who holds it; `None` when it was released.
+    /// The relay that holds it; `None` when it was released.
     pub owner: Option<String>,
     /// Grows with every claim, never otherwise.
     pub epoch: i64,
-    /// A paused destination is claimed by nobody.
+    /// No relay claims a paused destination.
     pub paused: bool,
     /// Grows when an operator changes configuration or leaves a request.
     pub control_version: i64,
@@ -223,15 +224,15 @@ pub struct LeaseRow {
 pub struct Lease {
     /// The destination.
     pub destination: String,
-    /// Who holds it.
+    /// The relay that holds it.
     pub owner: String,
     /// Its epoch: every write of the session is guarded by it.
     pub epoch: i64,
 }
 
-/// One leader's conversation about one destination.
+/// Reads and settles the messages of one destination, for its leader.
 ///
-/// Calls are made one at a time. After an error the session is of no more use, except after
+/// Calls are made one at a time. After an error the session must be dropped, except after
 /// [`StoreError::Invalid`].
 ///
 /// # Cancellation
@@ -241,23 +242,22 @@ pub trait Session: Send {
     /// What was loaded when the session opened.
     fn opened(&self) -> &Opened;
 
-    /// Whether [`Session::page`] may find something: a cheap look (one number) for the idle loop.
-    /// It may say yes in vain, never no in vain.
+    /// Returns whether [`Session::page`] may have messages. It reads one number, so the idle loop
+    /// can call it cheaply. False positives are allowed; false negatives are not.
     async fn poll(&mut self) -> Result<bool, StoreError>;
 
-    /// Reads on from where the last page ended (at first from the cursor): the next messages by
-    /// seq, and first those of open gaps that have become visible since. Only what is durable in
-    /// the store is handed out.
+    /// Reads the next messages by seq, from the end of the last page or initially from the cursor.
+    /// Messages that have since appeared in open gaps come first. It returns only durable messages.
     ///
     /// Pages may be read ahead of settlements; the read position is the session's own.
     async fn page(&mut self, limit: PageLimit) -> Result<Page, StoreError>;
 
-    /// Messages with a delivery row of state `Retrying` or `Scheduled` that are due at `now`,
+    /// Messages with a delivery record in state `Retrying` or `Scheduled` that are due at `now`,
     /// earliest first, and when the next one after those is due.
     async fn due(&mut self, now: DateTime<Utc>, limit: PageLimit) -> Result<Due, StoreError>;
 
     /// The first parked messages of `key` in seq order: those with `Parked` rows, and when there
-    /// are none and the key has a marker, its followers re-read from the log.
+    /// are none and the key has a marker, its followers re-read from the message table.
     async fn parked(&mut self, key: &KeyRef, limit: PageLimit) -> Result<Parked, StoreError>;
 
     /// Returns the first messages with `Parked` rows of several keys at once, each key's in seq order.
@@ -270,17 +270,18 @@ pub trait Session: Send {
         Ok(Vec::new())
     }
 
-    /// What operators asked for and no leader has applied, at most 1,000 messages: oldest first, and those with
-    /// a rate last.
+    /// Returns the operator requests that no leader has applied, at most 1,000 messages: oldest
+    /// first, and those with a rate last.
     async fn requests(&mut self) -> Result<Vec<Request>, StoreError>;
 
-    /// Whether a gap is open, as of the last page and settlement. A store without gaps says no.
+    /// Whether a gap is open, as of the last page and settlement. A store without gaps returns
+    /// `false`.
     fn has_gaps(&self) -> bool {
         false
     }
 
-    /// Whether even an empty settlement would write something: gaps have closed, or need one to close.
-    /// Asked by the idle loop, so that nothing waits for the next message.
+    /// Whether even an empty settlement would write something: gaps have closed, or need one to
+    /// close. Called by the idle loop, so that nothing waits for the next message.
     fn owes_a_settlement(&self) -> bool {
         false
     }
@@ -301,18 +302,18 @@ pub trait Session: Send {
 pub struct Opened {
     /// The destination as configured in the store.
     pub destination: Destination,
-    /// Which history of seqs this is, in one printable word. Two stores never share one, however one
-    /// was made of the other, but for a copy that the store cannot tell from itself; and a store that
-    /// was adopted, or has [diverged](Store::diverged), has another one than before.
+    /// A printable identifier of this history of seqs. No two stores share one, even if one is a
+    /// copy of the other, unless the store cannot detect the copy. It changes when the store is
+    /// adopted or has [diverged](Store::diverged).
     pub incarnation: String,
-    /// By what brokers know the destination: the same for life, whatever it is called, and never that of
-    /// another one, removed or not.
+    /// The destination's identity at brokers. It survives a rename, and is never reused, even after
+    /// the destination is removed.
     pub publisher: String,
-    /// Every seq at or below it is accounted for, but for gaps and delivery rows.
+    /// Every seq at or below it is accounted for, except for gaps and delivery records.
     pub cursor: Seq,
     /// The last seq that was taken: up to it, an earlier leader may have published.
     pub last_seq: Seq,
-    /// Number of delivery rows in state `Retrying` or `Scheduled`.
+    /// Number of delivery records in state `Retrying` or `Scheduled`.
     pub waiting: u64,
     /// The keys that are blocked, or have parked messages to be drained.
     pub keys: Vec<BlockedKey>,
@@ -320,7 +321,7 @@ pub struct Opened {
     pub control_version: i64,
 }
 
-/// A key with delivery rows.
+/// A key with delivery records.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BlockedKey {
     /// The key.
@@ -334,7 +335,8 @@ pub struct BlockedKey {
     pub marker: Option<Seq>,
 }
 
-/// Where a page ends: whichever is first. A page holds at least one message when there is one.
+/// A page ends at whichever limit it reaches first. A page holds at least one message when there is
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PageLimit {
     /// Rows, those of other destinations included.
@@ -352,15 +354,15 @@ impl Default for PageLimit {
     }
 }
 
-/// One stretch of the log.
+/// One range of the message table.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
     /// Messages for this destination: late ones (flagged) first, then by seq. Topics of other
     /// destinations are left out.
     pub messages: Vec<Pending>,
-    /// The first seq of the stretch (the previous page's `through` + 1).
+    /// The first seq of the range (the previous page's `through` + 1).
     pub from: Seq,
-    /// The last seq of the stretch; `from - 1` when nothing new was seen.
+    /// The last seq of the range; `from - 1` when nothing new was seen.
     pub through: Seq,
     /// Gaps that are open: ranges of seqs that were not there and may still commit, of this and of earlier
     /// pages.
@@ -370,7 +372,7 @@ pub struct Page {
     /// Messages seen here that no destination's route covers, by topic. Exactly one destination
     /// counts them.
     pub unrouted: Vec<Unrouted>,
-    /// There may be more right behind this page.
+    /// More messages may follow this page immediately.
     pub more: bool,
 }
 
@@ -387,7 +389,7 @@ pub struct Unrouted {
     pub last: Seq,
 }
 
-/// A message with a delivery row.
+/// A message with a delivery record.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Waiting {
     /// The message, with `attempts` and `redelivery` from its row.
@@ -412,25 +414,25 @@ pub struct Due {
 pub struct Parked {
     /// The messages in seq order.
     pub messages: Vec<Pending>,
-    /// Set when they were re-read from the log behind a marker: every follower up to this seq that a
-    /// page has handed out is in `messages`, and none that is still to come as a late one. Once those
-    /// are published the marker moves to `through + 1`, and it may go when `through` has reached the
-    /// session's read position.
+    /// Set when they were re-read from the message table after a marker: every follower up to this
+    /// seq that a page has handed out is in `messages`, and none that is still to come as a late
+    /// one. Once those are published the marker moves to `through + 1`, and it may go when
+    /// `through` has reached the session's read position.
     pub through: Option<Seq>,
-    /// There may be more behind these.
+    /// More may follow these.
     pub more: bool,
 }
 
-/// What an operator asked of messages of one destination.
+/// An operator's request about messages of one destination.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Request {
     /// Its id: named in [`Settlement::requests`] once applied.
     pub id: i64,
     /// What to do.
     pub action: RequestAction,
-    /// The messages, with their delivery rows where they have one.
+    /// The messages, with their delivery records where they have one.
     pub messages: Vec<Requested>,
-    /// At most so many messages a second are to be sent of it and those like it.
+    /// The limit in messages per second, shared with similar requests.
     pub rate: Option<u32>,
 }
 
@@ -443,7 +445,7 @@ pub struct Requested {
     pub topic: Arc<str>,
     /// Its key.
     pub key: Option<Arc<str>>,
-    /// Its delivery row, if any.
+    /// Its delivery record, if any.
     pub exception: Option<Exception>,
 }
 
@@ -454,9 +456,9 @@ pub enum RequestAction {
     /// Send it (again), with a fresh set of attempts and a raised redelivery number, so that a
     /// broker that drops duplicates lets it pass.
     Resend,
-    /// Give it up: the row says so, the key goes on.
+    /// Mark it as discarded, and unblock its key.
     Discard,
-    /// The dead message stays dead and visible, but its key goes on without it.
+    /// The dead message stays dead and visible, but its key continues without it.
     Unblock,
 }
 
@@ -470,7 +472,7 @@ impl RequestAction {
         }
     }
 
-    /// The action of that word.
+    /// Parses the result of [`Self::as_str`].
     pub fn from_word(word: &str) -> Option<Self> {
         [Self::Resend, Self::Discard, Self::Unblock]
             .into_iter()
@@ -487,9 +489,10 @@ pub struct Settlement {
     pub through: Seq,
     /// Late seqs (flagged in a page) that are now accounted for: their gaps close.
     pub late: Vec<Seq>,
-    /// Delivery rows to write, replacing any of the same seq.
+    /// Delivery records to write, replacing any of the same seq.
     pub upsert: Vec<Exception>,
-    /// Sent out of their turn: their delivery rows go, where they have one, and it is noted when that was.
+    /// Messages that were sent out of seq order. The store deletes their delivery records, if any,
+    /// and records the time.
     pub remove: Vec<Seq>,
     /// Markers to set, or to clear with `None`.
     pub markers: Vec<(KeyRef, Option<Seq>)>,
@@ -497,16 +500,16 @@ pub struct Settlement {
     pub requests: Vec<i64>,
 }
 
-/// What house-keeping is for.
+/// The policy for a round of maintenance.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Maintenance {
     /// How long messages stay readable after every destination is done with them. Default 7 d.
     pub retention: std::time::Duration,
-    /// Whether this round may remove what is older. One that may not still decides how long messages are kept.
+    /// Whether this round may delete older messages. If not, it still sets the retention.
     pub removes: bool,
 }
 
-/// What a round of house-keeping did.
+/// What a round of maintenance did.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Maintained {
     /// Partitions attached ahead of the sequence.
@@ -519,9 +522,9 @@ pub struct Maintained {
     pub kept: u64,
     /// Rows in the default partition: more than 0 is an alert.
     pub default_rows: u64,
-    /// Steps put off because a lock was not to be had at once; they are tried again next round.
+    /// Steps deferred to the next round, because a lock was not available at once.
     pub put_off: u32,
-    /// Retention did not come to its end: a lock was not to be had, somebody else kept house, or there was too
-    /// much for one round.
+    /// Retention is unfinished: a lock was unavailable, another process was running maintenance, or
+    /// there was too much for one round.
     pub more: bool,
 }

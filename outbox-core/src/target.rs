@@ -1,4 +1,4 @@
-//! Where messages go within a broker, and what one call has learnt about those places.
+//! The targets within a broker, and what a publish reports about them.
 
 use std::fmt;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ type Partitioning = dyn Fn(&Pending) -> usize + Send + Sync;
 ///
 /// A target is the smallest part of a broker that can fail or be slow alone: a partition, a queue,
 /// a webhook's URL. The relay keeps one window and one backoff for each. A failure counts against a
-/// message only if other messages pass at the same target.
+/// message only if other messages succeed at the same target.
 #[derive(Clone, Default)]
 pub struct Targets {
     division: Division,
@@ -39,7 +39,7 @@ impl Targets {
         Self::default()
     }
 
-    /// All messages go to the same place. While it is slow or unavailable, they wait at the cursor
+    /// All messages go to the same target. While it is slow or unavailable, they wait at the cursor
     /// and get no delivery records.
     pub fn one() -> Self {
         Self {
@@ -92,7 +92,7 @@ impl Targets {
         self
     }
 
-    /// Lets a [`crate::Class::Transient`] failure use an attempt although nothing passes at its
+    /// Lets a [`crate::Class::Transient`] failure use an attempt although nothing succeeds at its
     /// target, once the message has been held for `limit`. The relay reads it with
     /// [`crate::Broker::targets`], and ignores it in a [`Response`].
     #[must_use]
@@ -168,14 +168,14 @@ impl fmt::Debug for Targets {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Attempt {
-    /// Messages that are expected to pass. With serial [`Targets`], retries can follow them.
+    /// Messages that are expected to succeed. With serial [`Targets`], retries can follow them.
     First,
     /// Only messages that have failed before. The call must leave a part of the target's
     /// concurrency to first attempts.
     Retry,
 }
 
-/// An [`Answer`], and what else the broker has said.
+/// An [`Answer`], and what else the broker has reported.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Response {

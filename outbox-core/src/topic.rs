@@ -93,7 +93,7 @@ impl fmt::Display for TopicPattern {
     }
 }
 
-/// Why a topic pattern was refused.
+/// Why a topic pattern was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("topic pattern {0}")]
 pub struct InvalidPattern(String);

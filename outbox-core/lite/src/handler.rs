@@ -6,15 +6,15 @@ use std::ops::{Deref, DerefMut};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// What a failure means for the work at hand.
+/// How a failure is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Class {
     /// Certainly about the target: back off, use no attempt, alert once.
     Outage,
     /// The cause is unknown: retry with backoff. Adapters report every unknown code this way. The
-    /// relay uses an attempt only if other messages pass at the same target.
+    /// relay uses an attempt only if other messages succeed at the same target.
     Transient,
-    /// Certainly about this message, which will never pass: dead letter.
+    /// Certainly caused by this message, which can never succeed: dead-letter it.
     Permanent,
 }
 
@@ -22,9 +22,9 @@ pub enum Class {
 /// with the inbox row, or not at all.
 ///
 /// It dereferences to the inbox's transaction, so that with sqlx `&mut **tx` is the connection.
-/// Dropping it (at the end of the handler at the latest) hands the transaction back; a handler
-/// that keeps it alive past its own end, in a spawned task say, has failed. Do not commit or roll
-/// back through it.
+/// Dropping it (at the end of the handler at the latest) returns the transaction. A handler fails
+/// if it keeps the transaction after it returns, for example in a spawned task. Do not commit or
+/// roll back through it.
 pub struct HandlerTx<Tx> {
     /// `Some` until drop.
     tx: Option<Tx>,
@@ -64,7 +64,7 @@ impl<Tx: fmt::Debug> fmt::Debug for HandlerTx<Tx> {
     }
 }
 
-/// Where a transaction comes back to.
+/// Receives the transaction when its [`HandlerTx`] is dropped.
 pub struct Loan<Tx>(Arc<Mutex<Option<Tx>>>);
 
 impl<Tx> Loan<Tx> {
@@ -79,7 +79,7 @@ impl<Tx> Loan<Tx> {
         (Self(home), lent)
     }
 
-    /// The transaction, if it came back.
+    /// Returns the transaction, if the handler has released it.
     pub fn back(self) -> Option<Tx> {
         lock(&self.0).take()
     }
@@ -90,12 +90,13 @@ pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Why a handler could not apply a record. `?` makes one of any error.
+/// Why a handler could not apply a record. `?` converts any error.
 ///
-/// An error is **transient** (the record is tried again, and those of its key behind it wait)
-/// unless it is made with [`HandlerError::permanent`] or is a `serde_json::Error` (a body that
-/// cannot be read never will be), which is a dead letter at once. [`HandlerError::outage`] and
-/// [`HandlerError::retry_after`] use no attempt, and no error does if a probe of the inbox fails too.
+/// An error is **transient** by default: the record is retried, and later records of its key wait.
+/// [`HandlerError::permanent`] dead-letters the record at once. So does a `serde_json::Error`,
+/// because a retry cannot fix a malformed payload. [`HandlerError::outage`] and
+/// [`HandlerError::retry_after`] use no attempt, and no error does if a probe of the inbox fails
+/// too.
 pub struct HandlerError {
     class: Class,
     delay: Option<Duration>,
@@ -103,12 +104,12 @@ pub struct HandlerError {
 }
 
 impl HandlerError {
-    /// It will never pass: a dead letter at once.
+    /// The record can never succeed, and is dead-lettered at once.
     pub fn permanent(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::new(Class::Permanent, error.into())
     }
 
-    /// It may pass later: tried again by the retry policy.
+    /// The record may succeed later, and is retried under the retry policy.
     pub fn transient(error: impl Into<Box<dyn StdError + Send + Sync>>) -> Self {
         Self::new(Class::Transient, error.into())
     }
@@ -152,8 +153,8 @@ impl HandlerError {
     }
 }
 
-// `HandlerError` itself is no `std::error::Error`: this conversion would then overlap with the
-// one of a type into itself.
+// `HandlerError` does not implement `std::error::Error`, because this conversion would then overlap
+// with `From<T> for T`.
 impl<E: Into<Box<dyn StdError + Send + Sync>>> From<E> for HandlerError {
     fn from(error: E) -> Self {
         let source = error.into();

@@ -6,7 +6,7 @@ use chrono::{DateTime, Utc};
 
 use crate::limits;
 
-/// Why a message was refused. Nothing was written.
+/// Why a message was rejected. Nothing was written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum InvalidMessage {
@@ -19,7 +19,7 @@ pub enum InvalidMessage {
         /// The limit.
         limit: usize,
     },
-    /// A field that must not be empty is.
+    /// A required field is empty.
     Empty {
         /// Name of the field.
         field: &'static str,
@@ -38,7 +38,7 @@ pub enum InvalidMessage {
         /// Its byte position.
         at: usize,
     },
-    /// The topic is one of the two names that no folder can have.
+    /// The topic is `.` or `..`, which cannot name a directory.
     TopicFolder {
         /// The topic.
         topic: String,
@@ -60,7 +60,7 @@ pub enum InvalidMessage {
         /// The limit.
         limit: usize,
     },
-    /// A time that texts cannot hold.
+    /// A time is after the year 9999.
     TooLate {
         /// Name of the field.
         field: &'static str,

@@ -23,7 +23,8 @@ pub const HEADERS_MAX: usize = 64;
 /// Sum of all header names and values of one message, in bytes (16 KiB).
 pub const HEADERS_BYTES_MAX: usize = 16 * 1024;
 
-/// Times are before this year: the texts in which brokers and clients get them have four digits for it.
+/// Times must be before this year, because brokers and clients get them as text with a four-digit
+/// year.
 pub const YEAR_END: i32 = 10_000;
 
 /// Longest destination, consumer or relay name, in bytes.

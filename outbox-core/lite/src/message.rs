@@ -14,7 +14,7 @@ use crate::{limits, InvalidMessage};
 /// Headers of a message: text names and values, unique by name, in name order.
 pub type Headers = BTreeMap<String, String>;
 
-/// Content type of a message when nothing else was said.
+/// The default content type of a message.
 pub(crate) const JSON: &str = "application/json";
 
 /// Headers that the relay writes from a message's own fields, for every broker. A message may have
@@ -44,7 +44,7 @@ pub const RESERVED_HEADERS: [&str; 5] = [
 pub struct Message {
     /// Identity of the message at every broker and in every inbox: a UUIDv7 unless set.
     pub id: Uuid,
-    /// Where it belongs, e.g. `orders`: 1 to 249 bytes of `[A-Za-z0-9._-]`.
+    /// The topic, e.g. `orders`: 1 to 249 bytes of `[A-Za-z0-9._-]`.
     pub topic: String,
     /// Messages of one topic with one key keep their order. `None`: no order.
     pub key: Option<String>,
@@ -54,9 +54,9 @@ pub struct Message {
     pub content_type: String,
     /// Carried to the broker's native headers. `traceparent` and `tracestate` are understood.
     pub headers: Headers,
-    /// Not before this time. Scheduled messages go by due time, not by key order.
+    /// It is not delivered before this time. Scheduled messages go by due time, not by key order.
     pub deliver_after: Option<DateTime<Utc>>,
-    /// Not after this time: past it the message is marked `expired` instead of sent.
+    /// After this time, the message is marked `expired` instead of sent.
     pub expires_at: Option<DateTime<Utc>>,
 }
 
@@ -112,13 +112,13 @@ impl Message {
         self
     }
 
-    /// Delivers not before `at`.
+    /// Delays delivery until `at`.
     pub fn deliver_after(mut self, at: DateTime<Utc>) -> Self {
         self.deliver_after = Some(at);
         self
     }
 
-    /// Delivers not after `at`.
+    /// Expires the message if it has not been sent by `at`.
     pub fn expires_at(mut self, at: DateTime<Utc>) -> Self {
         self.expires_at = Some(at);
         self

@@ -24,8 +24,8 @@ const NAMESPACE: Uuid = Uuid::from_u128(0x8f1f_53b4_91d3_5f7e_a1d2_6c1b_7c0e_42a
 
 #[cfg(feature = "runtime")]
 impl TopicPartition {
-    /// The id of a record here that brings none of its own: the UUIDv5 of `topic \n partition \n offset` in a fixed
-    /// namespace.
+    /// Derives an id for a record that has none: the UUIDv5 of `topic \n partition \n offset` in a
+    /// fixed namespace.
     pub fn record_id(&self, offset: i64) -> Uuid {
         let place = format!("{}\n{}\n{offset}", self.topic, self.partition);
         Uuid::new_v5(&NAMESPACE, place.as_bytes())
@@ -35,9 +35,9 @@ impl TopicPartition {
 /// A record as the broker holds it.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Record {
-    /// Where it lies.
+    /// Its topic and partition.
     pub partition: TopicPartition,
-    /// At which offset.
+    /// Its offset in that partition.
     pub offset: i64,
     /// The outbox message's id; `None` for a record that did not come from an outbox.
     pub id: Option<Uuid>,
@@ -45,7 +45,7 @@ pub struct Record {
     pub key: Option<Bytes>,
     /// Its body.
     pub payload: Bytes,
-    /// Media type, when the record says.
+    /// Its media type, if it has one.
     pub content_type: Option<String>,
     /// All other headers.
     pub headers: Headers,
@@ -57,7 +57,7 @@ impl Record {
     /// The body as JSON.
     ///
     /// # Errors
-    /// What serde_json says; a handler that returns it sends the record to the dead letters.
+    /// serde_json's error. A handler that returns it dead-letters the record.
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Result<T, serde_json::Error> {
         serde_json::from_slice(&self.payload)
     }

@@ -1,4 +1,4 @@
-//! Cron expressions as everybody writes them.
+//! Standard cron expressions.
 //!
 //! The `cron` crate finds the minutes, hours and months. `days` decides on the days, because that
 //! crate numbers weekdays differently, always requires both day fields, and lacks `L`, `W` and `#`.
@@ -58,7 +58,7 @@ impl Default for Zone {
 }
 
 impl Zone {
-    /// What its clocks show at `time`, written as if it was UTC.
+    /// Returns the local time at `time`, represented as UTC.
     fn shown(&self, time: DateTime<Utc>) -> Option<DateTime<Utc>> {
         let at = Timestamp::from_second(time.timestamp()).ok()?;
         let ahead = TimeDelta::seconds(self.0.to_offset(at).seconds().into());
@@ -71,8 +71,8 @@ impl Zone {
         DateTime::from_timestamp(self.0.following(at).next()?.timestamp().as_second(), 0)
     }
 
-    /// When its clocks show that. What they leave out in spring comes an hour later, what they show twice in autumn counts
-    /// the first time.
+    /// Converts a local time to UTC. A time that is skipped in spring moves an hour later. A time
+    /// that is repeated in autumn means its first occurrence.
     fn when(&self, shown: DateTime<Utc>) -> Option<DateTime<Utc>> {
         let shown = Timestamp::from_second(shown.timestamp()).ok()?;
         let at = self.0.to_timestamp(Offset::UTC.to_datetime(shown)).ok()?;
@@ -100,7 +100,7 @@ impl fmt::Display for Zone {
     }
 }
 
-/// Why a cron expression was refused.
+/// Why a cron expression was rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidSchedule {
     text: String,
@@ -168,7 +168,7 @@ impl Schedule {
         }
     }
 
-    /// The same, by the clocks of `zone`.
+    /// Returns this schedule in the time zone `zone`.
     pub fn in_zone(self, zone: Zone) -> Self {
         Self { zone, ..self }
     }

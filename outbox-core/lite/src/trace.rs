@@ -1,4 +1,4 @@
-//! The W3C trace context of whoever enqueues.
+//! The W3C trace context of the code that enqueues.
 
 use std::fmt;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ const TRACEPARENT: &str = "traceparent";
 pub struct TraceContext(Option<Arc<dyn Fn() -> Headers + Send + Sync>>);
 
 impl TraceContext {
-    /// `current` answers `traceparent` and `tracestate` of the current span; none when there is no
+    /// `current` returns `traceparent` and `tracestate` of the current span; none when there is no
     /// span. It is called once for each message without a `traceparent`.
     pub fn new(current: impl Fn() -> Headers + Send + Sync + 'static) -> Self {
         Self(Some(Arc::new(current)))
@@ -22,7 +22,7 @@ impl TraceContext {
     /// The message with the current trace context, unless it has one.
     ///
     /// # Errors
-    /// When the headers break a limit with it.
+    /// The added headers exceed a limit.
     pub fn add_to(&self, mut message: Message) -> Result<Message, InvalidMessage> {
         let Some(current) = &self.0 else {
             return Ok(message);

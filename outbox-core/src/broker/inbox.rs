@@ -51,7 +51,7 @@ pub struct AppendRecord {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Appended {
-    /// Every record is in the queue, or needs no place there.
+    /// Every record is in the queue, or was skipped as a duplicate.
     All,
     /// The queue is full. Nothing was appended.
     Full,

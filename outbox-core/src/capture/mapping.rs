@@ -109,7 +109,7 @@ impl Mapping {
     /// Like [`Mapping::new`], and applies [`Options::id_scope`].
     ///
     /// # Errors
-    /// As there.
+    /// As [`Mapping::new`].
     pub fn in_store(
         sql: &dyn Dialect,
         table: &str,
