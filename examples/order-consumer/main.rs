@@ -4,11 +4,11 @@
 //! $ DATABASE_URL=postgres://localhost/shop cargo run -p outbox-examples --example order-consumer
 //! ```
 //!
-//! `BROKER` (log:./outbox-data/log) says where the log is. A folder belongs to one process at a time,
-//! so the relay that fills it and the consumer that reads it both live here. With `outbox broker`,
-//! say `BROKER=log://127.0.0.1:9092` and run as many of this as you like: they share the work.
-//! `BILLING_DATABASE_URL` (`DATABASE_URL`) is where the accounts are: any other database will do, for
-//! the inbox needs no outbox beside it.
+//! `BROKER` (log:./outbox-data/log) is the broker's address. Only one process at a time can open a
+//! log directory, so this one runs both the relay and the consumer. With `outbox broker`, set
+//! `BROKER=log://127.0.0.1:9092` and run any number of instances, which share the work.
+//! `BILLING_DATABASE_URL` (`DATABASE_URL`) is the accounts' database. It can be a different one,
+//! because the inbox needs no outbox beside it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use sqlx::{PgPool, Postgres, Transaction};
 
 /// Adding to a total is the kind of effect that must not happen twice.
 ///
-/// The lock: two that start at the same time would both create the table, and one of them fail.
+/// The lock keeps two instances that start together from racing to create the table.
 const TABLES: &str = "select pg_advisory_xact_lock(hashtext('tables of order-consumer'));
     create table if not exists account (
         customer text primary key, orders bigint not null, total_cents bigint not null)";
@@ -64,13 +64,13 @@ async fn main() -> anyhow::Result<()> {
         source(&broker, "accounts").await?,
         stop.clone(),
     ));
-    // Whichever ends, asked to or not, takes the other along.
+    // When either task ends, for any reason, it stops the other.
     let (relayed, consumed) = tokio::join!(ending(relaying, &stop), ending(consuming, &stop));
     relayed?.context("relay")?;
     consumed?.context("consume")
 }
 
-/// The outbox, with the one place its messages go.
+/// Opens the store, and declares its one destination.
 async fn store(url: String, broker: &str) -> anyhow::Result<PostgresStore> {
     let options = PostgresOptions {
         url,

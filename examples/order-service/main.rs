@@ -7,8 +7,8 @@
 //! ```
 //!
 //! It knows nothing of brokers: what it enqueues is sent by a relay (see `order-consumer`, or run
-//! `outbox relay` beside it). `LISTEN` (127.0.0.1:3000) says where it listens; port 0 takes a free
-//! one and prints it.
+//! `outbox relay` beside it). `LISTEN` (127.0.0.1:3000) is its address; port 0 takes a free one and
+//! prints it.
 
 use anyhow::Context;
 use axum::extract::{Path, State};
@@ -27,7 +27,7 @@ use sqlx::postgres::PgPool;
 /// Every customer may owe this much.
 const CREDIT_CENTS: i64 = 100_000;
 
-/// The lock: two that start at the same time would both create the tables, and one of them fail.
+/// The lock keeps two instances that start together from racing to create the tables.
 const TABLES: &str = "select pg_advisory_xact_lock(hashtext('tables of order-service'));
     create table if not exists orders (
         id bigint generated always as identity primary key,
@@ -95,15 +95,15 @@ async fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The one transaction. Whatever fails in it, and wherever, takes the message back as well.
+/// Writes the order and its message in one transaction. Any failure rolls back both.
 async fn place(
     State(shop): State<Shop>,
     Json(new): Json<NewOrder>,
 ) -> Result<(StatusCode, Json<Order>), Problem> {
     let mut tx = shop.pool.begin().await?;
 
-    // The customer's row is locked before anything is enqueued: so two orders of one customer
-    // cannot pass each other on their way to the outbox, and their messages keep this order.
+    // Lock the customer's row before enqueueing. That serializes the customer's orders, so their
+    // messages are enqueued in commit order.
     sqlx::query(
         "insert into credit (customer, left_cents) values ($1, $2 - $3)
          on conflict (customer) do update set left_cents = credit.left_cents - $3",

@@ -8,12 +8,12 @@ use tracing_subscriber::EnvFilter;
 /// An environment variable that must be set.
 ///
 /// # Errors
-/// A sentence that says what to set it to.
+/// The variable is not set. The error includes an example value.
 pub fn required(variable: &str, example: &str) -> anyhow::Result<String> {
     std::env::var(variable).with_context(|| format!("set {variable}, for example to {example}"))
 }
 
-/// An environment variable, or what stands for it.
+/// Returns an environment variable, or `default`.
 pub fn or_default(variable: &str, default: &str) -> String {
     std::env::var(variable).unwrap_or_else(|_| default.to_owned())
 }
@@ -37,7 +37,7 @@ pub fn shutdown() -> anyhow::Result<CancellationToken> {
     let token = CancellationToken::new();
     let cancelled = token.clone();
     tokio::spawn(async move {
-        // Either will do; what the other would have said no longer matters.
+        // The first signal is enough, so dropping the other future is safe.
         tokio::select! {
             _ = terminate.recv() => {}
             _ = interrupt.recv() => {}

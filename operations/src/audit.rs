@@ -1,4 +1,4 @@
-//! The audit log: who decided what.
+//! The audit log of operators' actions.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ pub use crate::dead::detail::Detail;
 pub struct Decided {
     /// The decisions, newest first.
     pub decisions: Vec<Decision>,
-    /// Give it to --before for older ones; null at the end.
+    /// Pass it to --before for older ones; null at the end.
     pub next: Option<i64>,
     /// The dashboard user of each decision that has one, by the decision's id.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]

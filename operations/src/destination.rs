@@ -1,4 +1,4 @@
-//! Who serves the store's destinations, and decisions about them.
+//! Lists, pauses, resumes, renames and removes destinations.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use tokio_util::sync::CancellationToken;
 
 use crate::Error;
 
-/// How long a relay has to finish what is in flight and to hand a destination back.
+/// How long a relay has to finish what is in flight and to release a destination.
 const HAND_BACK_MAX: Duration = Duration::from_secs(15);
 
-/// Pause between two looks at it.
+/// The interval between polls for that release.
 const LOOK_PERIOD: Duration = Duration::from_millis(200);
 
 /// The result of [`list`].
@@ -154,7 +154,7 @@ pub async fn rename(
     })
 }
 
-/// Renames the destination once no relay leads it any more. Whoever calls this lets it go on, however it ends.
+/// Renames the destination once no relay leads it. The caller must resume it, whatever the result.
 async fn hand_over(
     old: &str,
     new: &str,
@@ -174,7 +174,7 @@ async fn find(name: &str, admin: &dyn Admin) -> Result<Option<Served>, Error> {
     Ok(all.into_iter().find(|d| d.name == name))
 }
 
-/// Returns after a while in any case: the store refuses then, and says who leads it.
+/// Also returns after a timeout. The store then rejects the rename, and names the leader.
 async fn wait_until_idle(
     name: &str,
     admin: &dyn Admin,

@@ -1,5 +1,5 @@
-//! Where this configuration says something else of a destination than the store. Whoever declared last is in force,
-//! so a relay that starts with an older file takes topics away from those that run.
+//! Compares the configured destinations with the store's. The last declaration wins, so a relay
+//! that starts with an outdated file removes topics from the running relays.
 
 use outbox_core::{Admin, Destination};
 use serde::Serialize;
@@ -36,7 +36,7 @@ impl Configured {
     }
 }
 
-/// One destination that is not as this configuration has it.
+/// A stored destination that differs from this configuration.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct Difference {
@@ -46,7 +46,7 @@ pub struct Difference {
     pub changes: Vec<String>,
 }
 
-/// Those of the destinations that the store knows.
+/// Returns the differences for the configured destinations that exist in the store.
 ///
 /// # Errors
 /// When the store cannot be read.
@@ -74,9 +74,9 @@ pub async fn find(
     Ok(of_file.filter_map(changes).chain(renamed).collect())
 }
 
-/// A destination of the file that the store does not know, and one that the store knows, with the same topics, which
-/// is in the file no more: most likely the same one under another name. Where the file says at which message the new
-/// one begins, somebody has thought of it.
+/// Detects a likely rename: a configured destination that the store lacks, with the same topics as
+/// a stored one that is no longer configured. An explicit `start` shows that the new destination is
+/// intended.
 pub fn renamed<'a>(
     configuration: &'a Configuration,
     stored: &'a [Destination],

@@ -1,4 +1,4 @@
-//! Looks for everything that is known to hurt.
+//! Checks the store, the configuration and the brokers for known problems.
 
 use futures_util::{FutureExt, StreamExt, stream};
 use outbox_core::{Admin, Destination, Finding, Severity};
@@ -46,8 +46,8 @@ pub async fn examine(
     Ok(Examined { severity, findings })
 }
 
-/// Whether a relay that is started here would change what is in force. What keeps the store from being read is among
-/// the findings already.
+/// Reports whether a relay with this configuration would change the stored destinations. An
+/// unreadable store already has its own finding.
 async fn configuration(admin: &dyn Admin, configured: &Configuration) -> Option<Finding> {
     let differences = difference::find(admin, configured).await.ok()?;
     let texts: Vec<String> = differences.iter().map(ToString::to_string).collect();
@@ -86,19 +86,19 @@ async fn configuration(admin: &dyn Admin, configured: &Configuration) -> Option<
     })
 }
 
-/// The destinations that the store has, when this machine has no configuration of its own for them: the default one
-/// says nothing about a store that others serve.
+/// Reports the store's destinations if there is no configuration file, because the defaults do not
+/// describe a store that other relays serve.
 async fn known(admin: &dyn Admin, configured: &Configuration) -> Option<Vec<String>> {
     if configured.from_file {
         return None;
     }
-    // What keeps the store from being read is among the findings already.
+    // An unreadable store already has its own finding.
     let declared = admin.declared().await.ok()?;
     let names: Vec<String> = declared.into_iter().map(|d| d.name).collect();
     (!names.is_empty()).then_some(names)
 }
 
-/// Asks the broker as a relay with this configuration would.
+/// Checks the broker as a relay with this configuration would.
 async fn broker(destination: &Destination, brokers: &dyn Brokers) -> Finding {
     let (name, broker) = (&destination.name, &destination.broker);
     let checked = brokers.check(name).await.map_err(|error| error.to_string());
@@ -120,8 +120,8 @@ async fn broker(destination: &Destination, brokers: &dyn Brokers) -> Finding {
     }
 }
 
-/// A broker's problem without its cure, and that. Whether a server has to start, or an address, a login or a right
-/// has to be corrected, only the server's own words tell.
+/// Splits a broker's error into the problem and its hint. Only the server's own text shows whether
+/// it must be started, or an address, a login or a permission must be corrected.
 fn with_cure(problem: &str) -> (&str, String) {
     let split = problem.split_once(". Cure: ");
     match split.or_else(|| problem.split_once(". Hint: ")) {

@@ -353,7 +353,7 @@ fn of_store(error: &StoreError) -> ErrorKind {
         | StoreError::LeaseLost { .. } => ErrorKind::Rejected,
         StoreError::Invalid(_) => ErrorKind::InvalidData,
         StoreError::NotFound { .. } => ErrorKind::NotFound,
-        // `Other`, and whatever the store learns to say later.
+        // `Other`, and variants that are added later.
         _ => ErrorKind::Failed,
     }
 }

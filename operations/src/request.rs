@@ -21,10 +21,10 @@ pub struct Requested {
     /// Nothing was requested.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub dry_run: bool,
-    /// The relay has come to all of them.
+    /// The relay has processed all of them.
     #[serde(skip)]
     pub done: bool,
-    /// Those that were named and are not there.
+    /// The named ids that were not found.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unknown: Vec<Uuid>,
 }

@@ -15,10 +15,10 @@ use crate::dead::wanted::PAGE_ROWS;
 use crate::request::unknown;
 use crate::{Error, OnProgress, Requested, Stage};
 
-/// How often the store is asked how far the relay is.
+/// The interval between polls of the relay's progress.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// Of a message that waits behind another one of its key for so long, it is looked whether that is dead.
+/// After a message is parked for this long, the wait checks whether a dead message blocks its key.
 const PARKED_FOR: Duration = Duration::from_secs(10);
 
 /// Beyond this many ids, one pass over the message table is cheaper than a search for each.
@@ -119,7 +119,7 @@ impl ResendPlan {
     }
 }
 
-/// Until the relay has come to everything that it was asked for, by whomever, and what `selection` names has arrived.
+/// Waits until the relay has applied the resends of all operators, and `selection` is delivered.
 async fn wait(
     requested: &Requested,
     selection: &Selection,
@@ -136,7 +136,7 @@ async fn wait(
         }
         tokio::time::sleep(LOOK).await;
     }
-    // What was never sent is left to the log: it comes with all others.
+    // A message that was never sent is delivered when the cursor reaches it.
     while !has_passed(enqueued, destination, admin).await? {
         tokio::time::sleep(LOOK).await;
     }
@@ -160,7 +160,7 @@ async fn enqueued(
     Ok(last)
 }
 
-/// Whether everything that was enqueued until then was sent, or has a row.
+/// Whether everything that was enqueued until then was sent, or has a delivery record.
 async fn has_passed(
     enqueued: Option<DateTime<Utc>>,
     destination: &str,
@@ -195,8 +195,9 @@ async fn is_blocked(row: &ExceptionRow, admin: &dyn Admin) -> Result<bool, Error
     }
 }
 
-/// Until none of them is on its way any more, or one has failed for good. The relay has made rows of what it was asked for, so
-/// that one look at each will do: those that have arrived do not come back.
+/// Waits until all selected messages are delivered, or one has failed permanently. The relay has
+/// already written their delivery records, and a delivered one does not return, so one pass is
+/// enough.
 async fn arrived(destination: &str, selection: &Selection, admin: &dyn Admin) -> Result<(), Error> {
     let mut filter = ExceptionFilter {
         destination: Some(destination.to_owned()),

@@ -11,18 +11,19 @@ use serde::{Serialize, Serializer};
 
 use crate::Error;
 
-/// How long messages are counted to tell how many come, in seconds; the newest of them may not be committed yet.
+/// The seconds over which the arrival rate is measured. The newest messages may not be committed
+/// yet.
 const MEASURED: i64 = 60;
 const NEWEST: i64 = 10;
 
-/// A backlog whose oldest message is younger, in seconds, is on its way.
+/// Waiting messages count as a backlog once the oldest is this many seconds old.
 const BACKLOG_AGE_MIN: f64 = 10.0;
 
 /// The time until a backlog is empty is stated only if this share of it is pending. The others
 /// wait for a repair or a retry, whatever the rate.
 const PENDING_SHARE_MIN: f64 = 0.9;
 
-/// The store at a glance, and where that leads.
+/// The store's status, with forecasts for its backlogs.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Overview {
@@ -41,7 +42,7 @@ pub async fn overview(admin: &dyn Admin) -> Result<Overview, Error> {
     overview_with(admin, Counting::Bounded).await
 }
 
-/// Like [`overview`], and counts as `counting` says.
+/// Like [`overview`], with the precision `counting`.
 pub async fn overview_with(admin: &dyn Admin, counting: Counting) -> Result<Overview, Error> {
     let reading = admin.reading(counting).await?;
     Ok(Overview::of(reading, arrived(admin).await?))
@@ -77,7 +78,7 @@ impl Overview {
                 .filter(|age| *age >= BACKLOG_AGE_MIN)
                 .filter(|_| d.pending as f64 >= tally.waiting as f64 * PENDING_SHARE_MIN)?;
             let sent = d.lead.as_ref()?.sent_per_second;
-            // Of what comes it has the same part as of what waits.
+            // Assume that its share of new messages equals its share of those after its cursor.
             let part = d.pending as f64 / (reading.last_seq - d.cursor).max(1) as f64;
             empty_in(tally.waiting, sent - arrived_per_second * part.min(1.0))
         };

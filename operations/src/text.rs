@@ -35,8 +35,8 @@ pub(crate) fn bytes(bytes: f64) -> String {
     bytesize::ByteSize(bytes as u64).display().iec().to_string()
 }
 
-/// `text` with everything escaped that would steer a terminal or turn the direction of writing: keys, topics and
-/// errors come from outside. Lines stay lines.
+/// Escapes terminal control and bidirectional characters, because keys, topics and errors are
+/// untrusted. It keeps line breaks.
 pub fn visible(text: &str) -> String {
     let steers = |c: char| {
         (c.is_control() && c != '\n')
@@ -52,7 +52,7 @@ pub fn visible(text: &str) -> String {
     out
 }
 
-/// The same on one line: a line break in a topic, a key or an error must not pass for a line of ours.
+/// Like [`visible`], on one line, so that a topic, a key or an error cannot forge a line of output.
 pub fn line(text: &str) -> String {
     visible(text).replace('\n', "\\n")
 }

@@ -60,8 +60,8 @@ impl<T> Default for Cached<T> {
 }
 
 impl<T> Cached<T> {
-    /// Returns the latest result. It waits for a new one with `fresh`, after an invalidation, or
-    /// if nobody has watched the result and it is old.
+    /// Returns the latest result. It waits for a new one with `fresh`, after an invalidation, or if
+    /// the result is old and was not requested recently.
     pub async fn get(&self, fresh: bool) -> Result<Arc<Dated<T>>, Problem> {
         let requested = std::mem::replace(&mut *lock(&self.requested), Instant::now());
         let computed = self.latest.borrow().as_ref().map(|latest| latest.0);

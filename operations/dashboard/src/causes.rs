@@ -29,7 +29,7 @@ static ID_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 pub(crate) struct Causes {
     /// Largest first.
     pub groups: Vec<Cause>,
-    /// All dead messages and dead letters, also those beyond the groups that are told apart.
+    /// All dead messages and dead letters, also those beyond the limit of groups.
     pub dead: u64,
     /// The same for retrying messages.
     pub retrying: u64,

@@ -1,4 +1,4 @@
-//! What a broker's log holds, as a ledger: every partition once, to where it ended.
+//! A broker log as a ledger. It reads every partition once, to its end.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 use crate::limits::{FETCH_BYTES, MARGIN, SILENCE_MAX};
 use crate::row::SightingRow;
 
-/// How long news is waited for before a partition is asked again.
+/// The longest wait for new records before a partition is fetched again.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 /// A group for which nothing is committed, so that each partition is read from its first record on.
@@ -27,13 +27,13 @@ pub struct BrokerLog {
     topics: Vec<TopicPattern>,
     since: DateTime<Utc>,
     until: DateTime<Utc>,
-    /// Partitions that have not ended; `None` until they were asked for.
+    /// Partitions that have not ended; `None` until they are listed.
     left: Option<VecDeque<Reading>>,
-    /// For each topic, when the newest record was enqueued that stands behind a hole, which retention or compaction has left
-    /// in some partition: what is older, and not there, may have been in one. Sources whose holes mean other things say
-    /// it themselves.
+    /// For each topic, the enqueue time of the newest record that follows a hole in a partition's
+    /// offsets. Retention or compaction may have removed an older message that is absent. A source
+    /// whose holes have other causes implements [`Source::whole_since`].
     whole_since: HashMap<Arc<str>, DateTime<Utc>>,
-    /// When something came last.
+    /// When a fetch last made progress.
     heard: Instant,
     /// The name of the store, if it is one of several.
     store: Option<String>,
@@ -44,7 +44,7 @@ pub struct BrokerLog {
 struct Reading {
     partition: TopicPartition,
     next: i64,
-    /// The offset behind the last record; `None` before the first.
+    /// The offset after the last record; `None` before the first.
     behind: Option<i64>,
 }
 
@@ -99,14 +99,14 @@ impl BrokerLog {
         Ok(all)
     }
 
-    /// The next stretch of a partition, and whether that was its end.
+    /// Fetches the next records of a partition, and returns whether it has ended.
     async fn read(
         &mut self,
         reading: &mut Reading,
     ) -> Result<(Vec<SightingRow>, bool), SourceError> {
         let (partition, from) = (&reading.partition, reading.next);
         let stretch = match self.source.fetch(partition, from, FETCH_BYTES).await {
-            // Retention was faster.
+            // Retention deleted these offsets during the read.
             Err(SourceError::OffsetOutOfRange { first, .. }) if first > from => {
                 reading.next = first;
                 return Ok((Vec::new(), false));
@@ -150,7 +150,7 @@ impl BrokerLog {
         Ok((sightings.collect(), stretch.ended))
     }
 
-    /// A record says when its message was enqueued, and not when it arrived.
+    /// A record has its message's enqueue time, but no arrival time.
     fn sighting(&self, record: &Record) -> Option<SightingRow> {
         let since = match self.matches_any_time {
             true => self.since,
@@ -175,7 +175,7 @@ impl BrokerLog {
             Some(left) => left,
             None => self.partitions().await.map_err(failed)?,
         };
-        // In turns: a broker over the network answers for all partitions at once.
+        // Round-robin, because a remote broker returns all partitions in one response.
         while let Some(mut reading) = left.pop_front() {
             let (sightings, ended) = self.read(&mut reading).await.map_err(failed)?;
             if !ended {

@@ -1,4 +1,4 @@
-//! One walk through the outbox and all ledgers at once, each by id.
+//! A merge join of the outbox with all ledgers, each sorted by id.
 
 use std::io;
 
@@ -8,7 +8,7 @@ use uuid::Uuid;
 use crate::row::{CommittedRow, SightingRow};
 use crate::sorter::Sorted;
 
-/// Told what is met on the way.
+/// Receives the results of the join.
 pub(crate) trait Findings {
     /// The ledger has the message.
     fn arrived(&mut self, ledger: usize, message: &CommittedRow, seen: &Seen) -> io::Result<()>;
@@ -26,13 +26,13 @@ pub(crate) struct Seen {
     pub times: u64,
     /// When it arrived first.
     pub arrived_at: Option<i64>,
-    /// It is nowhere but among the dead letters.
+    /// It appears only among the dead letters.
     pub dead: bool,
     /// Every copy may come from another store.
     pub may_be_foreign: bool,
 }
 
-/// Tells `findings` of every message of every ledger.
+/// Reports every message of every ledger to `findings`.
 pub(crate) fn compare(
     mut committed: Sorted<CommittedRow>,
     mut ledgers: Vec<Sorted<SightingRow>>,
@@ -65,8 +65,8 @@ pub(crate) fn compare(
     Ok(())
 }
 
-/// The next message, and how many were committed with its id: whoever gives several one id has one of them applied. It
-/// is the one that would be missed if it was not there, whichever came first.
+/// Returns the next message, and how many were committed with its id. An inbox applies only one of
+/// those. Whatever their order, this picks the one whose absence would count as missing.
 fn next_committed(committed: &mut Sorted<CommittedRow>) -> io::Result<Option<(CommittedRow, u64)>> {
     let Some(mut message) = committed.next()? else {
         return Ok(None);
@@ -91,7 +91,7 @@ fn weight(fate: Fate) -> u8 {
     }
 }
 
-/// All of the next id, if it is one that is `wanted`.
+/// Merges all rows of the next id, if that id is `wanted`.
 fn next(
     ledger: &mut Sorted<SightingRow>,
     wanted: impl Fn(Uuid) -> bool,
@@ -130,7 +130,7 @@ mod tests {
     use crate::row::Row;
     use crate::sorter::Sorter;
 
-    /// What was met, by ledger and id: whether the outbox has it, and how often the ledger.
+    /// The results by ledger and id: whether the outbox has it, and how often the ledger does.
     #[derive(Debug, Default, PartialEq)]
     struct Met(BTreeMap<(usize, Uuid), (bool, u64)>);
 
@@ -171,7 +171,7 @@ mod tests {
     }
 
     proptest! {
-        /// The same as with everything in maps.
+        /// Compares the join with an in-memory model.
         #[test]
         fn every_message_of_every_ledger_is_met_once(
             committed in prop::collection::btree_set(0_u8..60, 0..60),

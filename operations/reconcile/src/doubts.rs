@@ -1,5 +1,5 @@
-//! A second look at absent messages: where a ledger has skipped their ids, may still have them in
-//! its queue, or may have pruned them.
+//! Rechecks absent messages. A ledger may have skipped their ids, still hold them in its queue, or
+//! have pruned them.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -21,14 +21,14 @@ const AT_ONCE: usize = 1_000;
 /// A store may record a message as sent this much later than it was.
 const SEND_TIME_ERROR: TimeDelta = TimeDelta::seconds(30);
 
-/// A ledger that was read, and can still be asked.
+/// A ledger that was read, and stays open for lookups.
 pub(crate) struct Witness {
     pub ledger: Box<dyn Ledger>,
     /// It needs a message's key and headers to explain its absence.
     pub needs_keys: bool,
 }
 
-/// Decides the doubts of a [`Tally`].
+/// Classifies the absent messages that a [`Tally`] has set aside.
 pub(crate) struct Inquiry<'a> {
     pub outbox: &'a dyn CommitLedger,
     pub inspect: Option<&'a dyn Inspect>,

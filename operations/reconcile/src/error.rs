@@ -11,9 +11,9 @@ pub enum ReconcileError {
     /// The window holds nothing that could be compared.
     #[error("compare what was committed from {since} to {until}: {problem}")]
     Window {
-        /// Where it begins.
+        /// Its start.
         since: DateTime<Utc>,
-        /// Where it ends.
+        /// Its end.
         until: DateTime<Utc>,
         /// What is wrong with it.
         problem: String,
@@ -29,7 +29,7 @@ pub enum ReconcileError {
         /// Why.
         error: LedgerError,
     },
-    /// What does not fit into memory is sorted on the disk.
+    /// The external sort failed to use its temporary file.
     #[error(
         "sort messages in {folder}: {0}. Hint: set TMPDIR to a directory with 100 bytes free per \
          message",

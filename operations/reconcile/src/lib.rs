@@ -6,12 +6,12 @@
 //!   the other, then all of them are compared.
 //! - [`Report`] and [`Missing`]: what was found, and what to send again.
 //! - [`BrokerLog`]: what a broker holds, as a ledger.
-//! - `sorter`: any number of rows in order, on the disk. `row`: how they lie there.
+//! - `sorter`: an external merge sort. `row`: the rows' format on disk.
 //! - `doubts`: which absent messages were pruned. `strangers`: which present ones are unexpected.
 //!   `gaps`: seqs without a message. [`SharedIds`]: ids that several stores have.
-//! - `compare`: one walk through all ledgers at once. `tally`: counts what it meets.
+//! - `compare`: a merge join of all ledgers. `tally`: counts its results.
 //!
-//! `docs/operations/reconcile.md` says why the order of reading makes it exact.
+//! `docs/operations/reconcile.md` explains why the order of reading makes it exact.
 
 pub mod limits;
 

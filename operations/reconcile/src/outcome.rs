@@ -103,10 +103,10 @@ impl Missing {
         self.includes_undecided = true;
     }
 
-    /// The next ones in the order of the outbox, at most `limit`. None: that was all.
+    /// Returns up to `limit` more seqs, ascending. Empty at the end.
     ///
     /// # Errors
-    /// What the disk says.
+    /// The temporary file cannot be read.
     pub fn next(&mut self, limit: usize) -> io::Result<Vec<Seq>> {
         let mut seqs = Vec::new();
         while seqs.len() < limit

@@ -1,5 +1,5 @@
-//! From the plan to the report. The outbox is read first: whatever it calls sent by then, a broker has by the time
-//! that it is read.
+//! Runs a plan and produces the report. The outbox is read first, so every message that it shows as
+//! sent has reached the broker before the broker is read.
 
 mod ledgers;
 
@@ -27,17 +27,18 @@ use crate::tally::{Rules, Side, Tally, micros};
 /// Which messages are compared.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Those of this destination,
+    /// The destination.
     pub destination: String,
-    /// of these topics; `None`: of all that it covers,
+    /// Only these topics; `None`: all that the destination covers.
     pub topic: Option<TopicPattern>,
-    /// created from here on,
+    /// Only messages created at or after this time.
     pub since: DateTime<Utc>,
-    /// and before; `None`: up to now.
+    /// Only messages created before this time; `None`: now.
     pub until: Option<DateTime<Utc>>,
-    /// So long a message may take to be applied. What was sent later is under way, and what took longer is late.
+    /// The time allowed for applying a message. One that was sent more recently is still in flight,
+    /// and one that took longer is late.
     pub late: Duration,
-    /// Nothing was ever removed from the ledgers: what is not there never was.
+    /// The ledgers are never pruned, so an absent message never arrived.
     pub never_pruned: bool,
 }
 
@@ -46,19 +47,19 @@ pub struct Reconciliation {
     plan: Plan,
     since: DateTime<Utc>,
     until: DateTime<Utc>,
-    /// What was sent later is under way.
+    /// Messages sent after this time may still be in flight.
     settled_until: DateTime<Utc>,
     outbox: OutboxReport,
     committed: Sorter<CommittedRow>,
     topics: HashMap<Arc<str>, Topic>,
     ledgers: Vec<Sorted<SightingRow>>,
-    /// For each of the ledgers, itself if it was handed over. The mutex only keeps this type `Sync`.
+    /// Each ledger, if it stays open for lookups. The mutex only keeps this type `Sync`.
     witnesses: Mutex<Vec<Option<Witness>>>,
     tally: Tally,
     notes: Vec<String>,
     unseen: Unseen,
-    /// Stretches of the outbox, both ends included, that may hold more than was read: those outside of the window, and
-    /// those where a seq was missing, which a transaction that takes long may commit yet.
+    /// Inclusive ranges of seqs that may hold unread messages: those outside the window, and gaps
+    /// that a long transaction may still fill.
     unread: Vec<(Seq, Seq)>,
     /// With this store's number among them.
     shared_ids: Option<(SharedIds, u32)>,
@@ -67,7 +68,7 @@ pub struct Reconciliation {
 /// A topic of the outbox.
 #[derive(Clone, Copy)]
 struct Topic {
-    /// Stands for it on the disk.
+    /// Identifies it in the rows on disk.
     number: u32,
     /// Some of its messages are compared.
     is_compared: bool,
@@ -76,10 +77,10 @@ struct Topic {
 }
 
 impl Reconciliation {
-    /// Reads the outbox. `progress` is told how much of it was read, and how much there is.
+    /// Reads the outbox. `progress` receives the amount read and the total.
     ///
     /// # Errors
-    /// When the window is none, and what the store and the disk say.
+    /// The window is empty, or the store or the disk fails.
     pub async fn begin(
         plan: Plan,
         outbox: &dyn CommitLedger,
@@ -195,7 +196,7 @@ impl Reconciliation {
         })
     }
 
-    /// The window: from its first moment to before its last.
+    /// Returns the window's start (inclusive) and end (exclusive).
     pub fn window(&self) -> (DateTime<Utc>, DateTime<Utc>) {
         (self.since, self.until)
     }
@@ -205,10 +206,11 @@ impl Reconciliation {
         &self.plan.destination
     }
 
-    /// Their topics, those that something was sent to: a broker may not even know the others.
+    /// Returns the compared topics that have a sent message. The others may not exist at the
+    /// broker.
     pub fn topics(&self) -> Vec<TopicPattern> {
         let sent = self.topics.iter().filter(|(_, topic)| topic.is_sent);
-        // A topic that is no name was written past the outbox, and never sent.
+        // A row with an invalid topic bypassed `enqueue`, and was never sent.
         sent.filter_map(|(name, _)| name.parse().ok()).collect()
     }
 
@@ -263,7 +265,7 @@ impl Reconciliation {
     /// as pruned by a broker: see [`Self::compare_with_keys`].
     ///
     /// # Errors
-    /// What the store and the disk say.
+    /// The store or the disk fails.
     pub async fn compare(self, outbox: &dyn CommitLedger) -> Result<Outcome, ReconcileError> {
         self.compare_with_keys(outbox, None).await
     }
@@ -291,7 +293,7 @@ impl Reconciliation {
         for (name, topic) in topics {
             tally.topics[topic.number as usize] = name;
         }
-        // It reads from the disk all the time.
+        // The join does blocking disk reads.
         let compared = tokio::task::spawn_blocking(move || {
             compare(committed.sorted()?, ledgers, &mut tally).map(|()| tally)
         });

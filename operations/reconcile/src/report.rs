@@ -5,40 +5,41 @@ use outbox_core::Seq;
 use serde::{Serialize, Serializer};
 use uuid::Uuid;
 
-/// Everything that was found, for `--json` as it is.
+/// The result of a reconciliation. `--json` prints it unchanged.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
     /// The destination whose messages were compared.
     pub destination: String,
-    /// Messages created from here on were compared …
+    /// The start of the compared window, by creation time.
     pub since: DateTime<Utc>,
-    /// … up to here.
+    /// The end of that window.
     pub until: DateTime<Utc>,
-    /// What was sent later may still be on its way to those who apply it: it is not missing yet.
+    /// Messages sent after this time may still be in flight, and do not count as missing yet.
     pub settled_until: DateTime<Utc>,
-    /// What the outbox says of them.
+    /// The outbox's counts.
     pub outbox: OutboxReport,
-    /// What each ledger says of them.
+    /// Each ledger's counts.
     pub ledgers: Vec<LedgerReport>,
     /// What of the window could not be compared, and why.
     pub notes: Vec<String>,
-    /// The window in parts of one length.
+    /// The window in parts of equal length.
     pub slices: Vec<Slice>,
 }
 
-/// What a report comes to.
+/// The conclusion of a report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Nothing is missing, undecided, dead or unexpected. Duplicates are what inboxes are for, and what came late has come.
+    /// Nothing is missing, undecided, dead or unexpected. Duplicates and late arrivals are allowed:
+    /// inboxes drop the former, and the latter are not lost.
     Well,
-    /// Something is.
+    /// A message is missing, dead or unexpected.
     Ill,
-    /// Nothing is known to be, but a message is undecided.
+    /// No problem is certain, but a message is undecided.
     Unknown,
 }
 
 impl Report {
-    /// What it comes to.
+    /// Returns the report's conclusion.
     pub fn verdict(&self) -> Verdict {
         let is_ill = |ledger: &LedgerReport| ledger.missing + ledger.unexpected + ledger.dead > 0;
         if self.outbox.dead > 0 || self.ledgers.iter().any(is_ill) {
@@ -60,11 +61,11 @@ pub struct OutboxReport {
     pub sent: u64,
     /// Due, and still to be sent or to be sent again.
     pub waiting: u64,
-    /// Failed for good.
+    /// Failed permanently.
     pub dead: u64,
-    /// Not sent before their time was over.
+    /// Expired before they were sent.
     pub expired: u64,
-    /// Given up by an operator.
+    /// Discarded by an operator.
     pub discarded: u64,
 }
 
@@ -91,7 +92,7 @@ pub struct LedgerReport {
     pub arrived: u64,
     /// Sent, and not here.
     pub missing: u64,
-    /// Here more than once: so many more.
+    /// The number of extra copies.
     pub duplicated: u64,
     /// Here, and never committed.
     pub unexpected: u64,
@@ -107,7 +108,7 @@ pub struct LedgerReport {
     pub unknown: u64,
     /// Topics with missing messages, those with most of them first.
     pub topics: Vec<TopicReport>,
-    /// Some of what was found.
+    /// Examples of each finding.
     pub examples: Vec<Example>,
 }
 
@@ -145,7 +146,7 @@ pub struct TopicReport {
     pub missing: u64,
 }
 
-/// One message of which something was found.
+/// A message that illustrates a finding.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Example {
     /// What was found.
@@ -156,7 +157,7 @@ pub struct Example {
     pub seq: Option<Seq>,
     /// Its topic; `None` when the outbox does not know it.
     pub topic: Option<String>,
-    /// When it was created, or arrived if nobody knows that.
+    /// When it was created, or when it arrived if that is unknown.
     pub at: Option<DateTime<Utc>>,
 }
 

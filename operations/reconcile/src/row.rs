@@ -1,4 +1,4 @@
-//! How messages lie on the disk: rows of one length, which sort by id.
+//! The format of messages on disk: fixed-length rows that sort by id.
 
 use std::cmp::Reverse;
 
@@ -48,7 +48,7 @@ pub(crate) struct StrangerRow {
     pub arrived_at: Option<i64>,
 }
 
-/// An absent message that needs a second look. They sort by ledger, and then newest first.
+/// An absent message that needs a recheck. They sort by ledger, and then newest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct DoubtRow {
     pub ledger: u32,
@@ -106,7 +106,7 @@ fn take<const N: usize>(from: &mut &[u8]) -> [u8; N] {
     bytes
 }
 
-/// No time that a calendar has.
+/// Encodes a missing time. It is outside the range of valid ones.
 const NEVER: i64 = i64::MIN;
 
 impl Row for CommittedRow {

@@ -1,5 +1,5 @@
-//! Any number of rows in order, in bounded memory: sorted runs in one file that has no name, merged as they are
-//! read. Nothing is left of it however the process ends.
+//! An external merge sort in bounded memory. It writes sorted runs to one unnamed temporary file,
+//! and merges them while reading. The file disappears however the process ends.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -11,7 +11,7 @@ use std::os::unix::fs::FileExt;
 use crate::limits::{MERGE_BYTES, RUN_ROWS};
 use crate::row::Row;
 
-/// Takes rows in.
+/// Collects the rows to sort.
 pub(crate) struct Sorter<R> {
     rows: Vec<R>,
     rows_max: usize,
@@ -64,7 +64,7 @@ impl<R: Row> Sorter<R> {
         Ok(())
     }
 
-    /// Everything that was taken in, by order.
+    /// Returns all rows in order.
     pub fn sorted(mut self) -> io::Result<Sorted<R>> {
         self.rows.sort_unstable();
         let mut sorted = Sorted {
@@ -80,7 +80,7 @@ impl<R: Row> Sorter<R> {
                 bytes: rows * R::BYTES,
             });
         }
-        // The last one never left the memory.
+        // The last run stays in memory.
         sorted.runs.push(Run {
             rows: self.rows.into_iter(),
             left: 0..0,
@@ -93,7 +93,7 @@ impl<R: Row> Sorter<R> {
     }
 }
 
-/// Gives rows out by order.
+/// Yields the rows in order.
 pub(crate) struct Sorted<R> {
     file: Option<File>,
     runs: Vec<Run<R>>,
@@ -103,14 +103,14 @@ pub(crate) struct Sorted<R> {
 
 struct Run<R> {
     rows: std::vec::IntoIter<R>,
-    /// What of it is still on the disk.
+    /// The part of the file that is still unread.
     left: Range<u64>,
-    /// So much of it is read at a time.
+    /// The size of each read.
     bytes: usize,
 }
 
 impl<R: Row> Sorted<R> {
-    /// The next row, which stays.
+    /// Returns the next row without consuming it.
     pub fn peek(&self) -> Option<&R> {
         self.heap.peek().map(|Reverse((row, _))| row)
     }

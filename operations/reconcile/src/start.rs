@@ -1,4 +1,4 @@
-//! Tells the messages from before a consumer's start from holes in what it has applied.
+//! Distinguishes the messages from before a consumer's start from holes in what it has applied.
 
 use chrono::{DateTime, TimeDelta, Utc};
 

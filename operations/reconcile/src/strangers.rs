@@ -78,7 +78,7 @@ impl Strangers {
     }
 }
 
-/// Returns the `strangers` that are not `known`, and their number.
+/// Returns the rows that are not `known`, and their number.
 fn without(
     mut strangers: Sorted<StrangerRow>,
     mut known: Sorted<Uuid>,
@@ -96,7 +96,7 @@ fn without(
     Ok((left.sorted()?, count))
 }
 
-/// When a message was created, as far as its id says.
+/// Returns the creation time in a message's id, if it has one.
 fn created(id: Uuid) -> Option<DateTime<Utc>> {
     let (seconds, nanos) = id.get_timestamp()?.to_unix();
     DateTime::from_timestamp(seconds.try_into().ok()?, nanos)

@@ -1,4 +1,4 @@
-//! Judges what was met, and counts it.
+//! Classifies and counts the results of the join.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,7 +18,7 @@ use crate::sorter::Sorter;
 use crate::start::Start;
 use crate::strangers::Strangers;
 
-/// By what a message is judged. All times are microseconds since 1970.
+/// The thresholds for classifying a message. All times are microseconds since 1970.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Rules {
     pub since: i64,
@@ -32,14 +32,14 @@ pub(crate) struct Rules {
 /// What is known of a ledger beside its messages.
 #[derive(Default)]
 pub(crate) struct Side {
-    /// It has a message as soon as the outbox says "sent"; others come behind.
+    /// It has a message as soon as the outbox shows it as sent. Other ledgers may lag.
     pub at_once: bool,
-    /// Of each topic: what was created earlier may be gone from it.
+    /// For each topic: messages created before this time may have been pruned.
     pub held_since: Vec<Option<i64>>,
     pub report: LedgerReport,
     /// Missing messages by topic.
     pub missing: BTreeMap<u32, u64>,
-    /// It can still be asked about single messages.
+    /// It stays open for lookups of single messages.
     pub is_witness: bool,
     /// An absent message may wait in its queue.
     pub has_queue: bool,
@@ -105,7 +105,7 @@ pub(crate) struct Tally {
     pub topics: Vec<Arc<str>>,
     /// What is missing or undecided, once for each ledger.
     lacking: Sorter<LackingRow>,
-    /// What a witness has yet to be asked about.
+    /// Absent messages that need a lookup in their ledger.
     pub doubts: Sorter<DoubtRow>,
     /// What ledgers have and the outbox was not seen to have.
     pub strangers: Strangers,
@@ -203,7 +203,7 @@ impl Tally {
         })
     }
 
-    /// A stranger that the outbox has never had.
+    /// Counts a ledger's message that the outbox never had.
     pub fn unexpected(&mut self, stranger: &StrangerRow) {
         let report = &mut self.sides[stranger.ledger as usize].report;
         report.unexpected += 1;
@@ -218,7 +218,7 @@ impl Tally {
         });
     }
 
-    /// The reports of all ledgers, whole.
+    /// Returns the finished reports of all ledgers.
     pub fn reports(&mut self) -> Vec<LedgerReport> {
         let topics = &self.topics;
         let whole = |side: Side| {
@@ -309,8 +309,8 @@ impl Findings for Tally {
         }
     }
 
-    /// Within the window it may be a message that was committed late, or created long before it arrived: the outbox
-    /// is asked once more.
+    /// Within the window it may be a message that was committed late, or created long before it
+    /// arrived, so the outbox is read again.
     fn stranger(&mut self, ledger: usize, seen: &Seen) -> io::Result<()> {
         // An inbox keeps the id of an erased or forgotten letter without a time, and may keep it
         // longer than the outbox keeps the message.
@@ -334,7 +334,7 @@ impl Findings for Tally {
     }
 }
 
-/// As the rules count it.
+/// Converts a time to microseconds since 1970.
 pub(crate) fn micros(time: DateTime<Utc>) -> i64 {
     time.timestamp_micros()
 }

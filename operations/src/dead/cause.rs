@@ -1,6 +1,7 @@
-//! What an error says, without what differs from message to message: thousands of failures are often three errors.
+//! Normalizes errors by removing what differs between messages. Thousands of failures often have
+//! only three causes.
 
-/// Words behind which a number says what went wrong, and not with which message.
+/// A number after one of these words is an error code, and is kept.
 const TELLING: [&str; 7] = [
     "http", "status", "code", "error", "errno", "sqlstate", "exit",
 ];
@@ -28,7 +29,7 @@ pub(crate) fn cause(error: &str) -> String {
     cause.chars().take(CAUSE_MAX).collect()
 }
 
-/// Moves a word that has ended to the others.
+/// Appends a finished word to `cause`.
 fn end(word: &mut String, cause: &mut String, is_telling: &mut bool) {
     if word.is_empty() {
         return;
@@ -41,9 +42,9 @@ fn end(word: &mut String, cause: &mut String, is_telling: &mut bool) {
     word.clear();
 }
 
-/// A short name for failures of one cause at a destination or consumer, the same whenever it is asked for.
+/// Returns a short, stable name for the failures of one cause at a destination or consumer.
 pub(crate) fn group(place: &str, topic: &str, cause: &str) -> String {
-    // FNV-1a: nobody gains by two causes of one name.
+    // FNV-1a is enough, because an attacker gains nothing from a collision.
     let bytes = [place, "\0", topic, "\0", cause];
     let bytes = bytes.iter().flat_map(|text| text.bytes());
     let hash = bytes.fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| {

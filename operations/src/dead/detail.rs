@@ -13,7 +13,7 @@ use super::edit::Patch;
 
 /// The limit of [`Inspect::with_audit_detail`](outbox_core::Inspect::with_audit_detail).
 const DETAIL_BYTES_MAX: usize = 16 * 1024;
-/// Causes that are told apart.
+/// The most distinct causes that are counted.
 const CAUSES_MAX: usize = 1_000;
 /// Steps of a patch that are recorded.
 const STEPS_MAX: usize = 50;

@@ -16,14 +16,14 @@ use crate::repair::Content;
 use crate::text::payload;
 use crate::{Error, OnProgress, Stage};
 
-/// Messages that are edited in one transaction …
+/// The most messages that one transaction edits.
 const BATCH_MESSAGES: usize = 1_000;
-/// … and about so many bytes of payload.
+/// The approximate limit on payload bytes in one transaction.
 const BATCH_BYTES: usize = 8 * 1024 * 1024;
 /// Messages are read in parts that can have this many bytes of payload.
 pub(super) const READ_BYTES: usize = 100 << 20;
 
-/// A message as one sees and changes it.
+/// The editable form of a message.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 #[non_exhaustive]
@@ -44,7 +44,7 @@ pub struct EditReport {
     pub action: &'static str,
     /// How many were edited, and are sent again.
     pub messages: u64,
-    /// How many were so before, and still wait for the relay: they are left as they are.
+    /// How many were skipped, because an earlier edit still waits for the relay.
     pub waiting: u64,
     /// What the first of them became.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -328,7 +328,7 @@ impl Document {
         }
     }
 
-    /// As the destination would be sent it now.
+    /// Returns the content that the destination would receive now.
     fn of(message: &MessageDetail, destination: &str) -> Result<Self, Error> {
         let mut edits = message.edits.iter();
         let edited = edits.find(|edited| edited.destination == destination);
@@ -393,7 +393,7 @@ fn patch_document(id: Uuid, before: Document, change: &Patch) -> Result<Document
     serde_json::from_value(document).map_err(read)
 }
 
-/// As the message had it: text that was no JSON stays text, and bytes are bytes again.
+/// Encodes an edited payload like the original: plain text stays text, and hex becomes bytes again.
 fn bytes_of(edited: &Value, original: &[u8]) -> Vec<u8> {
     let was_json = serde_json::from_slice::<Value>(original).is_ok();
     match edited {

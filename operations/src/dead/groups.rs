@@ -11,7 +11,7 @@ use super::cause::{cause, group};
 use super::wanted::{Filter, RETRYING_GROUP, Wanted};
 use crate::Error;
 
-/// Causes that are told apart. What has more of them is no longer sorted out by a person; the rest is counted.
+/// The most groups. An operator cannot work through more, so further causes are only counted.
 const GROUPS_MAX: usize = 10_000;
 
 /// Where something failed.
@@ -25,14 +25,14 @@ pub enum Place {
     Consumer(String),
 }
 
-/// A message or record that failed for good.
+/// A message or record that failed permanently.
 pub(crate) struct Failure {
     pub place: Place,
     pub topic: String,
     pub error: String,
-    /// When; unknown where that was not noted yet.
+    /// When it failed, if that was recorded.
     pub at: Option<DateTime<Utc>>,
-    /// What the commands that act on it call it.
+    /// The id that repair commands take.
     pub id: Value,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Failure {
 pub struct Grouped {
     /// One group for each cause, at most 10,000.
     pub groups: Vec<Group>,
-    /// Failures of further causes, beyond those that are told apart.
+    /// Failures whose causes are beyond that limit.
     pub others: u64,
     /// By destination: the retrying messages that only wait for their target. They have no cause,
     /// and are in no group.
@@ -116,7 +116,7 @@ pub async fn groups(
             id: json!(row.id),
         });
     };
-    // One after the other: stores find rows by their destination.
+    // One destination at a time, because stores index the records by destination.
     let destinations = match destination {
         Some(name) => vec![name.to_owned()],
         None => {

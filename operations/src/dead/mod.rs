@@ -50,14 +50,14 @@ pub async fn plan(
     let mut tally = None;
     let selection = match messages {
         Messages::Ids(ids) if action == RequestAction::Resend => Selection::Ids(ids.clone()),
-        // To be sent again is all that can happen to what was sent.
+        // A sent message can only be resent, so other actions skip it.
         Messages::Ids(ids) => Selection::Open(ids.clone()),
         Messages::Matching(filter) if filter.is_retrying() => {
             let (seqs, causes) = wanted::picked(admin, destination, filter, |row| row.seq).await?;
             tally = Some(causes);
             Selection::Seqs(seqs)
         }
-        // Nobody gives up what dies while he is asked about the others.
+        // A discard must not include messages that die while the user is confirming it.
         Messages::Matching(filter) if filter.needs_scan() || action == RequestAction::Discard => {
             let (seqs, causes) = wanted::picked(admin, destination, filter, |row| row.seq).await?;
             tally = Some(causes);
@@ -123,7 +123,7 @@ impl RequestPlan {
 pub struct Listed {
     /// The delivery records, by seq and destination.
     pub exceptions: Vec<ExceptionRow>,
-    /// Give it to --after for the next page; null at the end.
+    /// Pass it to --after for the next page; null at the end.
     pub next: Option<ExceptionCursor>,
 }
 
@@ -131,7 +131,7 @@ pub struct Listed {
 pub async fn list(admin: &dyn Admin, filter: &ExceptionFilter) -> Result<Listed, Error> {
     let limit = filter.limit;
     let (mut exceptions, mut next) = (Vec::new(), filter.after.clone());
-    // A store answers a page of its own size.
+    // A store may return a smaller page.
     while exceptions.len() < limit {
         let filter = ExceptionFilter {
             destination: filter.destination.clone(),
@@ -158,9 +158,9 @@ pub struct Shown {
     pub message: MessageDetail,
     /// JSON as it is, other text as a string, bytes as `{"hex": "…"}`.
     pub payload: Value,
-    /// Where it has not gone through, how often it was tried, and why.
+    /// Its delivery records, with their attempts and errors.
     pub failures: Vec<ExceptionRow>,
-    /// What destinations are sent in its place.
+    /// The edited copies that destinations get instead.
     pub edits: Vec<ShownEdit>,
 }
 
@@ -174,7 +174,7 @@ pub struct ShownEdit {
     pub at: DateTime<Utc>,
     /// The login that edited it, if the store has logins.
     pub by: Option<String>,
-    /// As that of the message.
+    /// Encoded like [`Shown::payload`].
     pub payload: Value,
     /// All headers.
     pub headers: Headers,
@@ -206,7 +206,7 @@ pub async fn show(admin: &dyn Admin, id: Uuid) -> Result<Shown, Error> {
     })
 }
 
-/// What destinations hold against a message.
+/// Returns a message's delivery records at all destinations.
 async fn failures(message: &MessageDetail, admin: &dyn Admin) -> Result<Vec<ExceptionRow>, Error> {
     let mut failures = Vec::new();
     for (destination, _) in &message.statuses {

@@ -1,4 +1,4 @@
-//! JSON Patch (RFC 6902), for what is wrong in many messages at once.
+//! JSON Patch (RFC 6902), for repairing many messages at once.
 
 use outbox_core::limits::PAYLOAD_BYTES_MAX;
 use serde::{Deserialize, Serialize};
@@ -60,7 +60,7 @@ pub(super) fn difference(path: &str, before: &Value, after: &Value) -> Vec<Step>
     steps
 }
 
-/// Takes all steps, or says which one cannot be taken. Each limit is checked before the step that
+/// Applies all steps, or reports the one that fails. Each limit is checked before the step that
 /// would exceed it.
 pub(super) fn patch(document: &mut Value, steps: &[Step]) -> Result<(), String> {
     if steps.len() > STEPS_MAX {
@@ -131,7 +131,7 @@ fn nothing(path: &str) -> String {
     format!("no value at {path:?}")
 }
 
-/// Where `path` ends, and the name or number there.
+/// Returns the parent of `path`, and the member's name or index in it.
 fn place<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, String), String> {
     let (parent, last) = path.rsplit_once('/').ok_or_else(|| {
         format!("{path:?} is not a JSON pointer: it must start with a slash, as in /payload/amount")

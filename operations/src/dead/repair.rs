@@ -144,7 +144,7 @@ impl RepairPlan {
     /// Makes the change and waits for the relay. `stop` cancels the resends that the relay has not
     /// started. Dropping the future leaves them queued. The retrying messages of a filter are only
     /// handed to the relay, after a trial's first one, and count as [`Repaired::queued`]: held
-    /// messages use no attempts, so among many a failure cannot be told from a wait.
+    /// messages use no attempts, so among many a failure cannot be distinguished from a wait.
     ///
     /// # Errors
     /// [`Error::RelayIdle`] if the relay makes no progress within the timeout.

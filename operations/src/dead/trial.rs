@@ -14,7 +14,7 @@ use super::wanted::{Filter, picked};
 use super::watch::{Change, Selected, changes, refreshed, seqs};
 use crate::{Error, OnProgress, Stage, visits};
 
-/// How often the store is looked at.
+/// The interval between polls of the store.
 const LOOK: Duration = Duration::from_millis(500);
 
 /// How a trial runs.
@@ -131,7 +131,7 @@ impl TrialPlan {
         options: &TrialOptions,
     ) -> Result<Instant, Error> {
         let (destination, id) = (self.destination.clone(), self.first.1);
-        // When the error returns ours are taken back, and nobody else must have asked for the same ones.
+        // A failed trial cancels its resends, which must not cancel another operator's.
         let others = admin.resends(&destination).await?;
         if others > 0 {
             return Err(Error::ResendsQueued {
@@ -161,7 +161,7 @@ impl TrialPlan {
         let destination = &self.destination;
         let (rest, asked) = self.request(admin, &self.rest, Some(options.rate)).await?;
         let mut before = usize::MAX;
-        // As long as some arrive, the others have their time.
+        // Each delivery extends the deadline.
         let moves = |left: usize| {
             progress(Stage::Sending.at((rest.len() - left) as u64, rest.len() as u64));
             if left < before {
@@ -204,8 +204,8 @@ impl TrialPlan {
     }
 }
 
-/// Waits until none of `all`, which stand by seq, has a row any more, but for those that somebody has given up meanwhile;
-/// answers how many these are. `deadline` is told how many are left.
+/// Waits until every message of `all`, which is sorted by seq, is sent or discarded. Returns the
+/// number of discarded ones. `deadline` receives the number that are left.
 async fn arrived(
     all: &[Selected],
     destination: &str,

@@ -1,4 +1,4 @@
-//! Which failures are meant: by their cause, topic, key, text and time.
+//! Selects failures by cause, topic, key, text and time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use super::cause::{cause, group};
 use super::detail::Tally;
 use crate::Error;
 
-/// Rows that are asked for at a time.
+/// Rows per query.
 pub(crate) const PAGE_ROWS: usize = 2_000;
 
 /// How the name of a group of retrying messages starts. The rest is that of the dead ones.
@@ -88,7 +88,7 @@ pub(super) struct Wanted<'a> {
     failed: Option<Window>,
 }
 
-/// From when to when.
+/// A start and an end time.
 pub(crate) type Window = (DateTime<Utc>, DateTime<Utc>);
 
 /// Converts a filter's `failed_between` to a range that excludes its end.
@@ -96,7 +96,8 @@ pub(crate) fn window(failed_between: Option<Window>) -> Result<Option<Window>, E
     let Some((from, to)) = failed_between else {
         return Ok(None);
     };
-    // All of the second that it names, or of the microsecond, as `outbox dead groups` shows the last failure.
+    // Include the end's entire second or microsecond, so that the time that `outbox dead groups`
+    // shows for the last failure matches it.
     let to = match to.timestamp_subsec_nanos() {
         0 => to + Duration::from_secs(1),
         _ => to + Duration::from_micros(1),

@@ -1,4 +1,4 @@
-//! Records that a consumer gave up. They are in the inbox, in the consumer's own database.
+//! Records that a consumer dead-lettered. They are in the inbox, in the consumer's own database.
 
 pub mod redrive;
 pub mod repair;
@@ -24,7 +24,7 @@ use wanted::{Wanted, selected};
 pub struct Listed {
     /// The dead letters, oldest first.
     pub letters: Vec<DeadLetter>,
-    /// Give it to --after for the next page; null at the end.
+    /// Pass it to --after for the next page; null at the end.
     pub next: Option<i64>,
 }
 
@@ -148,7 +148,7 @@ impl Planned {
     }
 }
 
-/// One letter with what it says.
+/// Returns one letter with its content.
 async fn content(inbox: &dyn InboxAdmin, id: i64) -> Result<DeadLetterContent, Error> {
     inbox
         .dead_letter_content(id)

@@ -1,4 +1,4 @@
-//! Records that a consumer gave up, once more.
+//! Redrives dead letters: delivers their records to the consumer again.
 //!
 //! A letter moves into its consumer's queue in one transaction. If the consumer reads no queue, the
 //! record goes to the end of its topic, and its letter is deleted when it is durable there. A kill
@@ -22,7 +22,8 @@ use crate::dead::edit::{self, Patch};
 use crate::repair::Content;
 use crate::{Error, OnProgress, Stage};
 
-/// Publishers of the log have names of two parts; this is the first, where relays have their store.
+/// The first part of the publisher's identity at the broker. A relay has its store's incarnation
+/// there.
 const PUBLISHER: &str = "redrive";
 
 /// `TOKEN CONSUMER`: tells that consumer that this copy is sent on purpose.
@@ -32,13 +33,13 @@ const REDRIVE_HEADER: &str = "outbox-redrive";
 /// record arrives, so the consumer deletes it when it applies the record.
 const BLOCKS_KEY_HEADER: &str = "outbox-blocks-key";
 
-/// Records of a batch are begun within this time, or with the next try.
+/// The time limit for starting the records of a batch. The others wait for the next try.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Of a record that did not say what it is.
+/// The content type of a record that has none.
 const UNKNOWN_TYPE: &str = "application/octet-stream";
 
-/// Records that are put back together, each of at most a few MiB.
+/// Records that are republished together, each of at most a few MiB.
 const BATCH: usize = 32;
 
 /// The result of a redrive.
@@ -47,12 +48,12 @@ const BATCH: usize = 32;
 pub struct Redriven {
     /// The records that were queued or published.
     pub redriven: Vec<PutBack>,
-    /// Those of a group or of all that cannot be put back, and why.
+    /// The letters that a filter selected and that cannot be redriven, with the reasons.
     pub left: Vec<Left>,
 }
 
-/// A record that is on its way back. Its dead letter was deleted, unless the record was published
-/// and the letter blocks its key.
+/// A redriven record. Its dead letter was deleted, unless the record was published and the letter
+/// blocks its key.
 #[derive(Debug, Serialize)]
 #[non_exhaustive]
 pub struct PutBack {
@@ -81,7 +82,7 @@ pub struct Left {
     pub reason: String,
 }
 
-/// A record on its way back.
+/// A record to republish.
 struct Letter {
     id: i64,
     consumer: String,
@@ -104,7 +105,7 @@ pub struct RedrivePlan {
 /// that a filter selects is reported in [`Redriven::left`] instead.
 pub async fn plan(inbox: &dyn InboxAdmin, letters: &Letters) -> Result<RedrivePlan, Error> {
     let (ids, _) = selected(inbox, letters).await?;
-    // Everything that was named is looked at before anything is done.
+    // Validate every named letter before changing anything.
     if let Letters::Ids(named) = letters {
         for id in named {
             pending(0, content(inbox, *id).await?)?;
@@ -292,7 +293,7 @@ fn same_consumer(one: &Letter, other: &Letter) -> bool {
     one.consumer == other.consumer
 }
 
-/// Puts back records that one consumer gave up, and forgets the letters of those that are durable.
+/// Republishes one consumer's records, and deletes the letters of those that are durable.
 async fn put_back(
     broker: &dyn Broker,
     inbox: &dyn InboxAdmin,
@@ -314,7 +315,7 @@ async fn put_back(
             .collect(),
         ordered: true,
         patience: PATIENCE,
-        // Seqs are times, and two who do this at once need not come in their order.
+        // These seqs are timestamps, so concurrent redrives may arrive out of order.
         last_seq: None,
     };
     let (publication, positions) = broker.publish_with_positions(&batch).await;
@@ -349,7 +350,7 @@ async fn put_back(
             failure,
             redriven,
         },
-        // Two at the same microsecond: the other one's was stored, not this one's.
+        // Another redrive used the same microsecond, and its record was stored instead.
         (_, Some(Stopped::Forked { .. }) | None) => Error::RedriveCollided { id, redriven },
         (_, Some(stopped)) => Error::RedriveStopped {
             id,
@@ -359,7 +360,7 @@ async fn put_back(
     })
 }
 
-/// The record as a message of an outbox, which it was.
+/// Converts a dead letter back to an outbox message.
 fn pending(seq: Seq, content: DeadLetterContent) -> Result<Pending, Error> {
     let letter = content.letter;
     let refused = |reason: &str| Error::Unredrivable {
@@ -400,7 +401,7 @@ fn pending(seq: Seq, content: DeadLetterContent) -> Result<Pending, Error> {
     })
 }
 
-/// When a message was enqueued, as far as its id says.
+/// Returns the enqueue time in a message's id, if it has one.
 fn enqueued_at(id: Uuid) -> Option<DateTime<Utc>> {
     let (seconds, nanos) = id.get_timestamp()?.to_unix();
     DateTime::from_timestamp(seconds.try_into().ok()?, nanos)

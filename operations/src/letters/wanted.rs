@@ -1,4 +1,4 @@
-//! Which dead letters are meant: by id, or by their consumer, cause, topic, text and time.
+//! Selects dead letters by id, or by consumer, cause, topic, text and time.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -12,7 +12,7 @@ use crate::dead::cause::{cause, group};
 use crate::dead::detail::Tally;
 use crate::dead::wanted::{Page, Window, window};
 
-/// Letters that are asked for at a time.
+/// Letters per query.
 const PAGE_ROWS: u32 = 2_000;
 
 /// The dead letters that an operation applies to.
@@ -58,7 +58,7 @@ impl<'a> Wanted<'a> {
         Ok(Self { filter, failed })
     }
 
-    /// Tells `take` of every letter behind the id `after`, oldest first, until it has enough.
+    /// Passes each letter after the id `after` to `take`, oldest first, until it has enough.
     pub async fn each(
         &self,
         inbox: &dyn InboxAdmin,

@@ -30,11 +30,11 @@ pub struct Applied {
     letter: i64,
     /// The last forgotten message that was read.
     forgotten: Uuid,
-    /// The first that was applied of what was read.
+    /// The earliest apply time among the ids that were read.
     oldest: Option<DateTime<Utc>>,
-    /// What is older may have been pruned; known behind the last page.
+    /// What is older may have been pruned; known after the last page.
     held_since: Option<DateTime<Utc>>,
-    /// Everything that was applied up to this time is pruned; known behind the last page.
+    /// Everything that was applied up to this time is pruned; known after the last page.
     pruned_up_to: Option<DateTime<Utc>>,
     /// The consumer has pruned, or has a message from before the window; known after the last page.
     has_history: bool,
@@ -65,7 +65,7 @@ pub async fn consumers(
     let wanted = match (wanted, there.is_empty()) {
         ([], false) => there,
         ([], true) => return Err(Error::NoConsumer),
-        // One that was restored from before its first message has nothing, and misses everything.
+        // An inbox that was restored from before its first message is empty, and misses everything.
         (wanted, true) => wanted.to_vec(),
         (wanted, false) => {
             // A mistyped name would read as if all was lost.
@@ -102,12 +102,12 @@ impl Applied {
         }
     }
 
-    /// What the report calls it.
+    /// Returns its name in the report.
     pub fn name(&self) -> String {
         format!("consumer {}", self.consumer)
     }
 
-    /// Only what may belong to messages created since then: clocks differ.
+    /// Limits the read to messages created since then, with a margin for clock skew.
     pub fn since(&mut self, since: DateTime<Utc>) {
         self.since = since - MARGIN;
     }

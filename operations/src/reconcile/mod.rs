@@ -20,8 +20,8 @@ use outbox_reconcile::{
 use crate::{BrokerError, Brokers, Error, OnProgress, Stage};
 pub use inbox::{Applied, consumers};
 
-/// Messages that are asked for in one transaction of the store: what was asked for before a kill is under way, and
-/// not missing, when the command is repeated.
+/// Resends that are requested in one transaction. If the command is killed and repeated, those
+/// already requested count as in flight, not as missing.
 const RESENT_AT_ONCE: usize = 100_000;
 
 /// The ledgers to compare the outbox with.

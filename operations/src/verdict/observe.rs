@@ -39,7 +39,7 @@ pub struct Observed {
     pub inboxes: Vec<ObservedInbox>,
     /// The relays that [visit](crate::visits) the store.
     pub visitors: Vec<Visitor>,
-    /// Who serves each destination. Read only for a store with visitors.
+    /// The leader of each destination. Read only for a store with visitors.
     pub(super) served: Option<Vec<Served>>,
     /// The tallies that were read with the status, if any were.
     counted: Option<Vec<Tally>>,

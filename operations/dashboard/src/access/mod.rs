@@ -1,4 +1,4 @@
-//! Who makes a request, and in which role.
+//! Authenticates a request, and finds its user's role.
 
 mod sessions;
 mod throttle;
@@ -87,7 +87,7 @@ impl Access {
         })
     }
 
-    /// Returns the current users. A file that became unreadable lets nobody in.
+    /// Returns the current users. If the file becomes unreadable, every login fails.
     fn users(&self, options: &Options) -> Result<Arc<UsersFile>, Problem> {
         let mut cached = lock(&self.users);
         if let Some(path) = &options.users_file {

@@ -48,7 +48,7 @@ impl Throttle {
         Ok(())
     }
 
-    /// Takes back the attempt that succeeded.
+    /// Removes a successful attempt from the failure counts.
     pub fn succeeded(&self, client: IpAddr, name: &str) {
         let mut counters = lock(&self.0);
         for key in keys(client, name) {

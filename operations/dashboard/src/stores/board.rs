@@ -69,7 +69,7 @@ pub(super) struct Turn {
     pub began: Instant,
     /// The slow findings to judge it with. `None`: run those checks.
     pub findings: Option<Vec<Finding>>,
-    /// Nobody waits for this reading.
+    /// No user waits for this reading.
     pub is_routine: bool,
 }
 

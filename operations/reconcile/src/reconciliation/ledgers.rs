@@ -44,11 +44,12 @@ async fn sort(
 }
 
 impl Reconciliation {
-    /// Reads a ledger. It must not have been looked into before the outbox was read. One that has messages `at_once`
-    /// has each that the outbox calls sent; others come behind, and have some time for it.
+    /// Reads a ledger, which must not have been read before the outbox. With `at_once`, it must
+    /// have every message that the outbox shows as sent, as a broker does. Otherwise it may lag by
+    /// the plan's `late`.
     ///
     /// # Errors
-    /// What the ledger and the disk say.
+    /// The ledger or the disk fails.
     pub async fn read(
         &mut self,
         name: &str,
@@ -197,7 +198,8 @@ impl Reconciliation {
         }
     }
 
-    /// From when on a ledger is whole, for each topic; and a note about those of which it is not.
+    /// Returns the time from which a ledger is complete for each topic, and notes on those that it
+    /// may have pruned.
     fn held_since(&self, name: &str, ledger: &dyn Ledger) -> (Vec<Option<i64>>, Vec<String>) {
         let (mut all, mut notes) = (vec![None; self.topics.len()], Vec::new());
         let mut forgotten: BTreeMap<DateTime<Utc>, Vec<&str>> = BTreeMap::new();

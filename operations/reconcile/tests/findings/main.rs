@@ -1,4 +1,4 @@
-//! What is said of each message, whichever way it went.
+//! How a reconciliation classifies each message.
 
 mod broker_log;
 mod model;
@@ -27,13 +27,14 @@ fn created(seq: Seq) -> DateTime<Utc> {
 }
 
 fn id(seq: Seq) -> Uuid {
-    // By id they stand in another order than by seq.
+    // The ids sort differently from the seqs.
     Uuid::from_u128(u128::from(
         seq.unsigned_abs().wrapping_mul(0x9e37_79b9_7f4a_7c15),
     ))
 }
 
-/// An outbox of these fates, by seq. Messages are seen from the second look on where their transaction took long.
+/// An outbox with these fates, by seq. A slow transaction's messages appear from the second read
+/// on.
 struct Outbox {
     fates: Vec<Fate>,
     committed_late: Option<Seq>,
@@ -82,7 +83,7 @@ impl CommitLedger for Outbox {
     ) -> Result<Vec<Committed>, StoreError> {
         assert_eq!(destination, "d");
         self.reads.lock().expect("a lock").push((from, to));
-        // Each is sent as soon as it is created, but for those that an outage has kept.
+        // Each is sent as soon as it is created, unless an outage delayed it.
         let sent_at = |seq| created(seq).max(self.outage_until.unwrap_or_default());
         let fate = |seq: Seq| match self.fates[seq as usize - 1] {
             Fate::Sent if sent_at(seq) > sent_by => Fate::SentLately,
@@ -109,7 +110,7 @@ impl CommitLedger for Outbox {
 struct Arrived {
     pages: VecDeque<Vec<Sighting>>,
     held_since: Option<DateTime<Utc>>,
-    /// That is so of this topic only.
+    /// Limits that pruning to one topic.
     only_of: Option<&'static str>,
 }
 
@@ -180,7 +181,8 @@ async fn each_message_is_counted_for_what_became_of_it() {
         (Fate::Sent, 9),
     ]);
     outbox.committed_late = Some(30);
-    // 3 and 7 are lost, 10 came twice, 20 late; 57 to 60 may still come, and somebody else's is there too.
+    // 3 and 7 are lost, 10 came twice, 20 late; 57 to 60 may still come, and a foreign message is
+    // there too.
     let arrived = (1..=57).filter(|seq| ![3, 7].contains(seq) && !(43..=51).contains(seq));
     let arrived = arrived.chain([10]).map(|seq| {
         let took = TimeDelta::seconds(if seq == 20 { 301 } else { 1 });
@@ -293,7 +295,8 @@ async fn what_was_forgotten_of_one_topic_hides_no_loss_of_another() {
     );
 }
 
-/// The broker was away for 50 minutes, and came back four minutes ago: consumers read what has piled up.
+/// The broker was unavailable for 50 minutes, and came back four minutes ago: consumers read what
+/// has piled up.
 #[tokio::test]
 async fn after_an_outage_a_consumer_has_its_time_from_when_messages_were_sent() {
     let mut outbox = Outbox::of(&[(Fate::Sent, 60)]);
@@ -311,7 +314,7 @@ async fn after_an_outage_a_consumer_has_its_time_from_when_messages_were_sent() 
 
 #[tokio::test]
 async fn where_most_was_forgotten_nothing_is_called_well() {
-    // A consumer that began anew with an empty inbox has soon applied some again.
+    // A consumer that restarted with an empty inbox has soon applied some again.
     for applied in [0, 2] {
         let mut outbox = Outbox::of(&[(Fate::Sent, 60)]);
         let emptied = Arrived {
@@ -325,7 +328,8 @@ async fn where_most_was_forgotten_nothing_is_called_well() {
     }
 }
 
-/// Whoever gives two messages one id has one of them applied. The one that is compared is not passed over for the other.
+/// Of two messages with one id, an inbox applies one. The message of another topic must not hide
+/// the one that is compared.
 #[tokio::test]
 async fn a_message_is_missed_though_one_of_another_topic_has_its_id() {
     let mut outbox = Outbox::of(&[(Fate::Sent, 20)]);
