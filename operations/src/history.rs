@@ -169,6 +169,7 @@ pub struct Recorder {
 
 impl Recorder {
     /// Returns the sample for `status`, which was just read.
+    #[doc(hidden)]
     pub async fn measure(&mut self, admin: &dyn Admin, status: &Status) -> Result<Sample, Error> {
         self.sample(admin, &status.clone().into()).await
     }

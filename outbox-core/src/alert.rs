@@ -202,10 +202,12 @@ pub trait AlertSink: Send + Sync {
     /// Why delivery failed. The caller logs it.
     async fn send(&self, alert: &Alert) -> Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
-    /// Like [`AlertSink::send`], for an alert about one of several stores. Its text names the store.
+    /// Like [`AlertSink::send`], for an alert about one of several stores. Its text names the
+    /// store. [`AlertSink::send_from`] supersedes it.
     ///
     /// # Errors
     /// As [`AlertSink::send`].
+    #[doc(hidden)]
     async fn send_for_store(
         &self,
         _store: &str,

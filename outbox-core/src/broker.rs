@@ -92,12 +92,14 @@ pub trait Broker: Send + Sync {
 
     /// Returns whether one [`Broker::publish_overlapping`] may run at the same time as one
     /// [`Broker::publish`]. The relay uses [`Broker::targets`] instead.
+    #[doc(hidden)]
     fn can_overlap(&self) -> bool {
         false
     }
 
     /// Like [`Broker::publish`], for a batch that needs no order with the other one in progress. The
     /// relay uses [`Broker::deliver`] instead.
+    #[doc(hidden)]
     async fn publish_overlapping(&self, batch: &Batch) -> Answer {
         self.publish(batch).await
     }

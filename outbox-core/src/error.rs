@@ -101,6 +101,7 @@ use crate::Seq;
 
 /// Returns the error for a directory that is not the broker log that `destination` was delivered
 /// to.
+#[doc(hidden)]
 pub fn another_log(destination: &str, noted: uuid::Uuid, found: uuid::Uuid) -> StoreError {
     StoreError::Refused {
         problem: format!(
@@ -117,6 +118,7 @@ pub fn another_log(destination: &str, noted: uuid::Uuid, found: uuid::Uuid) -> S
 
 /// Returns the error for delivering `destination` to a second broker log while `owner` delivers it
 /// to the first.
+#[doc(hidden)]
 pub fn two_logs(destination: &str, owner: &str) -> StoreError {
     StoreError::Refused {
         problem: format!(

@@ -117,6 +117,7 @@ impl ConsumerStatus {
 }
 
 /// Returns the seconds until a backlog of `waiting` is empty, if it shrinks by `gain` per second.
+#[doc(hidden)]
 pub fn empty_in(waiting: u64, gain: f64) -> Option<f64> {
     (gain > 0.0).then(|| waiting as f64 / gain)
 }
@@ -177,6 +178,7 @@ impl Reconciled {
 /// What waits at a destination now. Large backlogs are estimated from a sample, so that the query
 /// is cheap.
 #[derive(Clone, Debug, Default, PartialEq)]
+#[doc(hidden)]
 pub struct Backlog {
     /// The destination.
     pub destination: String,
@@ -194,6 +196,7 @@ pub struct Backlog {
 
 /// A sample of the message table, from which a backlog is estimated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Sample {
     /// The waiting messages in the sample.
     pub found: u64,

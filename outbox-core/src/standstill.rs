@@ -10,16 +10,19 @@ const START: &str = "start `outbox relay` with this store's configuration";
 
 /// One finding about the relays, and one for each destination that cannot deliver or is retrying.
 /// [`Reading::findings`](crate::Reading::findings) also knows what waits without being pending.
+#[doc(hidden)]
 pub fn delivery_findings(status: &Status) -> Vec<Finding> {
     findings(status, &tallies(status))
 }
 
 /// [`relays_finding_with`], for a status without tallies.
+#[doc(hidden)]
 pub fn relays_finding(status: &Status) -> Finding {
     relays_finding_with(status, &tallies(status))
 }
 
 /// [`standstill_finding_with`], for a status without tallies.
+#[doc(hidden)]
 pub fn standstill_finding(d: &DestinationStatus, status: &Status) -> Option<Finding> {
     standstill_finding_with(d, &d.into(), status)
 }
@@ -158,6 +161,7 @@ pub fn standstill_finding_with(
 }
 
 /// Returns the sentence that states what waits at a destination.
+#[doc(hidden)]
 pub fn waiting_text(tally: &Tally) -> String {
     let (count, name) = (tally.count().messages_are(), &tally.destination);
     let oldest = tally.oldest_waiting_seconds.map(duration);

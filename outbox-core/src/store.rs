@@ -61,13 +61,15 @@ pub trait Store: Send + Sync {
     }
 
     /// Returns the pending and dead messages of each destination, by name. A store that cannot
-    /// count them returns nothing.
+    /// count them returns nothing. [`Store::tallies`] supersedes it.
+    #[doc(hidden)]
     async fn backlogs(&self) -> Result<Vec<Backlog>, StoreError> {
         Ok(Vec::new())
     }
 
     /// Returns what waits at each destination, by name, at a [bounded](crate::Counting::Bounded)
-    /// cost. A wrapper must forward it, or only pending messages count as waiting.
+    /// cost. A store should implement it, and a wrapper must forward it: the default knows at most
+    /// the pending and dead messages.
     async fn tallies(&self) -> Result<Vec<crate::Tally>, StoreError> {
         let backlogs = self.backlogs().await?;
         Ok(backlogs.into_iter().map(crate::Tally::from).collect())
@@ -288,6 +290,7 @@ pub trait Session: Send {
 
     /// Returns a seq below which no gap is open. The relay no longer calls it.
     #[deprecated(note = "the relay no longer calls it; remove the implementation")]
+    #[doc(hidden)]
     fn gap_floor(&self) -> Seq {
         0
     }

@@ -1,8 +1,8 @@
 //! The one judgement of whether the outbox works.
 //!
 //! `outbox status`, `outbox doctor`, the dashboard's headline and the relay's alerts all show the
-//! result of [`judge`]. It takes two inputs, because they age differently: what [`observe`] reads
-//! in milliseconds, and the slower checks of [`examine`](crate::doctor::examine).
+//! result of [`judge`]. It takes two inputs, because they age differently: what [`observe_reading`]
+//! reads in milliseconds, and the slower checks of [`examine`](crate::doctor::examine).
 
 mod consumer_age;
 mod observe;

@@ -149,6 +149,7 @@ fn is_withheld(error: &InboxAdminError) -> bool {
 }
 
 /// Like [`observe_reading`], for a status without tallies. It misses some waiting messages.
+#[doc(hidden)]
 pub async fn observe(
     admin: &dyn Admin,
     status: Result<Status, String>,

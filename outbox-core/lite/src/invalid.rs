@@ -44,6 +44,7 @@ pub enum InvalidMessage {
         topic: String,
     },
     /// No longer returned: headers in [`RESERVED_HEADERS`](crate::RESERVED_HEADERS) are accepted.
+    #[doc(hidden)]
     HeaderReserved {
         /// The name.
         name: String,
