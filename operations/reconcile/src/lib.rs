@@ -7,7 +7,7 @@
 //! - [`Report`] and [`Missing`]: what was found, and what to send again.
 //! - [`BrokerLog`]: what a broker holds, as a ledger.
 //! - `sorter`: an external merge sort. `row`: the rows' format on disk.
-//! - `doubts`: which absent messages were pruned. `strangers`: which present ones are unexpected.
+//! - `recheck`: which absent messages were pruned. `unmatched`: which present ones are unexpected.
 //!   `gaps`: seqs without a message. [`SharedIds`]: ids that several stores have.
 //! - `compare`: a merge join of all ledgers. `tally`: counts its results.
 //!
@@ -17,18 +17,18 @@ pub mod limits;
 
 mod broker_log;
 mod compare;
-mod doubts;
 mod error;
 mod gaps;
 mod outcome;
+mod recheck;
 mod reconciliation;
 mod report;
 mod row;
 mod shared_ids;
 mod sorter;
 mod start;
-mod strangers;
 mod tally;
+mod unmatched;
 
 pub use broker_log::BrokerLog;
 pub use error::ReconcileError;

@@ -12,17 +12,17 @@ use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::{CommitLedger, Committed, Extent, Fate, Inspect, Seq, TopicPattern};
 
 use crate::compare::compare;
-use crate::doubts::{Inquiry, Witness};
 use crate::error::ReconcileError;
 use crate::gaps::Gaps;
 use crate::limits::{MARGIN, PAGE_ROWS};
 use crate::outcome::{Outcome, Unseen};
+use crate::recheck::{Inquiry, Witness};
 use crate::report::{OutboxReport, Report};
 use crate::row::{CommittedRow, SightingRow};
 use crate::shared_ids::SharedIds;
 use crate::sorter::{Sorted, Sorter};
-use crate::strangers::Strangers;
 use crate::tally::{Rules, Side, Tally, micros};
+use crate::unmatched::Strangers;
 
 /// Which messages are compared.
 #[derive(Clone, Debug)]

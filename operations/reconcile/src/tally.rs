@@ -16,7 +16,7 @@ use crate::report::{Example, Finding, LedgerReport, Slice, TopicReport};
 use crate::row::{CommittedRow, DoubtRow, LackingRow, StrangerRow};
 use crate::sorter::Sorter;
 use crate::start::Start;
-use crate::strangers::Strangers;
+use crate::unmatched::Strangers;
 
 /// The thresholds for classifying a message. All times are microseconds since 1970.
 #[derive(Clone, Copy, Debug)]

@@ -9,9 +9,9 @@ use serde_json::Value;
 use uuid::Uuid;
 
 use super::detail::Tally;
+use super::filter::{Messages, picked, sampled};
 use super::numbers::{has_wrapper, unwrapped, wrapped};
 use super::patch::{Step, difference, patch};
-use super::wanted::{Messages, picked, sampled};
 use crate::repair::Content;
 use crate::text::payload;
 use crate::{Error, OnProgress, Stage};

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::cause::{cause, group};
-use super::wanted::{Filter, RETRYING_GROUP, Wanted};
+use super::filter::{Filter, RETRYING_GROUP, Wanted};
 use crate::Error;
 
 /// The most groups. An operator cannot work through more, so further causes are only counted.

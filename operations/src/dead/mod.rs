@@ -7,10 +7,10 @@ pub mod trial;
 
 pub(crate) mod cause;
 pub(crate) mod detail;
+pub(crate) mod filter;
 pub(crate) mod groups;
 mod numbers;
 mod patch;
-pub(crate) mod wanted;
 mod watch;
 
 use chrono::{DateTime, Utc};
@@ -26,8 +26,8 @@ use crate::request::unknown;
 use crate::text::payload;
 use crate::{Error, Requested};
 use detail::Tally;
+pub use filter::{Filter, Messages, Page, page};
 pub use groups::{Group, Grouped, Place, groups};
-pub use wanted::{Filter, Messages, Page, page};
 
 /// A resend, discard or unblock that has not been requested yet.
 #[derive(Debug)]
@@ -53,13 +53,13 @@ pub async fn plan(
         // A sent message can only be resent, so other actions skip it.
         Messages::Ids(ids) => Selection::Open(ids.clone()),
         Messages::Matching(filter) if filter.is_retrying() => {
-            let (seqs, causes) = wanted::picked(admin, destination, filter, |row| row.seq).await?;
+            let (seqs, causes) = filter::picked(admin, destination, filter, |row| row.seq).await?;
             tally = Some(causes);
             Selection::Seqs(seqs)
         }
         // A discard must not include messages that die while the user is confirming it.
         Messages::Matching(filter) if filter.needs_scan() || action == RequestAction::Discard => {
-            let (seqs, causes) = wanted::picked(admin, destination, filter, |row| row.seq).await?;
+            let (seqs, causes) = filter::picked(admin, destination, filter, |row| row.seq).await?;
             tally = Some(causes);
             Selection::Still(seqs)
         }
@@ -76,7 +76,7 @@ pub async fn plan(
         selection,
         tally: match tally {
             Some(tally) => tally,
-            None => wanted::sampled(admin, destination, messages).await?,
+            None => filter::sampled(admin, destination, messages).await?,
         },
     })
 }

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::detail::Tally;
 use super::edit::{self, Patch, READ_BYTES, payload_max};
-use super::wanted::{Filter, picked};
+use super::filter::{Filter, picked};
 use super::watch::{Change, Selected, changes, refreshed, seqs};
 use crate::repair::{Action, Content, Options, Preview, Repaired};
 use crate::{Error, OnProgress, Stage};

@@ -5,7 +5,7 @@ use serde::Serialize;
 use uuid::Uuid;
 
 use super::detail::Tally;
-use super::wanted::{Filter, Messages, picked, sampled};
+use super::filter::{Filter, Messages, picked, sampled};
 use crate::Error;
 
 /// The result of a retry, or its preview.

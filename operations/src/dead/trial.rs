@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use uuid::Uuid;
 
 use super::detail::Tally;
-use super::wanted::{Filter, picked};
+use super::filter::{Filter, picked};
 use super::watch::{Change, Selected, changes, refreshed, seqs};
 use crate::{Error, OnProgress, Stage, visits};
 

@@ -3,7 +3,7 @@
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::{Admin, DeliveryState, ExceptionCursor, ExceptionFilter, ExceptionRow, Seq};
 
-use super::wanted::PAGE_ROWS;
+use super::filter::PAGE_ROWS;
 use crate::Error;
 
 /// A request makes a record due at once, and a rejection defers it by twice this or more.

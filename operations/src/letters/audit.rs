@@ -6,8 +6,8 @@ use std::ops::ControlFlow;
 use outbox_core::{Admin, DeadLetter, InboxAdmin, QueuedLetter};
 
 use super::ForgetPlan;
+use super::filter::{Filter, Wanted};
 use super::redrive::RedrivePlan;
-use super::wanted::{Filter, Wanted};
 use crate::Error;
 use crate::dead::detail::Tally;
 

@@ -4,7 +4,7 @@ pub mod redrive;
 pub mod repair;
 
 mod audit;
-mod wanted;
+mod filter;
 
 use std::ops::ControlFlow;
 
@@ -15,8 +15,8 @@ use serde_json::{Value, json};
 use crate::Error;
 use crate::dead::groups::{Counter, Failure, Grouped, Place};
 use crate::text::payload;
-pub use wanted::{Filter, Letters, page};
-use wanted::{Wanted, selected};
+pub use filter::{Filter, Letters, page};
+use filter::{Wanted, selected};
 
 /// One page of [`list`].
 #[derive(Debug, Serialize)]

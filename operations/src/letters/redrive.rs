@@ -16,7 +16,7 @@ use outbox_core::{
 use serde::Serialize;
 use uuid::Uuid;
 
-use super::wanted::{Letters, page, selected};
+use super::filter::{Letters, page, selected};
 use super::{Planned, content};
 use crate::dead::edit::{self, Patch};
 use crate::repair::Content;

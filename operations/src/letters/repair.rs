@@ -7,8 +7,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::content;
+use super::filter::{Letters, selected};
 use super::redrive::{PutBack, RedrivePlan};
-use super::wanted::{Letters, selected};
 use crate::dead::detail::Tally;
 use crate::dead::edit;
 use crate::repair::{Action, Content, Options, Preview, Repaired};

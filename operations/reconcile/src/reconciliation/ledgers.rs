@@ -8,9 +8,9 @@ use outbox_core::Ledger;
 
 use super::Reconciliation;
 use crate::broker_log::BrokerLog;
-use crate::doubts::Witness;
 use crate::error::{ReconcileError, unreadable};
 use crate::limits::NOTES_MAX;
+use crate::recheck::Witness;
 use crate::report::LedgerReport;
 use crate::row::SightingRow;
 use crate::sorter::Sorter;

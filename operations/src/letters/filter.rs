@@ -10,7 +10,7 @@ use super::content;
 use crate::Error;
 use crate::dead::cause::{cause, group};
 use crate::dead::detail::Tally;
-use crate::dead::wanted::{Page, Window, window};
+use crate::dead::filter::{Page, Window, window};
 
 /// Letters per query.
 const PAGE_ROWS: u32 = 2_000;
