@@ -1,4 +1,4 @@
-//! Whatever is wrong with the configuration: named with its place, and nothing is done.
+//! A configuration error names its location, and the command does nothing.
 
 use crate::harness::Place;
 
@@ -299,7 +299,7 @@ fn only_commands_that_use_a_secret_ask_for_it() {
         .run(&[&list[..], &["shop"]].concat())
         .ended_with(CONFIG)
         .complained("the variable SHOP_PASSWORD is not set");
-    // Who has another one needs nothing of the others.
+    // A client with its own password does not need those of the other users.
     let own = [("OUTBOX_BROKER_PASSWORD", "x")];
     place
         .run_with(&own, &[&list[..], &["admin"]].concat())

@@ -1,4 +1,4 @@
-//! A store that is away, wrong, or of another version: the cure is named, passwords are not.
+//! A store that is unavailable, wrong, or of another version. Errors have a hint and no password.
 
 use outbox_tests::postgres::TestDb;
 use sqlx::AssertSqlSafe;
@@ -13,7 +13,7 @@ const REFUSED: i32 = 7;
 #[test]
 fn an_unreachable_store_is_told_without_its_password() {
     let place = Place::new();
-    // Nobody listens on port 1.
+    // Nothing listens on port 1.
     let url = "postgres://app:hunter2@127.0.0.1:1/shop";
     for arguments in [["status", "--store", url], ["migrate", "--store", url]] {
         let ran = place.run(&arguments);
@@ -29,7 +29,7 @@ fn an_unreachable_store_is_told_without_its_password() {
     assert_eq!(ran.stdout, "", "stdout stays empty");
 }
 
-/// A password may hold what ends an address within a text.
+/// A password may contain characters that normally end a URL in text.
 #[test]
 fn an_unreachable_inbox_is_told_without_its_password() {
     let place = delivered("sqlite:./outbox.db");
@@ -209,7 +209,7 @@ async fn a_login_that_lacks_a_role_is_told_which_and_how_it_gets_it() {
         .ended_with(REFUSED)
         .complained("this configuration adds or changes one")
         .complained(&format!("grant outbox_operator to {}", name(1)));
-    // It may declare, and so comes as far as its first beat.
+    // The role may declare destinations, so the relay gets as far as its first heartbeat.
     place
         .run(&["relay", "--store", operator])
         .ended_with(REFUSED)

@@ -11,7 +11,7 @@ use crate::log::{fill, in_runtime, order};
 
 const TOPIC: &str = "orders.placed";
 
-/// A broker on the place's own log.
+/// A broker on the log in the test's directory.
 pub struct Served<'a> {
     place: &'a Place,
     broker: Running,
@@ -25,7 +25,7 @@ impl<'a> Served<'a> {
         Self::of(place, place.start_logging(&arguments, "broker.log"))
     }
 
-    /// One that may open so many files.
+    /// Starts a broker that may open at most `files` files.
     pub fn start_with_files(place: &'a Place, files: usize, more: &[&str]) -> Self {
         let mut arguments = vec!["broker", "--listen", "127.0.0.1:0", "--json"];
         arguments.extend(more);
@@ -57,16 +57,16 @@ impl<'a> Served<'a> {
     }
 }
 
-/// The word behind `text` in the broker's log.
+/// The word after `text` in the broker's log.
 pub fn logged(place: &Place, text: &str) -> String {
     logged_in(place, "broker.log", text)
 }
 
-/// The word behind `text` in some log.
+/// Returns the word after `text` in the log file `file`.
 pub fn logged_in(place: &Place, file: &str, text: &str) -> String {
     wait_for(text, || {
         let log = std::fs::read_to_string(place.path().join(file)).ok()?;
-        // The line must have come whole.
+        // The line must be complete.
         let (line, _) = log.split_once(text)?.1.split_once('\n')?;
         line.split_whitespace().next().map(ToOwned::to_owned)
     })
@@ -124,7 +124,7 @@ fn health_and_metrics_are_served_beside_the_protocol() {
 fn a_connection_that_misbehaves_is_closed_with_a_line_in_the_log() {
     let place = Place::new();
     let served = Served::start(&place, &[]);
-    // Longer than any frame may be; a request that ends too soon; a key that nobody knows.
+    // Longer than any frame may be; a request that ends too soon; an unknown API key.
     for (frame, part) in [
         (&b"\x7f\xff\xff\xff\0\x12"[..], "2147483647 bytes"),
         (b"\0\0\0\x02\0\x12", "2 bytes"),
@@ -143,7 +143,7 @@ fn a_connection_that_misbehaves_is_closed_with_a_line_in_the_log() {
             log.lines().any(|line| said(&line)).then_some(())
         });
     }
-    // The rest do not notice.
+    // Other clients are not affected.
     served.run(&["topic", "list"]).ended_with(0);
 }
 

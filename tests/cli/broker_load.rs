@@ -1,5 +1,5 @@
-//! Clients of which each is harmless: producers that name hundreds of partitions in each request and send
-//! several requests ahead, as they do by default, and connections that say nothing.
+//! Clients of which each is harmless: producers that name hundreds of partitions in each request
+//! and send several requests ahead, as they do by default, and idle connections.
 
 use std::collections::VecDeque;
 use std::io;
@@ -54,7 +54,7 @@ fn request() -> ProduceRequest {
         .with_topic_data(vec![topic])
 }
 
-/// Answers how many batches were acknowledged.
+/// Returns how many batches were acknowledged.
 async fn produce(addr: String) -> io::Result<usize> {
     let (mut wire, request) = (Wire::connect(&addr).await?, request());
     let (mut sent, mut stored) = (VecDeque::new(), 0);
@@ -115,7 +115,7 @@ fn silent_connections_take_no_file_from_the_log() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let silent = runtime.block_on(async {
         let mut wire = Wire::connect(&served.addr).await.expect("connected");
-        // Who has asked for something keeps his place.
+        // A connection that has sent a request keeps its slot.
         let nothing = ProduceRequest::default().with_acks(-1);
         wire.call(VERSION, &nothing).await.expect("served");
         let connect = |_| TcpStream::connect(&served.addr).expect("it listens");

@@ -1,4 +1,4 @@
-//! How far consumers are, as an operator sees it.
+//! Consumers' progress, as an operator sees it.
 
 mod queue;
 
@@ -10,7 +10,7 @@ use outbox_tests::postgres::TestDb;
 
 use crate::harness::{Place, wait_for};
 
-/// As a process of `consumer` would leave it.
+/// Stores a progress report, as a process of `consumer` would.
 async fn leave<I: Inbox>(inbox: &I, consumer: &str, waiting: u64) {
     let report = ConsumerReport {
         waits_since: Some(Utc::now() - TimeDelta::hours(3)),

@@ -1,4 +1,5 @@
-//! `outbox status` and `outbox doctor` on the delivery itself: who sends, what waits, and why.
+//! `outbox status` and `outbox doctor` on the delivery itself: which relay sends, what waits, and
+//! why.
 
 use serde_json::Value;
 
@@ -16,7 +17,7 @@ fn destination(place: &Place) -> Value {
     place.run(&["status", "--json"]).json()["destinations"][0].clone()
 }
 
-/// The findings that are no `ok`, as text.
+/// The findings that are not `ok`, as text.
 fn complaints(place: &Place) -> Vec<String> {
     let json = place.run(&["doctor", "--json"]).json();
     let findings = json["findings"].as_array().expect("findings").clone();
@@ -166,7 +167,7 @@ fn a_paused_destination_shows_what_waits_at_it() {
     relay.terminate().ended_with(0);
 }
 
-/// The folder of one machine is not that of another: here two folders under one address.
+/// The same path names a different directory on each machine. Two directories simulate that.
 #[test]
 fn a_second_machine_does_not_begin_a_log_of_its_own() {
     let (first, second) = (Place::new(), Place::new());
@@ -214,7 +215,7 @@ fn an_address_that_is_taken_ends_every_daemon_alike() {
 #[test]
 fn whoever_interrupts_a_command_is_told_in_json_too() {
     let place = Place::new();
-    // A server that says nothing holds the command up.
+    // A server that never responds blocks the command.
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let url = format!("postgres://a@{}/b", silent.local_addr().expect("bound"));
     let status = place.start(&["status", "--json", "--store", &url]);

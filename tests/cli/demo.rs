@@ -130,7 +130,7 @@ fn a_broker_that_is_not_there_or_not_known_is_told() {
         .complained("the demo needs the bundled broker");
 }
 
-/// Whoever runs it sees the very commands that mend it.
+/// The demo prints the exact commands that repair the loss.
 #[test]
 fn what_a_restored_consumer_has_lost_is_found_and_sent_again() {
     let place = Place::new();

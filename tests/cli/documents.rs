@@ -54,7 +54,7 @@ fn every_link_leads_to_a_file_or_a_heading() {
     }
 }
 
-/// What a link calls the heading on this line, if it is one.
+/// Returns the link anchor of this line, if it is a heading.
 fn anchor(line: &str) -> Option<String> {
     let heading = line.strip_prefix('#')?.trim_start_matches('#').trim();
     let kept = heading
@@ -89,7 +89,7 @@ fn the_configuration_in_the_readme_and_the_manual_is_valid() {
     }
 }
 
-/// Whoever follows the README from top to bottom must not lose what they send.
+/// A user who follows the README from top to bottom must not lose what they send.
 #[test]
 fn what_the_readme_sends_has_a_destination_in_its_configuration() {
     let text = std::fs::read_to_string(root().join("README.md")).expect("the README");

@@ -20,7 +20,7 @@ const WIDE: &str = "orders.wide";
 const PARTITIONS: u32 = 2;
 const RECORDS: u32 = 4_000;
 const KEYS: u32 = 50;
-/// So large that they do not all go at once.
+/// Large enough that moving the records takes several batches.
 const BODY: usize = 8 * 1024;
 /// Offsets of each partition that the group had read before.
 const READ: i64 = 300;
@@ -40,7 +40,7 @@ fn drain<'a>(group: &'a str, to_topic: &'a str) -> [&'a str; 9] {
     ]
 }
 
-/// Record `n` of its key lies behind all earlier ones.
+/// Record `n` of its key is stored after all earlier ones.
 fn fill(place: &Place) {
     let log = Log::open(LogOptions::new(place.path().join("outbox-data/log"))).expect("opens");
     let options = TopicOptions {
@@ -116,7 +116,7 @@ async fn read(
             let next = [(partition, stretch.next)];
             source.commit("billing", &next).await.expect("committed");
         }
-        // Nothing new is no reason to stop: it is a reason to look again soon.
+        // After an empty fetch, wait briefly and fetch again.
         let _ = timeout(Duration::from_millis(100), source.changed()).await;
     }
     source.close().await;
@@ -160,7 +160,7 @@ async fn a_backlog_goes_to_a_wider_topic_once_and_in_order_whatever_is_killed() 
     for (key, numbers) in &ledger {
         assert!(numbers.is_sorted_by(|a, b| a < b), "{key:?}: {numbers:?}");
     }
-    // The consumers go on in the narrow topic, where nothing is left for them.
+    // The consumers continue in the narrow topic, where nothing is left for them.
     let group = served.run(&["group", "describe", "billing"]).json();
     let offsets = group["offsets"].as_array().expect("offsets");
     assert!(offsets.iter().all(|offset| offset["lag"] == 0), "{group}");

@@ -1,4 +1,4 @@
-//! A `log://` address behind which some other broker of Kafka's protocol stands, or nobody.
+//! A `log://` address that leads to another Kafka-compatible broker, or to no broker.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -8,10 +8,10 @@ use crate::harness::{Place, wait_for};
 
 const PRODUCE: [u8; 2] = [0, 0];
 const API_VERSIONS: [u8; 2] = [0, 18];
-/// A foreign broker's answer to API versions, version 0: no error, and Produce 0 to 9.
+/// A foreign broker's response to API versions, version 0: no error, and Produce 0 to 9.
 const VERSIONS: &[u8] = &[0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 9];
-/// Its answer to Produce 9 of nothing: no tagged fields in the head, no topics, no throttling, and
-/// no tagged fields, for it ignores those it does not know.
+/// Its response to an empty Produce v9: no tagged fields in the head, no topics, no throttling, and
+/// no tagged fields, because it ignores those it does not know.
 const PRODUCED: &[u8] = &[0, 1, 0, 0, 0, 0, 0];
 
 /// Serves until this process ends.
@@ -68,7 +68,7 @@ fn a_foreign_broker_is_a_mistake_in_the_configuration() {
 
 #[test]
 fn a_broker_that_does_not_answer_is_waited_for() {
-    // The system takes connections for it, and nobody reads what they say.
+    // The kernel accepts its connections, but nothing reads from them.
     let silent = TcpListener::bind("127.0.0.1:0").expect("listens");
     let address = silent.local_addr().expect("its address");
     let place = place(address, "exactly_once = true");

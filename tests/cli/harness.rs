@@ -1,4 +1,4 @@
-//! Runs the binary and reads what it says.
+//! Runs the binary and reads its output.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 /// Longest wait for something that must happen.
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What one run said, and how it ended.
+/// The output and exit status of one run.
 #[derive(Debug)]
 pub struct Ran {
     pub code: Option<i32>,
@@ -27,7 +27,7 @@ impl Ran {
         self
     }
 
-    /// Asserts what the error says.
+    /// Asserts that the error output contains `text`.
     #[track_caller]
     pub fn complained(&self, text: &str) -> &Self {
         assert!(self.stderr.contains(text), "no {text:?} in {self:#?}");
@@ -52,7 +52,7 @@ impl From<Output> for Ran {
     }
 }
 
-/// A folder to run in, with no configuration of whoever runs the tests.
+/// A temporary working directory, isolated from the user's own configuration.
 pub struct Place(TempDir, PathBuf);
 
 impl Place {
@@ -60,7 +60,7 @@ impl Place {
         Self::with_binary(env!("CARGO_BIN_EXE_outbox").into())
     }
 
-    /// Returns a place that runs another build of `outbox`.
+    /// Returns a working directory that runs another build of `outbox`.
     pub fn with_binary(binary: PathBuf) -> Self {
         Self(tempfile::tempdir().expect("a temporary folder"), binary)
     }
@@ -69,7 +69,7 @@ impl Place {
         self.0.path()
     }
 
-    /// Writes a file and answers its name.
+    /// Writes a file and returns its name.
     pub fn write(&self, name: &str, content: impl AsRef<[u8]>) -> String {
         std::fs::write(self.path().join(name), content).expect("written");
         name.to_owned()
@@ -122,12 +122,12 @@ impl Place {
             .spawn();
         Running(Some(child.expect("the binary starts")))
     }
-    /// Starts the command; what it logs goes into a file of the place.
+    /// Starts the command, with its log output in `file`.
     pub fn start_logging(&self, arguments: &[&str], file: &str) -> Running {
         self.start_logging_command(self.command(arguments), file)
     }
 
-    /// The same of a command that was prepared further.
+    /// Like [`Place::start_logging`], for a customized command.
     pub fn start_logging_command(&self, mut command: Command, file: &str) -> Running {
         let log = std::fs::File::create(self.path().join(file)).expect("a file");
         let child = command.stdout(Stdio::piped()).stderr(log).spawn();
@@ -136,7 +136,7 @@ impl Place {
 }
 
 impl Place {
-    /// As [`Place::start_logging`], of a process that may open so many files.
+    /// Like [`Place::start_logging`], for a process that may open at most `files` files.
     pub fn start_with_files(&self, files: usize, arguments: &[&str], file: &str) -> Running {
         let log = std::fs::File::create(self.path().join(file)).expect("a file");
         let wanted = self.command(arguments);
@@ -159,7 +159,7 @@ impl Place {
 }
 
 impl Place {
-    /// Starts the command as a person would, who can be asked.
+    /// Starts the command on a terminal, so that it can prompt.
     pub fn start_at_a_terminal(&self, arguments: &[&str]) -> Asked {
         let wanted = self.command(arguments);
         let mut words = vec![wanted.get_program().to_string_lossy().into_owned()];
@@ -184,7 +184,7 @@ impl Place {
 pub struct Asked(Running);
 
 impl Asked {
-    /// Reads on until it has said `text`.
+    /// Reads its output until `text` appears.
     #[track_caller]
     pub fn says(&mut self, text: &str) {
         let mut said = Vec::new();
@@ -201,7 +201,7 @@ impl Asked {
         }
     }
 
-    /// Answers, and waits until it has ended well.
+    /// Answers the prompt, and waits for a successful exit.
     #[track_caller]
     pub fn answer(mut self, text: &str) {
         let stdin = self.0.child().stdin.as_mut().expect("piped");
@@ -260,7 +260,7 @@ impl Drop for Running {
     }
 }
 
-/// Looks until `look` answers, at most for [`PATIENCE`].
+/// Polls until `look` returns a value, for at most [`PATIENCE`].
 #[track_caller]
 pub fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let began = Instant::now();

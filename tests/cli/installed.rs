@@ -1,4 +1,4 @@
-//! What whoever installs the program asks of it first: its version, its completions, whether it is alive.
+//! The first commands after an installation: the version, shell completions and the health check.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use crate::broker::logged;
 use crate::harness::Place;
 
-/// A place with a file that no command could read its settings from.
+/// Returns a directory with an invalid configuration file.
 fn broken() -> Place {
     let place = Place::new();
     place.write("outbox.toml", "[relay\n");
@@ -36,7 +36,7 @@ fn completions_need_no_configuration_that_can_be_read() {
     for shell in ["bash", "elvish", "fish", "powershell", "zsh"] {
         let ran = place.run(&["completions", shell]);
         assert!(ran.ended_with(0).stdout.contains("doctor"), "{shell}");
-        // As clap has written it: nothing in it was taken for a code that steers a terminal.
+        // clap's output is unchanged: nothing was escaped as a terminal control code.
         assert!(!ran.stdout.contains("\\u{"), "{shell}");
     }
 }
@@ -54,7 +54,7 @@ fn a_relay_that_turns_its_loop_is_alive() {
     );
     let ran = place.run(&["health", "--json"]);
     assert_eq!(ran.ended_with(0).json()["address"], address);
-    // Whoever breaks the file has not killed the relay that runs.
+    // An invalid file does not mean that the running relay is down.
     place.write("outbox.toml", "[relay\n");
     place.run(&["health"]).ended_with(3);
     place.run(&["health", "--listen", &address]).ended_with(0);
@@ -72,7 +72,7 @@ fn a_daemon_that_says_so_itself_is_not_alive() {
             .lines()
             .map(|line| line.expect("text"));
         assert_eq!(lines.next().as_deref(), Some("GET /livez HTTP/1.1"));
-        // All of it: what is left unread would cut the answer short.
+        // Read the whole request, because closing with unread bytes would truncate the response.
         lines.find(String::is_empty).expect("the request's end");
         stream
             .write_all(b"HTTP/1.1 503 Service Unavailable\r\n\r\nthe main loop is stalled\n")

@@ -1,4 +1,4 @@
-//! `outbox dead letters` and `outbox dead letter`: what a consumer gave up.
+//! `outbox dead letters` and `outbox dead letter`: what a consumer dead-lettered.
 
 use outbox_core::{Inbox, Record, TopicPartition};
 use outbox_postgres::PostgresInbox;
@@ -28,8 +28,8 @@ fn record(id: Uuid, offset: i64, payload: &'static [u8]) -> Record {
     }
 }
 
-/// Two records given up by `billing` and one by `mailing`; the second one of `billing` was applied
-/// since.
+/// Two records dead-lettered by `billing` and one by `mailing`; the second one of `billing` was
+/// applied since.
 pub async fn fill<I: Inbox>(inbox: &I) {
     let letters = [
         ("billing", record(FIRST, 7, br#"{"cents":5}"#)),
@@ -48,7 +48,7 @@ pub async fn fill<I: Inbox>(inbox: &I) {
     inbox.commit(tx).await.expect("committed");
 }
 
-/// Puts one back into a log, where it stands as it came.
+/// Redrives one letter, and checks that the broker log has the original record.
 fn check_redriven(place: &Place, store: &str) {
     let redrive = |ids: &[&str]| {
         let mut arguments = vec!["dead", "redrive", "--store", store, "--broker", "log:./log"];
@@ -108,7 +108,7 @@ fn check_redriven(place: &Place, store: &str) {
     );
 }
 
-/// The same of every inbox.
+/// The checks that every kind of inbox must pass.
 fn check(place: &Place, store: &str) {
     let list = |more: &[&str]| {
         let mut arguments = vec!["dead", "letters", "--store", store, "--json"];
@@ -170,7 +170,7 @@ fn check(place: &Place, store: &str) {
     check_redriven(place, store);
 }
 
-/// 101 records given up for two causes, the last one without a message's id.
+/// 101 records dead-lettered for two causes, the last one without a message's id.
 async fn fill_with_causes(inbox: &SqliteInbox) {
     let mut tx = inbox.begin().await.expect("begun");
     for n in 0..101 {
@@ -213,7 +213,8 @@ async fn those_of_one_cause_are_put_back_or_forgotten_together() {
     let redrive = ["redrive", "--group", &group, "--broker", "log:./log"];
     let planned = run(&[&redrive[..], &["--dry-run"]].concat());
     assert_eq!(planned.ended_with(0).json()["letters"], json!(51));
-    // One of them nobody could tell from a new record: it is named, and does not hold up the others.
+    // The letter without an id would look like a new record. It is reported, and does not block the
+    // others.
     let put = run(&redrive).ended_with(1).json();
     assert_eq!(put["redriven"].as_array().map(Vec::len), Some(50));
     assert!(

@@ -7,7 +7,7 @@ use outbox_log_broker::{Append, Log, LogOptions, Slice, TopicOptions};
 
 use crate::harness::Place;
 
-/// A log of ten records, in the folder that the commands look into by default.
+/// A log of ten records, in the commands' default directory.
 pub fn fill(place: &Place) -> Arc<Log> {
     let log = Log::open(LogOptions::new(place.path().join("outbox-data/log"))).expect("opens");
     let options = TopicOptions {

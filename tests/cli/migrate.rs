@@ -1,4 +1,4 @@
-//! `outbox migrate`: what it says to a login with few rights, and the script for other tools.
+//! `outbox migrate`: its output for a login with few privileges, and the script for other tools.
 
 use outbox_tests::postgres::{Server, ServerOptions, TestDb};
 use sqlx::AssertSqlSafe;
@@ -39,7 +39,8 @@ async fn a_login_that_may_not_make_roles_is_told_who_can() {
         "{migrated}"
     );
 
-    // Somebody with more rights neither takes it over in silence, nor is left without a way on.
+    // A more privileged role does not silently take the schema over, and gets a hint on how to
+    // proceed.
     place
         .run(&["migrate", "--store", database.url()])
         .ended_with(REFUSED)
@@ -49,7 +50,7 @@ async fn a_login_that_may_not_make_roles_is_told_who_can() {
         .run(&["migrate", "--store", database.url(), "--trust-owner", &name])
         .ended_with(0);
 
-    // What was missing is there, and all of it still belongs to whoever made the schema.
+    // What was missing is there, and all of it still belongs to the role that created the schema.
     let json = place
         .run(&["migrate", "--json", "--store", &url])
         .ended_with(0)

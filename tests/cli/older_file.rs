@@ -1,4 +1,4 @@
-//! Relays of one store whose files differ: the one that starts last is in force, and says so.
+//! Relays of one store whose files differ: the one that starts last wins, and logs that.
 
 use crate::broker::Served;
 use crate::harness::{Place, wait_for};
@@ -52,7 +52,7 @@ fn a_relay_that_changes_what_others_have_declared_says_so_and_a_person_can_ask_b
     second.terminate().ended_with(0);
 }
 
-/// Here the folder of its log is another one than that of the relay before.
+/// Its log directory differs from the previous relay's.
 #[test]
 fn a_relay_that_does_not_start_takes_nothing_away() {
     let (first, second) = (Place::new(), Place::new());
@@ -78,7 +78,7 @@ fn a_relay_that_does_not_start_takes_nothing_away() {
     relay.terminate().ended_with(0);
 }
 
-/// It would have to send everything once more, so its relay refuses to start: that is told before.
+/// Its relay would resend everything, and so does not start. The checks report that beforehand.
 #[test]
 fn a_destination_with_a_new_name_is_told_before_a_relay_starts() {
     let place = Place::new();

@@ -10,7 +10,7 @@ const REFUSED: i32 = 7;
 const NOT_FOUND: i32 = 8;
 const INTERRUPTED: i32 = 130;
 
-/// Writes the relay's file: one destination on a log in the place.
+/// Writes the relay's file: one destination on a log in the test's directory.
 fn configure(place: &Place, name: &str, topics: &str) {
     let file =
         format!("[[destination]]\nname = {name:?}\ntopics = {topics}\nbroker = \"log:./log\"\n");
@@ -147,7 +147,7 @@ fn a_destination_is_paused_renamed_and_removed_under_its_relay() {
         .ended_with(NOT_FOUND);
 }
 
-/// Whoever paused it had a reason.
+/// A rename must not undo an operator's pause.
 #[test]
 fn a_destination_that_was_paused_stays_so_when_it_is_renamed() {
     let place = Place::new();
@@ -161,7 +161,7 @@ fn a_destination_that_was_paused_stays_so_when_it_is_renamed() {
     relay.terminate().ended_with(0);
 }
 
-/// Its relay hangs, and does not hand it back.
+/// Its relay hangs, and does not release it.
 #[test]
 fn a_destination_goes_on_when_its_renaming_is_broken_off() {
     let place = Place::new();

@@ -1,4 +1,4 @@
-//! `outbox reconcile`: a consumer that lost messages, and what closes the hole.
+//! `outbox reconcile`: a consumer that lost messages, and the repair.
 
 mod evidence;
 
@@ -23,7 +23,7 @@ const NOT_FOUND: i32 = 8;
 
 pub const MESSAGES: usize = 30;
 
-/// A place whose relay has delivered [`MESSAGES`], and stands still.
+/// Returns a directory whose relay has delivered [`MESSAGES`] and stopped.
 pub fn delivered(store: &str) -> Place {
     let place = Place::new();
     place.write(
@@ -45,7 +45,7 @@ pub fn delivered(store: &str) -> Place {
     place
 }
 
-/// Runs a relay until the log holds so many records.
+/// Runs a relay until the log holds `count` records.
 pub fn relay_until(place: &Place, count: usize) {
     let relay = place.start(&["relay"]);
     wait_for("the records", || (ids(place).len() == count).then_some(()));
@@ -96,7 +96,8 @@ fn reconcile(place: &Place, arguments: &[&str]) -> Ran {
     place.run(&[&["reconcile"], arguments].concat())
 }
 
-/// Finds what `inbox` has lost, has exactly that sent again, however often it is asked, and ends with nothing missing.
+/// Finds what `inbox` has lost, and resends exactly that, even if the command is repeated. Nothing
+/// is missing afterwards.
 async fn close_the_hole<I: Inbox>(store: &str, url: &str, inbox: &I) {
     let place = delivered(store);
     reconcile(&place, &[]).ended_with(0);
@@ -156,7 +157,7 @@ async fn close_the_hole<I: Inbox>(store: &str, url: &str, inbox: &I) {
         (&preview["resent"], &preview["dry_run"]),
         (&7.into(), &true.into())
     );
-    // No relay runs: the second time they have been asked for, and are not missing.
+    // No relay runs, so the second run finds their resends queued, and none missing.
     for resent in [7, 0] {
         let said = with(&["--never-pruned", "--resend", "--yes"])
             .ended_with(0)
@@ -208,7 +209,7 @@ async fn a_hole_in_an_inbox_is_closed_on_postgres_too() {
     close_the_hole(store.url(), billing.url(), &inbox).await;
 }
 
-/// Each minute, so it takes no longer.
+/// The schedule is every minute, which bounds the test's wait.
 #[tokio::test]
 async fn a_relay_compares_on_a_schedule_and_the_status_tells_what_is_missing() {
     let place = delivered("sqlite:./outbox.db");
@@ -216,7 +217,7 @@ async fn a_relay_compares_on_a_schedule_and_the_status_tells_what_is_missing() {
     let inbox = SqliteInbox::new(outbox_sqlite::pool(&file).await.expect("opens"));
     inbox.migrate().await.expect("migrated");
     apply(&inbox, &ids(&place)[7..]).await;
-    // Whoever reads it waits until the relay tells something.
+    // Reading it blocks until the relay sends an alert.
     let told = place.path().join("alerts");
     let made = Command::new("mkfifo").arg(&told).status().expect("run");
     assert!(made.success(), "{made}");
@@ -243,7 +244,7 @@ async fn a_relay_compares_on_a_schedule_and_the_status_tells_what_is_missing() {
     assert_eq!(found["missing"], 7, "{status}");
     let status = place.run(&["status"]).ended_with(0).stdout.clone();
     assert!(status.contains("had 7 missing"), "{status}");
-    // What it names as the cure makes the same comparison.
+    // The command in the hint makes the same comparison.
     let again = place.run(&["reconcile", "--scheduled", "--json"]);
     assert_eq!(again.ended_with(1).json()["ledgers"][0]["missing"], 7);
 }

@@ -1,4 +1,4 @@
-//! Failures by their cause, what is decided about them, and who did it.
+//! Grouping failures by cause, repairing them, and the audit log.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};
@@ -17,7 +17,7 @@ const INPUT: i32 = 4;
 const REFUSED: i32 = 7;
 const NOT_FOUND: i32 = 8;
 
-/// Two causes, told by a minute each: every third message is for an order that is not there.
+/// Failures a minute apart, with two causes: every third message is for a missing order.
 const FAILED: &str = "insert into outbox_delivery (destination, seq, topic, key, state, attempts, last_error, redelivery, \
      blocks_key, updated_at) select 'orders', seq, topic, key, 'dead', 9, case seq % 3 \
      when 0 then 'HTTP 404: no order ' || seq else 'HTTP 500: request 0' || hex(randomblob(8)) end, 0, 0, \
@@ -112,7 +112,7 @@ async fn what_is_wrong_in_dead_messages_is_mended_and_the_messages_stay() {
     let many = [
         "dead", "edit", "-d", "orders", "--error", "no order", "--yes", "--patch",
     ];
-    // Each of them is looked at before one is changed.
+    // Each of them is validated before one is changed.
     let refused = place.run(&[&many[..], &[steps]].concat());
     refused.ended_with(INPUT).complained("/payload/id is");
     let steps = r#"[{"op":"add","path":"/payload/mended","value":true}]"#;
@@ -143,7 +143,7 @@ async fn what_is_wrong_in_dead_messages_is_mended_and_the_messages_stay() {
     assert_eq!(records.matches("\":1000").count(), 1, "{records}");
 }
 
-/// As one does whose connection broke half-way.
+/// An operator repeats the command after a dropped connection.
 #[tokio::test]
 async fn what_was_edited_and_not_sent_yet_is_not_edited_again() {
     let place = failed().await;
@@ -163,7 +163,7 @@ async fn what_was_edited_and_not_sent_yet_is_not_edited_again() {
     assert_eq!(edit(&["--all", "--yes"]), (Some(0), Some(30)));
 }
 
-/// Of those that are named one by one.
+/// This applies to messages that are selected by id.
 #[tokio::test]
 async fn messages_that_are_not_there_are_named_and_the_others_sent() {
     const UNKNOWN: &str = "01890000-0000-7000-8000-000000000000";
@@ -181,7 +181,7 @@ async fn messages_that_are_not_there_are_named_and_the_others_sent() {
     }
 }
 
-/// Nobody has said anything about those that came later.
+/// The confirmation does not cover messages that died later.
 #[tokio::test]
 async fn only_those_are_given_up_whose_number_was_shown() {
     let place = failed().await;
@@ -221,7 +221,7 @@ async fn failures_are_picked_by_time_topic_key_and_text() {
         "2026-01-01T00:15:00Z",
     ];
     for (filter, messages) in [
-        // Both minutes that are named are in it.
+        // The window includes both of its ends.
         (&window[..], 11),
         (&[&window[..], &["--error", "HTTP 404"]].concat(), 4),
         (&["--topic", "orders.*"], 30),
@@ -249,7 +249,7 @@ async fn failures_are_picked_by_time_topic_key_and_text() {
     }
 }
 
-/// A receiver of webhooks that takes so many messages, and refuses the others for good.
+/// A webhook receiver that accepts a set number of messages, and permanently rejects the others.
 struct Receiver {
     url: String,
     takes: Arc<AtomicUsize>,
@@ -263,7 +263,7 @@ impl Receiver {
         let left = takes.clone();
         std::thread::spawn(move || {
             for stream in listener.incoming().flatten() {
-                // Who hangs up has had enough.
+                // A client may disconnect early.
                 let _ = answer(stream, &left);
             }
         });
@@ -329,7 +329,7 @@ fn one_message_is_tried_before_the_others_which_stop_when_the_error_returns() {
     place.run(&trial).ended_with(FAILED_AGAIN).complained("413");
     assert_eq!(dead(), 10, "nothing but the first was tried");
 
-    // That the relay has come to it says nothing yet.
+    // That the relay has applied the request does not prove delivery.
     let again = ["resend", "-d", "orders", "--since", "1h", "--yes", "--wait"];
     place.run(&again).ended_with(FAILED_AGAIN).complained("413");
     wait_for("all are refused again", || (dead() == 10).then_some(()));

@@ -1,4 +1,4 @@
-//! `outbox send`: whole lines or nothing, and on from where it stopped.
+//! `outbox send` enqueues only complete lines, and resumes where it stopped.
 
 use std::io::Write;
 use std::path::Path;
@@ -107,7 +107,7 @@ fn a_torn_last_line_is_named_and_all_before_it_are_enqueued() {
         .complained("torn.ndjson: line 4: the input ends in the middle of this line")
         .complained("3 messages by this run");
     assert_eq!(taken(&place), 3);
-    // Mended behind that point, the same command goes on there.
+    // After the rest of the file is fixed, the same command resumes there.
     place.write("torn.ndjson", events(1..6));
     let json = send(&place, &file).ended_with(0).json();
     assert_eq!(json["enqueued"], 2);
@@ -191,7 +191,7 @@ fn killed_in_the_middle_it_goes_on_without_loss_or_repeat() {
     const LINES: u32 = 60_000;
     let place = Place::new();
     let file = place.write("events.ndjson", events(0..LINES));
-    // The store is there before, so that looking at it does not race with making it.
+    // Create the store first, so that polling it does not race with its creation.
     place.run(&["migrate"]).ended_with(0);
     let mut killed_in_the_middle = 0;
     for kill in 1..=3 {
@@ -236,7 +236,7 @@ fn another_file_under_the_same_path_is_not_skipped() {
     // Another first line: another file, from its beginning.
     place.write("events.ndjson", events(1..100));
     assert_eq!(send(&place, &file).ended_with(0).json()["enqueued"], 99);
-    // The same first line and other ones later: refused.
+    // The same first line and other ones later: rejected.
     let changed = format!("{}{}", events(0..1), events(500..700));
     place.write("events.ndjson", changed);
     send(&place, &file)

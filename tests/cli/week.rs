@@ -126,7 +126,7 @@ impl Week {
         std::fs::write(path, file.replacen("[\"orders.*\"]", &covering, 1)).expect("written");
     }
 
-    /// Waits until it is so of every destination.
+    /// Waits until `is_so` holds for every destination.
     fn wait(&self, what: &str, is_so: impl Fn(&Value) -> bool) {
         wait_for(what, || {
             let status = self.json(&["status"]);

@@ -41,7 +41,7 @@ impl Node {
         Ok(Self(child))
     }
 
-    /// `kill -9`; fails when the node had already ended, for then it did not survive by itself.
+    /// `kill -9`. Fails if the node had already exited by itself.
     pub async fn kill9(mut self) -> anyhow::Result<()> {
         if let Some(status) = self.0.try_wait()? {
             bail!("a node ended by itself: {status}");
@@ -49,7 +49,7 @@ impl Node {
         Ok(self.0.kill().await?)
     }
 
-    /// SIGSTOP: it stands still, with its connections and locks, until [`Node::go_on`].
+    /// SIGSTOP: it is suspended, with its connections and locks, until [`Node::go_on`].
     pub fn stop(&self) -> anyhow::Result<()> {
         self.signal(Signal::STOP)
     }

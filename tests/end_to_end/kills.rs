@@ -23,7 +23,7 @@ use crate::log;
 
 /// Kills in a run; `OUTBOX_KILLS` asks for more.
 const KILLS: u32 = 50;
-/// Of these, one in so many is PostgreSQL's.
+/// Every Nth kill hits PostgreSQL.
 const SERVER_EVERY: u32 = 7;
 /// How long nothing may be applied before it is a failure.
 const STUCK_AFTER: Duration = Duration::from_secs(60);
@@ -124,8 +124,8 @@ async fn run_for(length: Duration) {
     tokio::time::sleep(length).await;
 }
 
-/// Commits ledger row and message together, or rolls both back, until told to stop. The ledger
-/// is what counts: a commit whose answer was lost is there, or it is not.
+/// Commits ledger row and message together, or rolls both back, until it is stopped. The ledger
+/// shows the outcome of a commit whose response was lost.
 async fn write(
     url: String,
     writer: u64,

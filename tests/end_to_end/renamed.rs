@@ -23,7 +23,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const TOPIC: &str = "renamed.done";
 const MESSAGES: i64 = 50;
 
-/// Stores what it is given, and never says so.
+/// Stores each batch, and never acknowledges it.
 struct Silent {
     log: LogBroker,
     stored: Notify,
@@ -91,7 +91,7 @@ async fn what_was_stored_and_not_settled_is_stored_once_also_under_a_new_name() 
     assert!(dying.await.is_err_and(|error| error.is_cancelled()));
     assert_eq!(stored(&log), MESSAGES);
 
-    // As if a minute had passed: nobody takes it for alive any more.
+    // Ages the heartbeat, so that the relay counts as dead.
     sqlx::query("update outbox_relay set beat_at = 0")
         .execute(&pool)
         .await?;

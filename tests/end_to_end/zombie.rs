@@ -1,4 +1,4 @@
-//! A relay that is stopped past its lease, by SIGSTOP, and goes on after another one took over.
+//! A relay that is stopped past its lease, by SIGSTOP, and resumes after another one took over.
 
 use std::time::Duration;
 
@@ -48,7 +48,7 @@ async fn settled(pool: &PgPool, seq: i64) -> anyhow::Result<()> {
     .await
 }
 
-/// Waits until the relay `instance` has beaten a few times more: it is awake, and has had its turn.
+/// Waits for a few more heartbeats of `instance`, which show that it has resumed and run.
 async fn awake(pool: &PgPool, instance: &str) -> anyhow::Result<()> {
     let beat = async || -> anyhow::Result<i64> {
         let beat = "select beat from outbox.relay where instance = $1";
@@ -96,7 +96,8 @@ async fn a_relay_stopped_past_its_lease_adds_nothing_anywhere_when_it_goes_on() 
         .declare(&[destination(DESTINATION, Start::Beginning)])
         .await?;
     let pool = db.pool();
-    // The stopped process keeps its log locked, and a relay rejects another log. The heir gets a copy.
+    // The stopped process keeps its log locked, and a relay rejects another log. The successor gets
+    // a copy.
     let (dir, heirs_dir) = (tempfile::tempdir()?, tempfile::tempdir()?);
     let zombie = Node::start_with(db.url(), dir.path(), "relay", LEASE_TTL)?;
     enqueue(pool, 1, 50).await?;
@@ -114,7 +115,7 @@ async fn a_relay_stopped_past_its_lease_adds_nothing_anywhere_when_it_goes_on() 
     settled(pool, 100).await?;
     let second = owner(pool).await?.expect("the heir leads");
     assert_ne!(first, second);
-    // Whatever the zombie still believes in, 51 to 100 are new to it.
+    // Whatever stale state the zombie has, messages 51 to 100 are new to it.
     let before = state(pool).await?;
     zombie.go_on()?;
     awake(pool, &first).await?;

@@ -8,7 +8,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// How long a process may take to say that it is ready, or to end.
+/// How long a process may take to report that it is ready, or to end.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// How long a package manager may take: it downloads.
@@ -56,7 +56,7 @@ impl Example {
         self.child.kill().await.expect("killed");
     }
 
-    /// SIGTERM; checks that it ends by itself, and well.
+    /// Sends SIGTERM, and checks that it exits successfully.
     pub async fn stop(mut self) {
         let id = self.child.id().expect("it runs").cast_signed();
         let id = rustix::process::Pid::from_raw(id).expect("a process id");
@@ -100,7 +100,7 @@ pub async fn install(mut command: Command, what: &str) {
     run(command, what, INSTALL_PATIENCE).await;
 }
 
-/// Runs a script to its end; answers what it printed.
+/// Runs a script to its end, and returns what it printed.
 pub async fn script(command: Command, what: &str) -> String {
     let output = run(command, what, PATIENCE).await;
     String::from_utf8(output.stdout).expect("text")

@@ -1,4 +1,4 @@
-//! The consumers in other languages: killed on the way, given records twice, and exact all the same.
+//! The consumers in other languages apply each record once, despite kills and duplicates.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -112,7 +112,7 @@ async fn applied_once(language: &str, mut consumer: Command, url: impl FnOnce(St
     broker.stop().await;
 }
 
-/// Every order twice, as after a resend, and something that is none.
+/// Every order twice, as after a resend, and one record that is not an order.
 async fn fill(broker: &str) {
     let broker = outbox_broker_adapters::connect(broker)
         .await
@@ -158,7 +158,7 @@ async fn end(mut consumer: Child) {
     let ended = timeout(PATIENCE, consumer.wait())
         .await
         .expect("it ends soon");
-    // A JVM that ends well after the signal says 128 + 15.
+    // A JVM that shuts down cleanly after SIGTERM exits with 128 + 15.
     let code = ended.expect("waited for").code();
     assert!(matches!(code, Some(0 | 143)), "it ended with {code:?}");
 }

@@ -4,7 +4,7 @@ use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
-/// One request on a connection of its own; answers the status and the body.
+/// One request on a connection of its own; returns the status and the body.
 pub async fn request(
     address: &str,
     method: &str,

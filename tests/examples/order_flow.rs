@@ -107,7 +107,7 @@ async fn an_order_and_its_message_are_written_together_or_not_at_all() {
         let (status, problem) = request(&address, "POST", "/orders", Some(&order)).await;
         assert_eq!(status, 409, "{problem}");
     }
-    // The key would be too long: refused by the outbox after the order was inserted.
+    // The key would be too long: rejected by the outbox after the order was inserted.
     let order = json!({"customer": "a".repeat(600), "amount_cents": 1});
     let (status, problem) = request(&address, "POST", "/orders", Some(&order)).await;
     assert_eq!(status, 422, "{problem}");

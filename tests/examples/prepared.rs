@@ -1,4 +1,5 @@
-//! Services whose data is in another database: killed between their own commit and the call that says so.
+//! Services whose data is in another database: killed between their own commit and the call that
+//! reports it.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -78,7 +79,7 @@ async fn sent_as_committed(mut command: Command) {
 
     let _second = command.spawn().expect("it starts again");
     listening(service).await;
-    // Not after a minute.
+    // Makes the check due now instead of in a minute.
     let now = sqlx::query("update outbox.prepared set next_check = now()");
     now.execute(db.pool()).await.expect("written");
     let both = async || Ok(amounts(&db).await == [1, 2]);
@@ -93,7 +94,7 @@ fn local(port: u16) -> SocketAddr {
     (Ipv4Addr::LOCALHOST, port).into()
 }
 
-/// What each message says of its order, in the order of the log.
+/// Returns the order amount of each message, by seq.
 async fn amounts(db: &TestDb) -> Vec<i64> {
     let rows =
         sqlx::query("select convert_from(payload, 'UTF8')::jsonb from outbox.message order by seq");
@@ -111,7 +112,7 @@ async fn listening(address: SocketAddr) {
         .expect("in time");
 }
 
-/// A relay that delivers to nobody: what was committed is in the log.
+/// Returns a relay that delivers nothing, so committed messages stay in the message table.
 async fn relay_for(db: &TestDb, listen: SocketAddr, service: SocketAddr) -> Relay {
     let options = PostgresOptions {
         url: db.url().to_owned(),
@@ -142,11 +143,11 @@ async fn relay_for(db: &TestDb, listen: SocketAddr, service: SocketAddr) -> Rela
     Relay::new(store, BTreeMap::new(), options)
 }
 
-/// The way from the service to the relay. Where it is cut no decision gets through.
+/// A proxy between the service and the relay, which can block commit and rollback calls.
 #[derive(Default)]
 struct Way {
     is_cut: AtomicBool,
-    /// A decision came to the place where it is cut.
+    /// Signals that the proxy has blocked such a call.
     reached: Notify,
 }
 
@@ -162,7 +163,7 @@ impl Way {
         address
     }
 
-    /// Passes one request on, and its answer back.
+    /// Forwards one request and its response.
     async fn pass(self: Arc<Self>, stream: TcpStream, relay: SocketAddr) {
         let mut stream = BufReader::new(stream);
         let (mut head, mut length) = (String::new(), 0);

@@ -1,4 +1,4 @@
-//! What an administrator asks for, step by step.
+//! Admin API requests, step by step.
 
 use std::sync::mpsc::{Receiver, channel};
 
@@ -12,11 +12,11 @@ use crate::records::numbered;
 use crate::server::{Server, unique};
 use crate::wire;
 
-/// A client's administrator.
+/// A library's admin client.
 struct Admin {
     driver: Driver,
     events: Receiver<(usize, Value)>,
-    /// Kafka's brokers hear of changes some time after they were answered; ours is one.
+    /// Apache Kafka shows a change some time after its response. Our single node shows it at once.
     by_and_by: bool,
 }
 
@@ -38,7 +38,7 @@ impl Admin {
         next(&self.events, command).1
     }
 
-    /// The answer; `None` when the client does not offer it.
+    /// Returns the result; `None` when the client does not offer it.
     #[track_caller]
     fn get(&mut self, command: &str, arguments: Value) -> Option<Value> {
         let mut event = self.ask(command, arguments);
@@ -56,7 +56,7 @@ impl Admin {
         assert!(answer.is_none_or(|it| it == true), "{command}");
     }
 
-    /// Reads something that must be so.
+    /// Runs a read, and asserts `is_so` of its result.
     #[track_caller]
     fn sees(&mut self, command: &str, arguments: Value, is_so: impl Fn(&Value) -> bool) {
         let mut answer = self.get(command, arguments.clone());

@@ -15,9 +15,10 @@ pub struct Client {
     pub name: &'static str,
     /// Keeps one transaction open past a restart of the broker, and repeats what was not acked.
     pub outlives_the_broker: bool,
-    /// Hands over the broker's refusal of a setting.
+    /// Reports when the broker rejects a setting.
     pub tells_refused_settings: bool,
-    /// How its groups share out: `classic`, among themselves, or `consumer`, by the broker.
+    /// Its group protocol: `classic` assigns partitions in the clients, and `consumer` in the
+    /// broker.
     protocol: &'static str,
     command: fn() -> Option<Command>,
 }
@@ -43,7 +44,7 @@ pub const KAFKA_PYTHON: Client = Client {
 /// Node.
 pub const KAFKAJS: Client = Client {
     name: "KafkaJS",
-    // Its producer gives up after five tries, and answers an error for what it may have sent.
+    // Its producer stops after five tries, and returns an error for what it may have sent.
     outlives_the_broker: false,
     tells_refused_settings: true,
     protocol: "classic",
@@ -59,14 +60,14 @@ pub const JAVA: Client = Client {
     command: || java("Driver"),
 };
 
-/// The same, in groups for which the broker shares out.
+/// [`CONFLUENT`] with broker-side assignment.
 pub const CONFLUENT_NEXT: Client = Client {
     name: "confluent-kafka with group.protocol=consumer",
     protocol: "consumer",
     ..CONFLUENT
 };
 
-/// The same, in groups for which the broker shares out.
+/// [`JAVA`] with broker-side assignment.
 pub const JAVA_NEXT: Client = Client {
     name: "Apache's Java client with group.protocol=consumer",
     protocol: "consumer",
@@ -84,8 +85,8 @@ pub const RDKAFKA: Client = Client {
 };
 
 impl Client {
-    /// Its driver with this job, not started yet; `None` when the client cannot be had here,
-    /// which has been said.
+    /// Returns its driver's command for this job. If the client is unavailable, it prints that and
+    /// returns `None`.
     pub fn driver(&self, job: &Value) -> Option<Command> {
         let mut command = (self.command)()?;
         let mut job = job.clone();
@@ -94,7 +95,7 @@ impl Client {
         Some(command)
     }
 
-    /// Whether it can be had here.
+    /// Returns whether the client is available on this machine.
     pub fn is_here(&self) -> bool {
         (self.command)().is_some()
     }
@@ -160,7 +161,8 @@ fn node() -> Command {
     command
 }
 
-/// A class of the drivers; `None`, with one sentence, where Apache's jars cannot be had.
+/// Returns the command for a driver class, or `None` with a notice if Apache's jars are
+/// unavailable.
 pub fn java(main: &str) -> Option<Command> {
     static FOLDER: OnceLock<PathBuf> = OnceLock::new();
     let jars = jars()?;
@@ -179,13 +181,13 @@ pub fn java(main: &str) -> Option<Command> {
     Some(jars.java_with(folder, main))
 }
 
-/// Apache's jars; `None`, said once, where they cannot be had.
+/// Returns Apache's jars. If they are unavailable, it prints that once and returns `None`.
 pub fn jars() -> Option<&'static Jars> {
     static JARS: OnceLock<Option<Jars>> = OnceLock::new();
     let fetched = JARS.get_or_init(|| {
         kafka::jars()
             .inspect_err(|error| {
-                // Past the test runner, which would keep it to itself.
+                // Bypasses the test runner's output capture.
                 let _ = writeln!(
                     std::io::stderr(),
                     "NOT TESTED with Apache's Java clients, console tools and Streams: {error:#}"

@@ -26,7 +26,7 @@ struct Tools {
 }
 
 impl Tools {
-    /// Runs a tool to its end with this input; answers its output.
+    /// Runs a tool to its end with this input, and returns its output.
     #[track_caller]
     fn run_with(&self, input: &str, main: &str, arguments: &[&str]) -> String {
         let jars = clients::jars().expect("they were here a moment ago");

@@ -10,7 +10,7 @@ use crate::clients::Client;
 use crate::driver::{Driver, next};
 use crate::records::Read;
 
-/// How long a test listens before it asks once more.
+/// How long a test collects events before it checks again.
 const A_LITTLE: Duration = Duration::from_millis(500);
 
 /// Members of one group, by the number they were started with.
@@ -21,9 +21,9 @@ pub struct Group<'a> {
     started: usize,
     sender: Sender<(usize, Value)>,
     events: Receiver<(usize, Value)>,
-    /// What each living member last said that it holds.
+    /// The last assignment that each live member reported.
     held: BTreeMap<usize, BTreeSet<i32>>,
-    /// What was read, in the order in which it was told.
+    /// What was read, in the order in which it was reported.
     pub read: Vec<Read>,
     /// The highest committed offset of each partition.
     pub committed: BTreeMap<i32, i64>,
@@ -60,7 +60,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Starts one more member; answers its number.
+    /// Starts one more member, and returns its number.
     pub fn join(&mut self) -> usize {
         let id = self.started;
         self.started += 1;
@@ -82,7 +82,7 @@ impl<'a> Group<'a> {
         self.held.remove(&id);
     }
 
-    /// One member leaves in good order.
+    /// One member leaves gracefully.
     pub fn leave(&mut self, id: usize) {
         self.members.get_mut(&id).expect("a living member").finish();
         while self.note("the end of a leaving member") != (id, Value::Null) {}
@@ -91,7 +91,7 @@ impl<'a> Group<'a> {
         self.held.remove(&id);
     }
 
-    /// All members leave in good order, one after another.
+    /// All members leave gracefully, one after another.
     pub fn close(mut self) -> Vec<Read> {
         for id in self.members.keys().copied().collect::<Vec<_>>() {
             self.leave(id);
@@ -110,7 +110,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Notes what is told before long.
+    /// Records the events that arrive within a short wait.
     pub fn listen(&mut self) {
         let first = self.events.recv_timeout(A_LITTLE);
         let heard: Vec<_> = first.into_iter().chain(self.events.try_iter()).collect();
@@ -119,7 +119,7 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// Waits until so many records were read.
+    /// Waits until `count` records were read.
     pub fn until_read(&mut self, count: usize) {
         self.until(&format!("{count} records"), |it| it.read.len() >= count);
     }

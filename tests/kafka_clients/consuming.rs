@@ -147,7 +147,7 @@ pub fn a_group_shares_its_partitions_while_members_join_leave_and_are_killed(cli
             "what the broker keeps"
         );
     }
-    // At least once: what was read but not committed when somebody died is read again.
+    // At least once: what was read but not committed when a member died is read again.
     let mut read = group.close();
     read.sort_by_key(|it| (it.partition, it.offset));
     read.dedup();
@@ -185,7 +185,7 @@ pub fn a_pattern_finds_topics_that_are_made_later(client: &Client) {
         json!({}),
     );
     let mut sent = 0;
-    // Each in a partition of its own number, by which the group's books tell them apart.
+    // Each uses a different partition number, by which the group's ledger distinguishes them.
     for partition in [0, 1] {
         let topic = format!("{name}-{partition}");
         wire::create_topic(&bootstrap, &topic, 2);

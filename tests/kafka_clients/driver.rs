@@ -82,7 +82,7 @@ impl Driver {
         self.input = None;
     }
 
-    /// Waits until it has ended well.
+    /// Waits for a successful exit.
     pub fn ended_well(&mut self) {
         self.finish();
         let status = self.child.wait().expect("waited for");
@@ -100,7 +100,8 @@ impl Driver {
         self.child.wait().expect("reaped");
     }
 
-    /// SIGTERM, and the wait for its end. Its input ends too: some look up from it only then.
+    /// Sends SIGTERM and waits for the exit. It also closes the input, because some drivers block
+    /// on that.
     pub fn terminate(&mut self) {
         kill_process(Pid::from_child(&self.child), Signal::TERM).expect("signalled");
         self.input = None;

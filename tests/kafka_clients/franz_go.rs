@@ -12,21 +12,21 @@ use crate::server::rounds;
 /// What is fetched from the Go module proxy, in its one version.
 const MODULE: &str = "module suite\n\ngo 1.26.0\n\nrequire github.com/twmb/franz-go v1.22.4\n";
 
-/// How many pass, those within others counted too: none may vanish unseen.
+/// The expected number of passes, including subtests, so that none is dropped unnoticed.
 const PASS: usize = 584;
 
-/// Not run, for they cannot pass.
+/// Not run, because they cannot pass.
 const CANNOT_PASS: [&str; 3] = [
     // They want a topic `__consumer_offsets`: here groups keep their offsets outside of topics.
     "TestConsumeRegex",
     "Test848RegexBrokerResolves",
-    // It meets no broker, and reads the client's sources.
+    // It uses no broker, and reads the client's sources.
     "TestOptValuesCoversEveryOption",
 ];
 
-/// What leaves itself out, having asked the broker what it serves.
+/// Tests that skip themselves after checking the broker's features.
 const SKIP_THEMSELVES: [&str; 7] = [
-    // For brokers that do not announce Produce 2. Ours does, and refuses it, as Kafka 4 does.
+    // For brokers that do not announce Produce 2. Ours does, and rejects it, as Kafka 4 does.
     "TestIssueProduceBrokerTooOldFailsRecords",
     // There are no share groups (KIP-932).
     "TestConsumeRegexShareSkipsInternal",
@@ -34,7 +34,7 @@ const SKIP_THEMSELVES: [&str; 7] = [
     "TestShareGroupAckOnClose",
     "TestShareGroupETL",
     "TestShareGroupOffsetsAdmin",
-    // Nobody logs in by OAUTHBEARER.
+    // The test's brokers offer no OAUTHBEARER login.
     "TestOAuthAuth",
 ];
 
@@ -44,7 +44,7 @@ const RECORDS: usize = 10_000;
 /// Tests at a time, whatever the machine: most of them wait most of the time.
 const AT_A_TIME: usize = 8;
 
-/// Whom the second broker lets in.
+/// The user of the second broker.
 const USER: &str = "[[broker.user]]\nname = \"ada\"\npassword = \"right horse battery\"\n";
 
 #[test]

@@ -16,7 +16,7 @@ use crate::wire;
 /// kcat on this broker.
 struct Kcat(String);
 
-/// A record as kcat tells it: partition, offset, key and value.
+/// A record as kcat prints it: partition, offset, key and value.
 type Told = (i64, i64, Option<String>, String);
 
 impl Kcat {
@@ -30,7 +30,7 @@ impl Kcat {
         command
     }
 
-    /// Runs it to its end with this input; answers its output.
+    /// Runs it to its end with this input, and returns its output.
     fn run(&self, arguments: &[&str], input: &str) -> String {
         let mut command = self.command(arguments);
         command

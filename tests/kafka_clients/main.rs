@@ -1,8 +1,8 @@
-//! Kafka clients that nobody here wrote, against the real broker.
+//! Third-party Kafka clients against the bundled broker.
 //!
-//! Each test starts the broker with an empty data folder on a port of its own, drives a client as
-//! a process, and holds what was acknowledged against what was read. With
-//! `OUTBOX_TEST_KAFKA=apache` the same tests run against Apache Kafka.
+//! Each test starts the broker with an empty data folder on a port of its own, drives a client as a
+//! process, and compares what was acknowledged with what was read. With `OUTBOX_TEST_KAFKA=apache`
+//! the same tests run against Apache Kafka.
 
 mod admin;
 mod clients;
@@ -57,7 +57,7 @@ macro_rules! suites {
     )*};
 }
 
-/// The same tests of groups for each client library that lets the broker share out.
+/// The same tests of groups for each client library that supports broker-side assignment.
 macro_rules! suites_of_groups {
     ($($library:ident: $client:ident,)*) => {$(
         mod $library {

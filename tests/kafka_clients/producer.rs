@@ -15,7 +15,7 @@ pub struct Producer {
     events: Receiver<(usize, Value)>,
     topic: String,
     sent: Vec<Record>,
-    /// By the record's number: where it is, or why it was refused.
+    /// By the record's number: where it is, or why it was rejected.
     answers: BTreeMap<usize, Result<(i32, i64), String>>,
     /// How many of `sent` have been handed to a caller as acknowledged.
     told: usize,
@@ -53,7 +53,7 @@ impl Producer {
         }
     }
 
-    /// Waits for the answer to each record; answers those sent since the last call.
+    /// Waits for every record's result, and returns those sent since the last call.
     pub fn flush(&mut self) -> Vec<Result<Acked, String>> {
         self.driver.tell(&json!({"flush": true}));
         self.outcome("flush").expect("flushed");
@@ -84,7 +84,7 @@ impl Producer {
             .collect()
     }
 
-    /// Waits until so many records were answered.
+    /// Waits until `count` records have a result.
     pub fn wait_for_answers(&mut self, count: usize) {
         while self.answers.len() < count {
             self.note("more answers");
@@ -104,7 +104,7 @@ impl Producer {
         self.outcome("offsets")
     }
 
-    /// Closes it in good order.
+    /// Closes it gracefully.
     pub fn close(mut self) {
         self.driver.ended_well();
     }

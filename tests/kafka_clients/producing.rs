@@ -1,4 +1,4 @@
-//! What a producer sends comes back whole: each codec, keys in order, large records.
+//! What a producer sends comes back intact: each codec, keys in order, large records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +57,7 @@ pub fn each_codec_round_trips(client: &Client) {
         let mut producer = Producer::start(client, &bootstrap, &topic, json!({"codec": codec}));
         let acked = producer.send_all(&with_everything(codec));
         producer.close();
-        // Some clients stop compressing, without a word, when they miss a version of Produce.
+        // Some clients silently stop compressing if the broker lacks a version of Produce.
         let stored = wire::codecs(&bootstrap, &topic, 0);
         assert!(stored.contains(codec), "{codec} came to be {stored:?}");
         // librdkafka sends a batch as it is when the codec does not make it smaller, as is the case

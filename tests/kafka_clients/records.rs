@@ -51,7 +51,7 @@ pub struct Acked {
     pub offset: i64,
 }
 
-/// A record as a consumer told it.
+/// A record as a consumer reported it.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub struct Read {
     pub partition: i32,
@@ -62,7 +62,7 @@ pub struct Read {
     pub headers: BTreeMap<String, String>,
 }
 
-/// Asserts that what was read is what was acknowledged: every record once, at its offset, whole.
+/// Asserts that what was read is what was acknowledged: every record once, at its offset, intact.
 #[track_caller]
 pub fn assert_same(acked: &[Acked], read: &[Read]) {
     let mut wanted: BTreeMap<(i32, i64), &Record> = BTreeMap::new();

@@ -45,9 +45,9 @@ impl Server {
             .arg("broker")
             .args(["--listen", &broker.address()])
             .args(["--data-dir", "data"])
-            // What a client that hangs has asked for last.
+            // Shows the last request of a client that hangs.
             .env("OUTBOX_LOG", "info,outbox_broker::api=trace")
-            // As the tests' consumers want it where they may say it themselves.
+            // The timeout that the tests' consumers set themselves under the classic protocol.
             .env("OUTBOX_BROKER_GROUP_SESSION_TIMEOUT", "6s");
         broker.spawn(command).expect("it starts");
         Self(Kind::Outbox(Box::new(broker)))

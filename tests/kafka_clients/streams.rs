@@ -15,7 +15,7 @@ use crate::wire;
 
 const WORDS: [&str; 7] = ["outbox", "relay", "log", "inbox", "fence", "lease", "gap"];
 
-/// Lines of words, and how often each word stands in them.
+/// Lines of words, and how often each word occurs in them.
 fn lines() -> (Vec<Record>, BTreeMap<String, u64>) {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     let lines = (0..400_usize).map(|n| {
@@ -81,7 +81,7 @@ fn a_word_count_that_is_killed_and_started_again_counts_each_word_once() {
     reader.until("the final counts", |it| counts(it) == wanted);
     last.driver.ended_well();
     producer.close();
-    // Exactly once: no count ever went past the truth, and none went back.
+    // Exactly once: no count ever exceeded the true one, and none decreased.
     for (word, count) in &wanted {
         let of_word = reader
             .read

@@ -69,7 +69,7 @@ pub fn offsets_are_committed_with_the_records_or_not_at_all(client: &Client) {
             producer.offsets(&group, &topic, offset).expect("sent");
             producer.transaction(end).expect("ended");
         }
-        // Kafka answers the commit before the group knows of it.
+        // Kafka acknowledges the commit before the group knows of it.
         until("a committed offset", || {
             let now = wire::committed(&bootstrap, &group, &topic, 0);
             assert!(
@@ -112,7 +112,7 @@ pub fn a_second_producer_with_the_same_id_fences_the_first(client: &Client) {
     assert_eq!(values, ["of the second"]);
 }
 
-/// Reads, writes and commits in transactions, is killed on the way, and goes on: each record is
+/// Reads, writes and commits in transactions, is killed on the way, and resumes: each record is
 /// copied exactly once.
 pub fn a_copy_that_is_killed_and_started_again_copies_each_record_once(client: &Client) {
     let server = Server::start();

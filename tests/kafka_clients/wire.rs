@@ -1,4 +1,5 @@
-//! A few requests by hand: a witness that is neither a client under test nor our own code.
+//! A few raw requests, as a check that is independent of both the client under test and our
+//! broker's code.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -9,7 +10,7 @@ const FETCH: i16 = 1;
 const OFFSET_FETCH: i16 = 9;
 const CREATE_TOPICS: i16 = 19;
 
-/// Longest wait for an answer.
+/// Longest wait for a response.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Between the start of a record batch and its attributes.
@@ -26,7 +27,7 @@ pub fn create_topic(bootstrap: &str, topic: &str, partitions: i32) {
     put_text(&mut body, topic);
     body.extend(partitions.to_be_bytes());
     body.extend(1_i16.to_be_bytes());
-    // No assignment, one setting, 30 s, for real.
+    // No assignment, one setting, 30 s, and not `validate_only`.
     body.extend(0_i32.to_be_bytes());
     body.extend(1_i32.to_be_bytes());
     put_text(&mut body, "max.message.bytes");
@@ -101,7 +102,7 @@ fn put_text(body: &mut Vec<u8>, text: &str) {
     body.extend(text.as_bytes());
 }
 
-/// Sends one request and reads its answer, without its header.
+/// Sends one request and reads its response, without its header.
 fn ask(bootstrap: &str, key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     let mut request = Vec::new();
     request.extend(key.to_be_bytes());
@@ -122,7 +123,7 @@ fn ask(bootstrap: &str, key: i16, version: i16, body: &[u8]) -> Vec<u8> {
     answer.split_off(4)
 }
 
-/// Reads an answer from its front.
+/// Decodes a response sequentially.
 struct Answer(Vec<u8>);
 
 impl Answer {

@@ -1,4 +1,4 @@
-//! Waiting for what nobody announces: a condition in another process, or in its database.
+//! Polls for a condition in another process, or in its database.
 //!
 //! Where there is a signal (a channel, an exit, a line of output) a test waits for that instead.
 
@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use outbox_test_servers::poll_interval;
 
-/// Looks until `holds` says so.
+/// Polls until `holds` returns `true`.
 ///
 /// # Errors
-/// What `holds` could not do; or that it did not hold within `patience`.
+/// `holds` fails, or the timeout `patience` passes.
 pub async fn until(
     what: &str,
     patience: Duration,
@@ -27,10 +27,10 @@ pub async fn until(
     Ok(())
 }
 
-/// Looks until `count` has come to `goal`, however long that takes.
+/// Polls until `count` reaches `goal`, for as long as it makes progress.
 ///
 /// # Errors
-/// What `count` could not do; or that it stood still for `patience`.
+/// `count` fails, or stalls for the duration `patience`.
 pub async fn reaches(
     what: &str,
     goal: u64,

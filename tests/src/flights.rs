@@ -50,7 +50,7 @@ pub struct Landed {
 }
 
 impl Flights {
-    /// Sends the file, kills the node `kills` times on the way, and holds the table against the
+    /// Sends the file, kills the node `kills` times on the way, and compares the table with the
     /// file.
     pub async fn run(&self, seed: &mut Seed) -> anyhow::Result<Landed> {
         let committed = expected(&self.file)?;
@@ -74,7 +74,7 @@ impl Flights {
         let seconds = started.elapsed().as_secs_f64();
         ensure!(sender.0.wait()?.success(), "outbox send failed ({seed})");
         drop(node);
-        // Sent once more, nothing is sent: the file's position is in the database.
+        // A repeated command sends nothing, because the database has the file's position.
         ensure!(
             self.send().status()?.success(),
             "outbox send failed when repeated"

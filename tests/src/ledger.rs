@@ -1,4 +1,4 @@
-//! Holds what was committed against what was applied: lost, out of order, applied twice.
+//! Compares what was committed with what was applied: lost, out of order, applied twice.
 
 use std::collections::HashMap;
 
@@ -9,11 +9,11 @@ pub struct Entry {
     pub topic: String,
     /// Its key; `None` has no order.
     pub key: Option<String>,
-    /// Its body: what tells one entry from another.
+    /// Its body, which identifies the entry.
     pub payload: String,
 }
 
-/// The three counts that must be 0, and one more.
+/// The violations that were found. Every count must be 0.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     /// Committed and never applied.
@@ -29,7 +29,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Whether every promise held.
+    /// Whether every guarantee held.
     pub fn is_clean(&self) -> bool {
         self.lost + self.out_of_order + self.applied_twice + self.unexpected == 0
     }
@@ -44,7 +44,7 @@ impl Verdict {
 /// Compares `committed`, in the order of commits, with `applied`, in the order of effects.
 pub fn verify(committed: &[Entry], applied: &[Entry]) -> Verdict {
     let mut verdict = Verdict::default();
-    // Equal entries are told apart by their count: the n-th applied is the n-th committed.
+    // Equal entries are matched by their count: the n-th applied is the n-th committed.
     let mut places: HashMap<&Entry, Vec<usize>> = HashMap::with_capacity(committed.len());
     for (at, entry) in committed.iter().enumerate() {
         places.entry(entry).or_default().push(at);

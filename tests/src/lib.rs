@@ -7,7 +7,7 @@
 //! - [`flights`]: real events end to end, with kills on the way.
 //! - [`servers`]: every other server, Apache Kafka for one.
 //! - [`librdkafka`]: its load generator and its own tests.
-//! - [`condition`]: waiting for what nobody announces.
+//! - [`condition`]: polling for a condition.
 //! - [`ledger`]: what was committed against what was applied.
 //! - [`seed`]: random numbers that replay.
 
@@ -47,7 +47,7 @@ pub fn destination(name: &str, start: Start) -> Destination {
 /// When it was not built.
 pub fn example(name: &str) -> PathBuf {
     let own = std::env::current_exe().expect("its own path");
-    // A test lies in `target/debug/deps`, an example in `target/debug/examples`.
+    // A test is in `target/debug/deps`, an example in `target/debug/examples`.
     let profile = own.ancestors().nth(2).expect("a folder of cargo");
     let example = profile.join("examples").join(name);
     assert!(

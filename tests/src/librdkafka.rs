@@ -31,7 +31,7 @@ impl Librdkafka {
     /// Builds the library and its load generator, unless that was done before.
     ///
     /// # Errors
-    /// When the sources cannot be had, or something is missing to build them.
+    /// The sources cannot be fetched, or a build dependency is missing.
     pub fn build() -> Result<Self> {
         let kept = target_folder()?.join("librdkafka");
         std::fs::create_dir_all(&kept)?;
@@ -89,7 +89,7 @@ impl Librdkafka {
         Ok(())
     }
 
-    /// Builds the test suite as well; answers its runner.
+    /// Builds the test suite as well, and returns its runner.
     ///
     /// # Errors
     /// When it does not build.
@@ -104,8 +104,8 @@ impl Librdkafka {
     }
 }
 
-/// Where topics get three replicas, for the suite's authors have three brokers; nothing in these
-/// files needs more than one. (File, what stands there, what one broker can do.)
+/// The patches from three replicas to one, as (file, original, replacement). The suite assumes
+/// three brokers, but these tests need only one.
 const THREE_REPLICAS: [(&str, &str, &str); 4] = [
     ("0098-consumer-txn.cpp", ", 3, 5000)", ", 1, 5000)"),
     ("0103-transactions.c", ", 3, 5000)", ", 1, 5000)"),
@@ -113,7 +113,7 @@ const THREE_REPLICAS: [(&str, &str, &str); 4] = [
     ("0111-delay_create_topics.cpp", ", 1, 3);", ", 1, 1);"),
 ];
 
-/// Fetches the crate; answers the folder of the library's sources within it.
+/// Fetches the crate, and returns the directory of the library's sources within it.
 fn sources(folder: &Path) -> Result<PathBuf> {
     let manifest = format!(
         "[package]\nname = \"sources\"\nversion = \"0.0.0\"\nedition = \"2024\"\n\

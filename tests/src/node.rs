@@ -46,7 +46,7 @@ pub struct NodeOptions {
     pub relay: bool,
     /// Applies what arrives.
     pub consumer: bool,
-    /// [`LEASE_TTL`], unless told otherwise.
+    /// Default: [`LEASE_TTL`].
     pub lease_ttl: Duration,
 }
 

@@ -34,14 +34,15 @@ const PAYLOAD: usize = 200;
 const ROUNDS: usize = 3;
 /// Spare messages for each round: a consumer continues for a moment after it was asked to stop.
 const OVERRUN: u64 = (2 * WORKERS * QUEUE_RECORDS_MAX) as u64;
-/// Workers where they wait for each message by itself.
+/// The number of workers when each message is handled on its own.
 const MANY_WORKERS: usize = 16;
 
 /// One of a thousand keys, for which a handler takes a hundred times as long.
 const SLOW_KEY: &[u8] = b"key-7";
 const SLOW: Duration = Duration::from_millis(200);
 const QUICK: Duration = Duration::from_millis(2);
-/// Messages beside the slow key: three times what fits into the queues of the workers, where nobody waits for it.
+/// Messages beside the slow key: three times what fits into the workers' queues, which would
+/// otherwise hide its effect.
 const BESIDE: u64 = 3 * (MANY_WORKERS * QUEUE_RECORDS_MAX) as u64;
 
 /// The effect of a message is one row, and no constraint forbids a second one.
@@ -146,7 +147,8 @@ impl Stage {
         Ok(())
     }
 
-    /// A consumer of so many workers and records in a transaction, and the same writes without an inbox, in turn.
+    /// Alternates between a consumer with this number of workers and batch size, and the same
+    /// writes without an inbox.
     async fn pairs(
         &self,
         run: Run,
@@ -181,8 +183,8 @@ impl Stage {
         })
     }
 
-    /// The rate of all other keys beside a slow one, over their rate beside one that is as quick as they are. Handlers
-    /// only wait, as for an answer from elsewhere, so that nothing but the consumer can keep them apart.
+    /// Returns the rate of the other keys beside a slow key, divided by their rate beside a normal
+    /// one. Handlers only sleep, as in a remote call, so any interference comes from the consumer.
     async fn slow_key(&self, run: Run) -> anyhow::Result<f64> {
         let mut ratios = Vec::new();
         for n in 0..ROUNDS {
@@ -242,7 +244,7 @@ impl Stage {
         Ok(rate)
     }
 
-    /// Rows a second of so many clients that write `batch` of them in each transaction.
+    /// Rows a second of `workers` clients that write `batch` of them in each transaction.
     async fn bare(&self, workers: usize, batch: usize, count: u64) -> anyhow::Result<f64> {
         let each = (count as usize).div_ceil(workers * batch);
         let began = Instant::now();
@@ -265,7 +267,7 @@ impl Stage {
     }
 }
 
-/// The consumer of [`Stage::pairs`] with so many records in a transaction.
+/// The consumer of [`Stage::pairs`] with `batch` records in a transaction.
 fn name(batch: usize) -> String {
     format!("batches-of-{batch}")
 }

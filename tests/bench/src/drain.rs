@@ -1,4 +1,4 @@
-//! How fast a backlog goes: PostgreSQL → relay → fsynced log, against COPY of the same rows.
+//! How fast a backlog drains: PostgreSQL → relay → fsynced log, against COPY of the same rows.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -67,8 +67,8 @@ async fn timed_drain(rig: &Rig, destination: &str, count: u64) -> anyhow::Result
     Ok(count as f64 / seconds)
 }
 
-/// Messages a second into `broker`, from its first answer until it has taken `count`: what a relay does
-/// while it runs, and not how it starts.
+/// Returns the messages per second into `broker`, from its first response until it has accepted
+/// `count`. That excludes the relay's start.
 pub async fn drain_into(
     rig: &Rig,
     destination: &str,
@@ -85,7 +85,7 @@ pub async fn drain_into(
     Ok(rate)
 }
 
-/// Rows a second of `COPY … TO STDOUT (FORMAT binary)` of every row behind `from`.
+/// Rows a second of `COPY … TO STDOUT (FORMAT binary)` of every row after `from`.
 async fn copy(rig: &Rig, from: i64) -> anyhow::Result<f64> {
     let statement = format!(
         "copy (select seq, id, topic, key, payload, content_type, headers, created_at \

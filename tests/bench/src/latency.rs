@@ -20,7 +20,7 @@ const RUNS: usize = 5;
 /// Connections that enqueue.
 const WRITERS: u32 = 16;
 
-/// What is enqueued while somebody watches.
+/// The load during a measurement.
 #[derive(Clone, Copy, Debug)]
 pub struct Load {
     /// For how long.
@@ -38,9 +38,9 @@ pub struct Load {
 pub struct Latency {
     /// Median.
     pub p50: f64,
-    /// 99 of 100 were faster.
+    /// The 99th percentile.
     pub p99: f64,
-    /// 999 of 1,000 were faster.
+    /// The 99.9th percentile.
     pub p999: f64,
     /// Median fdatasync of 4 KiB on the same disk meanwhile.
     pub fdatasync_p50: f64,
@@ -154,8 +154,8 @@ async fn warm_up(rig: &Rig, broker: &Metered, payload: usize) -> anyhow::Result<
     broker.wait_for(WARM_UP).await
 }
 
-/// Enqueues by a Poisson process; answers the committed ids with the moment their commit returned, and the
-/// rate reached.
+/// Enqueues by a Poisson process; returns the committed ids with the moment their commit returned,
+/// and the rate reached.
 async fn enqueue(rig: &Rig, load: Load) -> anyhow::Result<(Vec<(Uuid, Instant)>, f64)> {
     let committed = Arc::new(Mutex::new(Vec::new()));
     let started = Instant::now();

@@ -21,7 +21,7 @@ impl FdatasyncProbe {
         Self { stop, thread }
     }
 
-    /// Stops; answers each sync's time in milliseconds.
+    /// Stops, and returns each sync's time in milliseconds.
     pub fn stop(self) -> anyhow::Result<Vec<f64>> {
         self.stop.store(true, Ordering::Relaxed);
         let times = self
@@ -59,7 +59,7 @@ pub fn cpu_seconds(pids: &[u32]) -> f64 {
 
 fn ticks_of(pid: u32) -> Option<u64> {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-    // Fields are counted behind the command's closing parenthesis, for it may hold spaces.
+    // Fields are counted after the command's closing parenthesis, because its name may hold spaces.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let tick = |at: usize| fields.get(at).and_then(|f| f.parse::<u64>().ok());
     // utime, stime, and the same of children that were waited for (backends that ended).

@@ -28,7 +28,7 @@ const PAYLOAD: usize = 200;
 const ROUNDS: usize = 3;
 const DESTINATION: &str = "orders";
 
-/// Messages that the log never got, though the relay was told so.
+/// Messages that the broker log acknowledged, but never stored.
 const LOST: u64 = 100;
 /// Messages that the log has, and the consumer has not applied.
 const SKIPPED: u64 = 37;
@@ -80,7 +80,7 @@ struct Stage {
 #[derive(Debug)]
 struct Found {
     seconds: f64,
-    /// The most that it ever had in memory.
+    /// Its peak resident memory.
     memory_mib: f64,
 }
 
@@ -131,7 +131,7 @@ impl Stage {
         relay.stop().await
     }
 
-    /// Has a consumer apply them, and the outbox forget those that are to be foreign.
+    /// Has a consumer apply them, and deletes from the outbox those that must appear as unexpected.
     async fn apply(&self) -> anyhow::Result<()> {
         let missing: Vec<Seq> = self.harm.lost.union(&self.harm.skipped).copied().collect();
         let applied = "insert into outbox.inbox (consumer, message_id, accepted_at)
@@ -151,7 +151,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Runs the command, whose answer must be exactly right.
+    /// Runs the command, whose report must be exactly right.
     async fn find(&self) -> anyhow::Result<Found> {
         let report = self.folder.path().join("report.json");
         let mut command = Command::new(outbox()?);
@@ -170,8 +170,8 @@ impl Stage {
         Ok(found)
     }
 
-    /// The same while a relay sends every message once more; and how many it has sent until the first of the two was
-    /// done, and how many a second.
+    /// Like `find`, while a relay resends every message. Also returns how many it sent until either
+    /// finished, and its rate.
     async fn find_beside_a_relay(&self, name: &str) -> anyhow::Result<(Found, u64, f64)> {
         self.rig.declare(name, Start::Beginning).await?;
         let relay = self.rig.relay(name).await?;
@@ -208,7 +208,7 @@ impl Stage {
     }
 }
 
-/// Runs `command` to its end; answers its exit status, too.
+/// Runs `command` to its end, and also returns its exit status.
 fn watched(mut command: Command) -> anyhow::Result<(Option<i32>, Found)> {
     let started = Instant::now();
     let mut child = command.spawn()?;
@@ -217,7 +217,7 @@ fn watched(mut command: Command) -> anyhow::Result<(Option<i32>, Found)> {
         memory_mib: 0.0,
     };
     loop {
-        // The most that it had is gone with the process, so the last look is the one that counts.
+        // The peak cannot be read after the process exits, so the last sample counts.
         let most = memory_mib(child.id(), "VmHWM");
         found.memory_mib = most.unwrap_or(found.memory_mib);
         if let Some(status) = child.try_wait()? {
@@ -228,7 +228,7 @@ fn watched(mut command: Command) -> anyhow::Result<(Option<i32>, Found)> {
     }
 }
 
-/// What is done to some messages.
+/// The discrepancies that are planted.
 struct Harm {
     lost: BTreeSet<Seq>,
     skipped: BTreeSet<Seq>,
@@ -241,7 +241,7 @@ impl Harm {
         let all = LOST + SKIPPED + REPEATED;
         ensure!(count >= all, "{count} messages are too few: it takes {all}");
         let part = |from: u64, harmed: u64| {
-            // A prime number of steps on each time, so that none of the three has a stretch of its own.
+            // A prime stride interleaves the three kinds, so that none is one contiguous range.
             let places = (from..from + harmed).map(|n| n * 79 % all + 1);
             places.map(|place| (place * (count / all)) as Seq).collect()
         };
@@ -252,7 +252,7 @@ impl Harm {
         })
     }
 
-    /// Whether `report` tells all of it, and nothing else.
+    /// Checks that `report` shows exactly these discrepancies.
     fn check(&self, report: &Value, count: u64) -> anyhow::Result<()> {
         let missing = LOST + SKIPPED;
         let expected = [

@@ -34,7 +34,7 @@ pub struct Rig {
     pub server: Server,
     /// The database's URL, as superuser.
     pub url: String,
-    /// Connections for the load and for questions.
+    /// Connections for the load and for queries.
     pub pool: PgPool,
     /// Where logs go: the same disk as the server's.
     pub dir: tempfile::TempDir,
@@ -158,7 +158,7 @@ impl Rig {
         let (topic, payload) = (crate::load::TOPIC, "x".repeat(size));
         let mut left = count;
         while left > 0 {
-            // A relay's house-keeping would come too late for so many.
+            // A relay's maintenance would attach partitions too late for this many rows.
             let attach = "select count(*) from generate_series(1, 16) where outbox.maintain_attach() is not null";
             self.number(attach).await?;
             let n = left.min(1_000_000);
@@ -176,7 +176,7 @@ impl Rig {
         Ok(())
     }
 
-    /// Writes `count` rows into `table`; `line` answers each in COPY's text format.
+    /// Writes `count` rows into `table`; `line` returns each in COPY's text format.
     pub async fn copy(
         &self,
         table: &str,
@@ -194,7 +194,7 @@ impl Rig {
         Ok(())
     }
 
-    /// Runs a statement that answers one number.
+    /// Runs a statement that returns one number.
     pub async fn number(&self, sql: &'static str) -> anyhow::Result<i64> {
         Ok(sqlx::query_scalar(sql).fetch_one(&self.pool).await?)
     }
@@ -206,7 +206,7 @@ impl Rig {
             .context("the server runs as a process of this machine")
     }
 
-    /// Removes the logs of relays that were stopped: of a long run they would fill the disk.
+    /// Deletes the broker logs of stopped relays, which would fill the disk in a long run.
     pub fn forget_logs(&self) -> anyhow::Result<()> {
         for entry in std::fs::read_dir(self.dir.path())? {
             let path = entry?.path();
@@ -244,7 +244,7 @@ impl Running {
     }
 }
 
-/// Called with each message that was sent, when the broker has answered for its batch.
+/// Called with each message that was sent, when the broker has acknowledged its batch.
 pub type OnSent = Box<dyn Fn(&Pending, Instant) + Send + Sync>;
 
 /// A broker that counts what the real one behind it acknowledged.

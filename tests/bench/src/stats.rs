@@ -13,7 +13,7 @@ pub fn percentile(values: &[f64], p: f64) -> f64 {
     sorted.get(rank - 1).copied().unwrap_or(0.0)
 }
 
-/// Rounded to three digits behind the point, for printing.
+/// Rounds to three decimal places, for printing.
 pub fn round(value: f64) -> f64 {
     (value * 1_000.0).round() / 1_000.0
 }

@@ -1,4 +1,4 @@
-//! The state that a server's memory is in after a day.
+//! Fills the page cache, as on a server that has run for a day.
 
 use std::fs::File;
 use std::io::Write;
@@ -6,28 +6,28 @@ use std::io::Write;
 use anyhow::Context;
 use tempfile::TempDir;
 
-/// What the benchmark, its servers and their page cache are left with.
+/// The memory that is left for the benchmark, its servers and their page cache.
 const LEFT: u64 = 5 << 30;
-/// Part of it that no page cache is made of: what programs take.
+/// The part of it that stays free for the processes.
 const SPARE: u64 = 1 << 30;
 const CHUNK: usize = 1 << 20;
 
-/// Memory that nobody else gets until this is dropped.
+/// Holds memory until it is dropped.
 pub struct Warm {
     _memory: Vec<u8>,
     _page_cache: TempDir,
 }
 
-/// Takes all but 5 GiB of the free memory, and fills the rest with a page cache that new pages take
-/// the place of.
+/// Takes all but 5 GiB of the free memory, and fills the rest with cached pages that can be
+/// evicted.
 ///
-/// On a server that has run for a day no memory is free: a new page of the cache was another one's
-/// before. On a fresh virtual machine it comes from the host instead, which on some takes 10 µs for
+/// On a server that has run for a day no memory is free: a new page of the cache replaces an old
+/// one. On a fresh virtual machine it comes from the host instead, which on some takes 10 µs for
 /// each 4 KiB, as long as writing 60 KiB, and is paid by whatever appends to files.
 pub fn fill() -> anyhow::Result<Warm> {
-    // Not 0, for pages of zeros may stay imaginary.
+    // Not 0, because the kernel may not allocate pages of zeros.
     let memory = vec![1; free()?.saturating_sub(LEFT) as usize];
-    // Beside the program, for the system's folder of temporary files may be made of memory.
+    // Beside the executable, because the temporary directory may be a tmpfs.
     let program = std::env::current_exe()?;
     let page_cache = tempfile::tempdir_in(program.parent().context("the program lies somewhere")?)?;
     let mut file = File::create(page_cache.path().join("warm"))?;

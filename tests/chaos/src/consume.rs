@@ -1,4 +1,4 @@
-//! A consumer whose handler fails, dawdles and panics, by seed. Each application is a row.
+//! A consumer whose handler fails, stalls and panics, by seed. Each application is a row.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -39,7 +39,7 @@ const APPLY_BATCH: &str = "insert into applied (messages, ids) values (?, ?)";
 /// Consumes until `shutdown`.
 ///
 /// # Errors
-/// When the consumer gives up.
+/// The consumer stops with an error.
 pub async fn run(arguments: Arguments, shutdown: CancellationToken) -> Result<()> {
     let source = source(&arguments.broker, &arguments.group).await?;
     let moods = Arc::new(Mutex::new(Seed::new(arguments.seed)));

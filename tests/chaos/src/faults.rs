@@ -1,4 +1,4 @@
-//! What happens to the programs, by seed: kills and pauses, and the way back.
+//! Seeded faults: kills and pauses programs, and then restarts or resumes them.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -35,8 +35,8 @@ impl Crash for Server {
     }
 }
 
-/// Breaks one thing after the other until `end`, and leaves everything running. Answers which programs
-/// ended by themselves.
+/// Breaks one thing after the other until `end`, and leaves everything running. Returns which
+/// programs ended by themselves.
 ///
 /// # Errors
 /// When something cannot be started again.
@@ -49,7 +49,7 @@ pub async fn inflict(
     while Instant::now() < end {
         sleep(Duration::from_millis(seed.random_range(100..CALM_MAX))).await;
         findings.extend(rig.supervise().await?);
-        // What a relay has counted goes with it.
+        // A relay's counters are lost when it exits.
         rig.count_duplicates().await;
         let away = Duration::from_millis(seed.random_range(0..AWAY_MAX));
         match seed.random_range(0..100) {
@@ -95,7 +95,7 @@ pub(crate) async fn restart(program: &Mutex<Program>, away: Duration) -> Result<
     Ok((!has_stopped).then(|| Finding::of(what)))
 }
 
-/// As a virtual machine that is moved, or a laptop that is closed.
+/// Suspends a program, as the migration of a virtual machine or a laptop's sleep does.
 pub(crate) async fn pause(program: &Mutex<Program>, away: Duration) -> Result<()> {
     let program = program.lock().await;
     info!(?away, "pause {}", program.name);

@@ -266,7 +266,7 @@ impl Ledger {
         call.delivered.iter().map(|held| count - held).sum()
     }
 
-    /// Returns everything that is wrong. `consumed` says that consumers ran.
+    /// Returns everything that is wrong. `consumed` means that consumers ran.
     pub fn findings(&self, consumed: bool) -> Vec<Finding> {
         let mut found = self.found.clone();
         for (number, call) in self.calls.iter().enumerate() {

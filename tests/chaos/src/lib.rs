@@ -1,19 +1,19 @@
-//! An outside witness of every promise. It knows what README and the documents say, and uses what users
-//! have: the `outbox` program, SQL, and Kafka's protocol.
+//! Black-box fault tests of the documented guarantees. They use only what users have: the `outbox`
+//! program, SQL, and Kafka's protocol.
 //!
 //! A tour, in reading order:
 //!
-//! - [`run`]: the trials that were asked for, one after the other, and what is left behind.
+//! - [`run`]: runs the selected trials, and keeps the files of failed ones.
 //! - [`rig`]: the programs under test on a database of their own.
 //! - [`writing`]: services that write a ledger beside their messages, in the same transaction.
-//! - [`scenarios`]: named ways to break a promise; [`rounds`]: random ones, with [`faults`].
-//! - [`trial`]: what is done to a rig; [`witness`]: waiting for what was promised; [`log`]: reading the log
+//! - [`scenarios`]: named failure scenarios; [`rounds`]: random ones, with [`faults`].
+//! - [`trial`]: what is done to a rig; [`witness`]: waiting for delivery; [`log`]: reading the log
 //!   back; [`judge`]: the verdict.
 //! - [`mysql`]: the random run on MySQL and MariaDB. [`stores`]: the one with many databases. Both
 //!   are judged by [`ledger`].
 //! - `siege`: the broker alone, among attackers and honest users.
 //! - [`service`]: the Rust programs that `cargo xtask chaos --pairs` runs.
-//! - [`consume`]: a consumer with moods. [`limits`]: every bound.
+//! - [`consume`]: a consumer that fails at random. [`limits`]: every bound.
 
 pub mod consume;
 pub mod faults;

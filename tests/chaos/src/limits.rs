@@ -2,37 +2,37 @@
 
 use std::time::Duration;
 
-/// Relays that share the destinations: with fewer than two nobody could take over.
+/// Relays that share the destinations: with fewer than two there is no failover.
 pub const RELAYS: usize = 2;
 
 /// The default number of destinations. With more than there are relays, one relay leads several.
 pub const DESTINATIONS: u8 = 3;
 
-/// Consumers in a random run, unless told otherwise.
+/// The default number of consumers in a random run.
 pub const CONSUMERS: usize = 2;
 
-/// After this time without a beat a relay counts as dead. Shorter than the default, so that a short
-/// run sees many take-overs; long enough for a machine that is busy.
+/// After this time without a heartbeat a relay counts as dead. Shorter than the default, so that a
+/// short run sees many take-overs; long enough for a machine that is busy.
 pub const LEASE_TTL: &str = "2s";
 
-/// The log may stand still for so long before what is missing counts as missing. Longer than any
-/// pause that the documents name (a lease, a retry, a look at a stopped store).
+/// Undelivered messages count as missing after the broker log has stalled this long. It exceeds
+/// every documented pause: a lease, a retry, and the recheck of a stopped store.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
-/// A copy that publishes what it must not has begun to do so after this time: a lease and its TTL, and the time in
-/// which a relay looks at a stopped store again.
+/// A copy that wrongly publishes has started within this time. It covers a lease's TTL, and a
+/// relay's recheck of a stopped store.
 pub const SILENCE: Duration = Duration::from_secs(8);
 
-/// Time between two looks at how far the log and the consumers are.
+/// The interval between polls of the broker log's and the consumers' progress.
 pub const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// A program that is asked to stop has so long before it is killed: the documents say 10 s.
+/// A program is killed this long after SIGTERM. The documented limit is 10 s.
 pub const STOPS_WITHIN: Duration = Duration::from_secs(15);
 
-/// A program that listens does so within this time: the recovery of a large log included.
+/// The time for a program to start listening, including the recovery of a large broker log.
 pub const STARTS_WITHIN: Duration = Duration::from_secs(60);
 
-/// A relay that is asked for its metrics answers within this time, however busy it is.
+/// The timeout of a request for a relay's metrics, however busy it is.
 pub const ANSWERS_WITHIN: Duration = Duration::from_secs(15);
 
 /// A service waits this long for the response to a wake-up notification.
@@ -44,10 +44,11 @@ pub const SAMPLES: i64 = 5;
 /// Bytes asked for in one fetch of the log.
 pub const FETCH_BYTES: usize = 8 << 20;
 
-/// Bytes of rows that are gathered before they are copied into the books.
+/// Bytes of rows that are gathered before they are copied into the ledger.
 pub const COPY_BYTES: usize = 1 << 20;
 
-/// Length of a round: writers and faults, then a look with everything forgotten still open.
+/// The length of a round of writes and faults. Delivery is then checked while the abandoned
+/// transactions are still open.
 pub const ROUND: Duration = Duration::from_secs(15);
 
 /// Largest payload that the limits of a message allow.

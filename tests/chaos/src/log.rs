@@ -65,7 +65,7 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    /// Of the broker on this port of the machine. Nothing is read yet.
+    /// Returns a reader for the broker on this local port. Nothing is read yet.
     pub fn new(port: u16, topic: &str) -> Self {
         Self {
             client: Client::new(ClientOptions::new(format!("127.0.0.1:{port}"))),
@@ -79,10 +79,10 @@ impl LogReader {
         ports.iter().map(|port| Self::new(*port, topic)).collect()
     }
 
-    /// How many records the log holds, as far as offsets tell.
+    /// Returns the number of records, computed from the offsets.
     ///
     /// # Errors
-    /// When the broker does not answer.
+    /// When the broker does not respond.
     pub async fn records(&mut self) -> Result<i64> {
         Ok(self.ends().await?.iter().sum())
     }
@@ -98,10 +98,11 @@ impl LogReader {
         Ok(ends)
     }
 
-    /// Copies what is new into the books, in steps that need little memory.
+    /// Copies what is new into the ledger, in steps that need little memory.
     ///
     /// # Errors
-    /// When broker or books do not answer, or the log answers nothing where it holds something.
+    /// The broker or the database does not respond, or a fetch returns nothing before the end
+    /// offset.
     pub async fn copy_new(&mut self, books: &mut PgConnection) -> Result<()> {
         let ends = self.ends().await?;
         let mut next = self.next.clone();
@@ -122,7 +123,7 @@ impl LogReader {
         }
         copy.send(rows.as_bytes()).await?;
         copy.finish().await?;
-        // Only now are the rows there.
+        // Advance only after the rows are stored.
         self.next = next;
         Ok(())
     }

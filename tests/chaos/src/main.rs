@@ -45,12 +45,12 @@ async fn main() -> Result<ExitCode> {
     };
     tokio::select! {
         ended = work => ended,
-        // What was started dies with the future that started it.
+        // Dropping the other future kills the processes that it started.
         () = stopped.cancelled() => Ok(ExitCode::from(INTERRUPTED)),
     }
 }
 
-/// Runs the trials, prints the verdicts, and keeps the folder if there is anything to look into.
+/// Runs the trials, prints the verdicts, and keeps the directory after a failure.
 async fn try_everything(options: &Options) -> Result<ExitCode> {
     let seed = options.seed.unwrap_or_else(rand::random);
     let folder = tempfile::Builder::new().prefix("outbox-chaos-").tempdir()?;
@@ -78,7 +78,7 @@ async fn try_everything(options: &Options) -> Result<ExitCode> {
     })
 }
 
-/// Lays siege to a broker, prints the verdict, and keeps the folder if there is anything to look into.
+/// Runs the hostile-client test, prints the verdict, and keeps the directory after a failure.
 #[cfg(feature = "kafka")]
 async fn besiege(arguments: &siege::Arguments) -> Result<ExitCode> {
     let seed = arguments.seed.unwrap_or_else(rand::random);

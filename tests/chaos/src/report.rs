@@ -1,4 +1,4 @@
-//! The ledger, for a person or a program.
+//! Prints the verdicts as a table or as JSON.
 
 use std::fmt::Write;
 

@@ -1,5 +1,5 @@
-//! The random run: rounds of writers and faults. At the end of each, with everything forgotten still
-//! open, all that is committed has to be delivered.
+//! The random run: rounds of writers and faults. At the end of each, with the abandoned
+//! transactions still open, all that is committed has to be delivered.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ use crate::writing::{Deed, Held, Mix, Writer};
 const WRITERS: usize = 8;
 /// Most bulk transactions that begin together in each round.
 const FLIGHT_MAX: u64 = 20;
-/// A run has one of them for so many messages that are asked for.
+/// A run has one of them for every N requested messages.
 const MESSAGES_FOR_BULK: u64 = 10_000;
 /// A service that lost its connection tries again after this time.
 const RECONNECT_AFTER: Duration = Duration::from_millis(50);
@@ -30,7 +30,7 @@ const BULK_MAX: u64 = 100_000;
 /// Rounds until enough is committed, time is up, or something is found.
 ///
 /// # Errors
-/// When something of ours fails.
+/// The test harness fails.
 pub async fn run(trial: &mut Trial, options: &Options, mut seed: Seed) -> Result<()> {
     let end = Instant::now() + Duration::from_secs(options.seconds);
     let mix = Arc::new(Mix {
@@ -90,7 +90,7 @@ async fn foreign(rig: &Rig) -> sqlx::Result<Writer> {
     Ok(writer)
 }
 
-/// One service after the other: whatever the server says, the next one goes on.
+/// Writes until `end`, and reconnects after any error.
 async fn serve(url: String, mix: Arc<Mix>, mut seed: Seed, end: Instant) {
     while Instant::now() < end {
         if serve_connected(&url, &mix, &mut seed, end).await.is_err() {

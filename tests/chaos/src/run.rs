@@ -1,4 +1,4 @@
-//! The trials that were asked for.
+//! Runs the selected trials.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -33,8 +33,8 @@ struct Bench {
 /// Runs them all, in `folder`. Each has a database, brokers and relays of its own.
 ///
 /// # Errors
-/// When something of ours fails before the first trial. A broken promise is no error, and neither is a trial that
-/// could not be brought to its end: both stand in the verdicts.
+/// The harness fails before the first trial. A violated guarantee or an aborted trial is reported
+/// in the verdicts instead.
 pub async fn run(options: &Options, seed: u64, folder: &Path) -> Result<Vec<Verdict>> {
     let _reaper = Reaper::of(folder)?;
     if let Some(count) = options.stores {
@@ -64,7 +64,7 @@ pub async fn run(options: &Options, seed: u64, folder: &Path) -> Result<Vec<Verd
     };
     let mut deeds: Vec<Deed<'_>> = chosen(options).into_iter().map(Deed::Scenario).collect();
     if options.random || deeds.is_empty() {
-        // First, for it takes longest.
+        // First, because it takes longest.
         deeds.insert(0, Deed::Random(options, seed));
     }
     let trials = deeds.iter().enumerate();
@@ -122,7 +122,7 @@ impl Bench {
         ended.unwrap_or_else(|error| Verdict::broken_off(&name, &error))
     }
 
-    /// Each has a server too: some kill it, and none is to suffer from what another one holds open.
+    /// Each trial has its own server, because some kill it or hold transactions open.
     async fn on_a_server(&self, name: &str, deed: &Deed<'_>) -> Result<Verdict> {
         let settings = SETTINGS.map(str::to_owned).to_vec();
         let server = Arc::new(Server::start(ServerOptions { settings }).await?);
@@ -142,7 +142,7 @@ impl Bench {
         .await?;
         let mut trial = Trial::new(rig, self.patience);
         if let Err(error) = deed.act(&mut trial).await {
-            // What was found by then, and what the log holds, may say why.
+            // What was found by then, and what the log holds, may explain the failure.
             let what = format!("broken off: {error:#}");
             trial.findings.push(Finding::of(what));
         }
@@ -155,7 +155,7 @@ impl Bench {
     }
 }
 
-/// Moves the server's files to the others, for whoever wants to know more.
+/// Moves the server's files into `folder`, for debugging.
 pub(crate) async fn keep(server: &Server, folder: &Path) {
     if let Err(error) = try_to_keep(server, folder).await {
         warn!("the database is not kept: {error:#}");
@@ -172,7 +172,7 @@ async fn try_to_keep(server: &Server, folder: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The program to try, and the consumer: unless told otherwise, what lies beside us.
+/// Returns the binary under test and the consumer. By default they are beside this executable.
 fn programs(options: &Options) -> Result<Programs> {
     let us = std::env::current_exe().context("failed to find ourselves")?;
     let moody = us.with_file_name("moody_consumer");

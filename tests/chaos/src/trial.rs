@@ -15,9 +15,9 @@ use crate::witness::{Witness, count};
 /// A rig, and what was found wrong with it so far.
 #[derive(Debug)]
 pub struct Trial {
-    /// What is tried.
+    /// The system under test.
     pub rig: Rig,
-    /// Who watches it.
+    /// Checks its deliveries.
     pub witness: Witness,
     /// What is wrong.
     pub findings: Vec<Finding>,
@@ -41,7 +41,7 @@ pub struct Verdict {
     pub applied: Option<i64>,
     /// How long it took.
     pub seconds: u64,
-    /// Every promise that was broken.
+    /// Every violated guarantee.
     pub findings: Vec<Finding>,
     /// What a run with many stores has measured.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -49,7 +49,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// Of a trial that could not be brought to its end: the error says what did not work.
+    /// Returns the verdict of a trial that `error` aborted.
     pub fn broken_off(name: &str, error: &anyhow::Error) -> Self {
         Self {
             name: name.to_owned(),
@@ -65,7 +65,7 @@ impl Verdict {
 }
 
 impl Trial {
-    /// Of this rig. What is missing counts as missing when nothing has come for `patience`.
+    /// Starts a trial. Undelivered messages count as missing after `patience` without progress.
     pub fn new(rig: Rig, patience: Duration) -> Self {
         Self {
             witness: Witness::of(&rig, patience),
@@ -76,21 +76,21 @@ impl Trial {
         }
     }
 
-    /// Waits until everything that is committed at this moment is delivered. What does not come is
-    /// a finding: it was not, `when`.
+    /// Waits until everything that is committed at this moment is delivered. Missing messages are a
+    /// finding, which `when` labels.
     ///
     /// # Errors
-    /// When books or log cannot be read.
+    /// The ledger or the broker log cannot be read.
     pub async fn expect_delivery(&mut self, when: &str) -> Result<()> {
         let found = self.witness.expect_delivery(&self.rig, when).await?;
         self.findings.extend(found);
         Ok(())
     }
 
-    /// From now on the database on `server` is the one: a copy, or the same one put back.
+    /// Switches to the database on `server`, which is a copy or a restored backup.
     ///
     /// # Errors
-    /// When relays cannot be started, or the books cannot be written.
+    /// When relays cannot be started, or the ledger cannot be written.
     pub async fn go_on_with(&mut self, server: Arc<Server>) -> Result<()> {
         self.one_history = false;
         self.witness = self.witness.of_copy(server.clone(), &self.rig).await?;
@@ -103,7 +103,7 @@ impl Trial {
     /// Messages committed so far.
     ///
     /// # Errors
-    /// When the books cannot be read.
+    /// When the ledger cannot be read.
     pub async fn committed(&self) -> Result<u64> {
         let mut books = self.witness.books().await?;
         let count = count(&mut books, "select id from shop.ledger").await?;
@@ -113,7 +113,7 @@ impl Trial {
     /// Waits for what is still under way, stops everything, and judges.
     ///
     /// # Errors
-    /// When a program cannot be stopped, or books or log cannot be read.
+    /// When a program cannot be stopped, or the ledger or the broker log cannot be read.
     pub async fn judge(mut self, name: &str) -> Result<Verdict> {
         let (rig, witness) = (&self.rig, &mut self.witness);
         let mut findings = self.findings;

@@ -1,4 +1,4 @@
-//! Waiting for what was promised. The witness has the ledger of one database, and reads the log into it.
+//! Waits for delivery, and copies the broker logs into the ledger tables of one database.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use crate::rig::Rig;
 /// Where writers' messages go.
 pub(crate) const TOPIC: &str = "shop.events";
 
-/// Who compares the ledger of a database with each destination's broker log.
+/// Compares the ledger of a database with each destination's broker log.
 #[derive(Debug)]
 pub struct Witness {
     server: Arc<Server>,
@@ -27,7 +27,8 @@ pub struct Witness {
 }
 
 impl Witness {
-    /// Of the rig's database. What is missing counts as missing when nothing has come for `patience`.
+    /// Watches the rig's database. Undelivered messages count as missing after `patience` without
+    /// progress.
     pub fn of(rig: &Rig, patience: Duration) -> Self {
         Self {
             server: rig.server.clone(),
@@ -37,11 +38,11 @@ impl Witness {
         }
     }
 
-    /// Of a copy of that database on `server`, or of the same one after it was put back: the books are
-    /// as old as the copy, so the log is read from its beginning.
+    /// Watches a copy or a restored backup on `server`. Its ledger is as old as the copy, so the
+    /// broker log is read from its beginning.
     ///
     /// # Errors
-    /// When the books cannot be written.
+    /// When the ledger cannot be written.
     pub async fn of_copy(&self, server: Arc<Server>, rig: &Rig) -> Result<Self> {
         let copy = Self {
             server,
@@ -52,10 +53,10 @@ impl Witness {
         Ok(copy)
     }
 
-    /// A connection of its own: the last one may have died with the server.
+    /// Opens a new connection to the ledger, because the last one may have died with the server.
     ///
     /// # Errors
-    /// When the server does not let it in.
+    /// The connection fails.
     pub async fn books(&self) -> Result<PgConnection> {
         let mut books = self.server.connect(&self.database).await?;
         // The joined tables have no index, and no statistics just after they were filled. The
@@ -65,11 +66,11 @@ impl Witness {
         Ok(books)
     }
 
-    /// Waits until everything that is committed at this moment is delivered. What does not come is
-    /// a finding: it was not, `when`.
+    /// Waits until everything that is committed at this moment is delivered. Missing messages are a
+    /// finding, which `when` labels.
     ///
     /// # Errors
-    /// When books or log cannot be read.
+    /// The ledger or the broker log cannot be read.
     pub async fn expect_delivery(&mut self, rig: &Rig, when: &str) -> Result<Vec<Finding>> {
         let mut findings = self.catch_up(rig).await?;
         let what = format!("committed, and not delivered {when}");
@@ -85,7 +86,7 @@ impl Witness {
     /// meanwhile.
     ///
     /// # Errors
-    /// When books or log cannot be read.
+    /// The ledger or the broker log cannot be read.
     pub async fn catch_up(&mut self, rig: &Rig) -> Result<Vec<Finding>> {
         let mut waiting = Waiting::new(rig, self.patience);
         for destination in 0..self.logs.len() {
@@ -99,7 +100,8 @@ impl Witness {
                 if missing == 0 || !came {
                     break;
                 }
-                // Something is there twice, or should not be there: so much is still to come.
+                // Duplicate or unexpected records inflated the count, so wait for the missing ones
+                // too.
                 goal = log.records().await? + missing;
             }
         }
@@ -115,7 +117,7 @@ impl Witness {
     /// Waits until the consumers have applied everything, or stall.
     ///
     /// # Errors
-    /// When the books cannot be read.
+    /// When the ledger cannot be read.
     pub async fn consumers_catch_up(
         &self,
         rig: &Rig,
@@ -135,7 +137,7 @@ impl Witness {
         }
     }
 
-    /// Gives whoever must not publish the time to do it; ends at once when somebody does.
+    /// Gives a relay that must not publish the time to do so. Returns early if a record appears.
     ///
     /// # Errors
     /// When the log cannot be read.
@@ -158,7 +160,7 @@ impl Witness {
     /// Reads what came last, and judges each destination on its own.
     ///
     /// # Errors
-    /// When books or log cannot be read.
+    /// The ledger or the broker log cannot be read.
     pub async fn judge(&mut self, one_history: bool) -> Result<Vec<Finding>> {
         let mut findings = Vec::new();
         for destination in 0..self.logs.len() {
@@ -188,8 +190,8 @@ impl<'a, S> Waiting<'a, S> {
         }
     }
 
-    /// `false` when the number stood still for too long before it came to `goal`. Whoever is asked may be away for
-    /// a while: it may have been started just now.
+    /// Returns `false` if the number stalls before it reaches `goal`. It tolerates errors for a
+    /// while, because the server may have just restarted.
     pub async fn reaches(
         &mut self,
         goal: i64,
@@ -219,7 +221,7 @@ async fn last_applied(books: &mut PgConnection) -> Result<i64> {
 /// How many rows a query has.
 ///
 /// # Errors
-/// When the books cannot be read.
+/// When the ledger cannot be read.
 pub async fn count(books: &mut PgConnection, rows: &'static str) -> Result<i64> {
     let query = AssertSqlSafe(format!("select count(*) from ({rows}) r"));
     Ok(sqlx::query_scalar(query).fetch_one(books).await?)

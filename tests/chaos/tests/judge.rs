@@ -49,7 +49,7 @@ async fn books(database: &TestDb) -> Result<PgConnection> {
     Ok(books)
 }
 
-/// What the judge says after `change`.
+/// Returns the findings after `change`.
 async fn findings(change: &'static str) -> Result<Vec<String>> {
     let database = TestDb::new().await;
     let mut books = books(&database).await?;

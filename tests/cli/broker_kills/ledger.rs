@@ -1,10 +1,10 @@
-//! What the producers were told, kept outside of the broker.
+//! The producers' acknowledgements, recorded outside the broker.
 
 use std::sync::Mutex;
 
 use tokio::sync::watch;
 
-/// A partition: its place in [`PLACES`].
+/// A partition's index, below [`PLACES`].
 pub type Place = usize;
 
 /// Every topic, and how it is flushed: `kill -9` leaves what the operating system has, so that
@@ -20,13 +20,13 @@ const KEYS: u64 = 3;
 /// How a producer sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// `acks=all`; what is not answered is not sent again.
+    /// `acks=all`, without retries.
     Plain,
-    /// With a producer id and sequences; everything is sent until it is answered.
+    /// With a producer id and sequences. It retries until it gets a response.
     Idempotent,
-    /// Several partitions count together or not at all.
+    /// Writes to several partitions atomically.
     Transactional,
-    /// As the relay does: with a publication, until it is answered.
+    /// As the relay does: with a publication, retried until it gets a response.
     Publishing,
 }
 
@@ -38,14 +38,14 @@ pub const KINDS: [Kind; 4] = [
     Kind::Publishing,
 ];
 
-/// What became of records that count together, as far as their producer knows.
+/// The outcome of an atomic group of records, as far as its producer knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Acknowledged, or committed: all of them are to be read.
     Done,
     /// Aborted, or never committed: none is to be read by readers of committed records.
     Undone,
-    /// Asked for and not answered: all or none.
+    /// Sent without a response: either all are stored, or none.
     Unknown,
 }
 
@@ -60,10 +60,10 @@ pub struct Sent {
     pub offset: Option<i64>,
 }
 
-/// Records that count together: a batch, an append of several, a transaction.
+/// An atomic group of records: a batch, an append of several, a transaction.
 #[derive(Clone, Debug)]
 pub struct Unit {
-    /// Who sent them.
+    /// Their producer.
     pub producer: u64,
     /// How.
     pub kind: Kind,
@@ -106,12 +106,12 @@ impl Ledger {
         self.ids.lock().expect("no panic").push(id);
     }
 
-    /// A kill took an answer away.
+    /// Counts a response that a kill has lost.
     pub fn lose(&self) {
         self.lost.send_modify(|n| *n += 1);
     }
 
-    /// How many units have an outcome that is known: rises while the broker answers.
+    /// How many units have an outcome that is known: rises while the broker responds.
     pub fn settled(&self) -> watch::Receiver<u64> {
         self.settled.subscribe()
     }
@@ -141,7 +141,7 @@ pub fn key_of(producer: u64, place: Place, n: u64) -> String {
     format!("{producer}-{place}-{}", n % KEYS)
 }
 
-/// The value of a record follows from who sent it and its number, so that all bytes are known.
+/// The value of a record follows from its producer and its number, so that all bytes are known.
 pub fn value_of(producer: u64, n: u64) -> Vec<u8> {
     let mut value = format!("{producer}/{n}/").into_bytes();
     let filler = (n * 7_919 + producer * 131) % 700;
@@ -149,7 +149,7 @@ pub fn value_of(producer: u64, n: u64) -> Vec<u8> {
     value
 }
 
-/// Producer and number of a value, read from its front; `None` for bytes that nobody sent.
+/// Producer and number of a value, read from its front; `None` for bytes that no producer sent.
 pub fn sender_of(value: &[u8]) -> Option<(u64, u64)> {
     let mut parts = value.splitn(3, |b| *b == b'/');
     let mut number = || std::str::from_utf8(parts.next()?).ok()?.parse().ok();

@@ -1,7 +1,7 @@
 //! `kill -9` of the broker at random instants, under the load of several producers.
 //!
-//! What the producers were told is kept outside of the broker (`ledger`), and at the end held against
-//! all that a reader gets (`reading`, `verdict`).
+//! The producers' acknowledgements are recorded outside the broker (`ledger`), and finally compared
+//! with everything that a reader gets (`reading`, `verdict`).
 
 mod ledger;
 mod producer;
@@ -34,9 +34,9 @@ use wire::Wire;
 const KILLS: u64 = 20;
 /// Producers of each kind.
 const PRODUCERS: u64 = 2;
-/// One start in so many is killed before the broker serves.
+/// The share of starts that are killed before the broker serves.
 const STARTS_KILLED: f64 = 0.2;
-/// After one kill in so many every byte of the log is checked as it was left.
+/// The share of kills after which every byte of the log is verified.
 const VERIFIED: f64 = 0.1;
 
 /// The broker, which dies often.
@@ -72,7 +72,7 @@ impl Victim {
         self.server.kill().expect("killed");
     }
 
-    /// Every byte of the log, as it stands.
+    /// Verifies every byte of the log in its current state.
     fn verify(&self, when: &str) {
         let folder = self.server.folder().join("data");
         let folder = folder.to_str().expect("a path in UTF-8");
@@ -157,7 +157,7 @@ async fn create_topics(address: &str) {
         .await
         .expect("an administrator");
     for (topic, flush) in TOPICS {
-        // Small segments, so that kills meet what happens between two of them.
+        // Small segments, so that kills hit segment rolls.
         let configs = [("flush", flush), ("segment.bytes", "1048576")];
         let configs = configs.map(|(name, value)| (name.to_owned(), value.to_owned()));
         let partitions = Some(PARTITIONS as i32);
@@ -166,7 +166,7 @@ async fn create_topics(address: &str) {
     }
 }
 
-/// Lets the broker answer a random number of times.
+/// Waits for a random number of responses.
 async fn load(ledger: &Ledger, producers: &mut JoinSet<()>, seed: &mut Seed) {
     let mut settled = ledger.settled();
     let goal = *settled.borrow() + seed.random_range(1..300);
@@ -183,7 +183,7 @@ async fn load(ledger: &Ledger, producers: &mut JoinSet<()>, seed: &mut Seed) {
     }
 }
 
-/// The random instant of a kill: up to so many µs from now.
+/// The random instant of a kill: up to `micros` µs from now.
 fn pause(seed: &mut Seed, micros: u64) {
     std::thread::sleep(Duration::from_micros(seed.random_range(0..micros)));
 }
@@ -219,7 +219,7 @@ fn judge(kills: u64, ledger: &Ledger, read: &Read, seed: &Seed) {
     assert!(ledger.lost() >= kills, "the kills took hardly an answer");
 }
 
-/// Says how much of one kind was held against the ledger, and that it was enough to show something.
+/// Prints how many units of one kind were checked, and asserts that they were enough.
 fn tell(kind: Kind, units: &[Unit], read: &Read, kills: u64) {
     let count = verdict::count(kind, units, read);
     eprintln!("{kind:?}: {count:?}");

@@ -34,7 +34,7 @@ pub struct Producer {
     pub wire: Option<Wire>,
 }
 
-/// A batch on its way: it is sent again as it is.
+/// A batch in flight. A retry sends it unchanged.
 pub struct Batch {
     pub place: Place,
     pub numbers: Vec<u64>,
@@ -56,7 +56,7 @@ impl Batch {
 }
 
 impl Producer {
-    /// Sends until told to stop, in its way.
+    /// Produces as `kind` until it is stopped.
     pub async fn run(self, kind: Kind) {
         match kind {
             Kind::Plain => self.plain().await,
@@ -100,7 +100,7 @@ impl Producer {
         self.seed.random_range(0..PLACES)
     }
 
-    /// Sends what has no offset yet and waits for all answers; an error leaves the rest as it is.
+    /// Sends what has no offset yet and waits for all responses; an error leaves the rest as it is.
     pub async fn deliver(
         &mut self,
         transactional_id: Option<&str>,
@@ -130,7 +130,7 @@ impl Producer {
         done
     }
 
-    /// Asks for a producer id until it is answered.
+    /// Requests a producer id until it gets one.
     pub async fn init(&mut self, transactional_id: Option<&str>) -> InitProducerIdResponse {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(transactional_id.map(transactional))
@@ -171,7 +171,7 @@ impl Producer {
                     offset: None,
                 });
             }
-            // What was not answered stays unknown: sent again, it could be there twice.
+            // A batch without a response stays unknown, because a retry could duplicate it.
             let _ = self.deliver(None, &mut batches).await;
             for batch in &batches {
                 let answered = batch.offset.map_or(Outcome::Unknown, |_| Outcome::Done);
@@ -186,7 +186,7 @@ impl Producer {
             let (id, epoch) = (given.producer_id.0, given.producer_epoch);
             self.ledger.given(id);
             let mut sequences: HashMap<Place, i32> = HashMap::new();
-            // Now and then it begins anew, as a program does.
+            // It restarts occasionally, as a real program does.
             for _ in 0..self.seed.random_range(1..200) {
                 if !self.goes_on() {
                     break;
@@ -263,7 +263,7 @@ impl Producer {
                         }
                         break;
                     }
-                    // Stored, and the answer was lost.
+                    // Stored, and the response was lost.
                     Ok(PublishAnswer::Duplicates { indexes }) => {
                         assert_eq!(indexes.len(), records, "an append was stored in part");
                         break;

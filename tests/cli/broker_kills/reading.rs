@@ -34,8 +34,8 @@ pub async fn everything(wire: &mut Wire, place: Place) -> Vec<Seen> {
     seen
 }
 
-/// The records that a reader of committed records sees, who leaves out what the answers name as
-/// aborted.
+/// Returns what a `read_committed` consumer sees. It skips the transactions that the responses list
+/// as aborted.
 pub async fn committed(wire: &mut Wire, place: Place) -> Vec<Seen> {
     let mut seen = Vec::new();
     let mut aborting = HashSet::new();
@@ -59,7 +59,7 @@ pub async fn committed(wire: &mut Wire, place: Place) -> Vec<Seen> {
 }
 
 /// Goes through the batches of a partition, with (producer id, first offset) of the transactions
-/// that the answer names as aborted.
+/// that the response lists as aborted.
 async fn read(
     wire: &mut Wire,
     place: Place,

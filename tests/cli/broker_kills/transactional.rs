@@ -1,5 +1,5 @@
-//! Producers with transactions. After a kill they go on with the open transaction, or leave it and
-//! begin anew, as a client does and as a program that died itself does.
+//! Transactional producers. After a kill they either continue the open transaction, as a client
+//! library does, or abandon it, as a crashed program does.
 
 use std::collections::HashMap;
 use std::io;
@@ -13,11 +13,11 @@ use super::producer::{Batch, IN_FLIGHT, Producer};
 use super::wire::{Stamp, topic_name, transactional};
 
 const VERSION: i16 = 3;
-/// How likely it is that a lost step is asked for again.
+/// The probability that a step without a response is retried.
 const GOES_ON: f64 = 0.6;
 const COMMITS: f64 = 0.7;
 
-/// Who holds the transactional id.
+/// The current owner of the transactional id.
 struct Holder {
     name: String,
     id: i64,
@@ -49,11 +49,11 @@ pub async fn run(mut producer: Producer) {
         // Until a transaction is left open.
         while producer.goes_on() && transaction(&mut producer, &mut holder).await {}
     }
-    // What was left open at the last stop is ended by whoever takes the id.
+    // Initializing the id again ends the transaction that was left open.
     producer.init(Some(&name)).await;
 }
 
-/// Answers whether the holder may go on.
+/// Runs one transaction, and returns whether the holder may continue.
 async fn transaction(producer: &mut Producer, holder: &mut Holder) -> bool {
     let mut batches = Vec::new();
     for _ in 0..producer.seed.random_range(1..=IN_FLIGHT) {

@@ -1,4 +1,4 @@
-//! Holds the ledger against what was read.
+//! Compares the ledger with what was read.
 
 use std::collections::{HashMap, HashSet};
 
@@ -16,14 +16,14 @@ pub struct Read {
 pub struct Count {
     pub done: u64,
     pub undone: u64,
-    /// Not answered, and there.
+    /// Unacknowledged, and stored.
     pub unknown_there: u64,
-    /// Not answered, and not there.
+    /// Unacknowledged, and not stored.
     pub unknown_gone: u64,
     pub records: u64,
 }
 
-/// Every promise that was broken, in words.
+/// Describes every violated guarantee.
 pub fn broken(units: &[Unit], read: &Read) -> Vec<String> {
     let mut broken = Vec::new();
     let all = index(&read.everything);
@@ -43,7 +43,7 @@ pub fn broken(units: &[Unit], read: &Read) -> Vec<String> {
                 broken.push(format!("{who}: acked at {record:?}, is at {at:?}"));
             }
         }
-        // Only transactions make records that are there and do not count.
+        // Only a transaction's records can be stored but invisible.
         let visible = visible(unit, &committed);
         let stored = visible == self::visible(unit, &all);
         let whole = visible == unit.records.len();
@@ -61,8 +61,8 @@ pub fn broken(units: &[Unit], read: &Read) -> Vec<String> {
     broken
 }
 
-/// A producer numbers its records, and sends them to each partition in this order. So numbers that
-/// rise say that no record is there twice, and that every key has its order.
+/// A producer numbers its records, and sends them to each partition in this order. So increasing
+/// numbers prove that no record is there twice, and that every key has its order.
 fn in_order(place: Place, seen: &[Seen], broken: &mut Vec<String>) {
     let mut last: HashMap<u64, u64> = HashMap::new();
     for record in seen {

@@ -1,4 +1,4 @@
-//! A small client that is told when the broker has gone, and that never repeats by itself.
+//! A minimal client that reports a lost connection, and never retries.
 
 use std::io;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use tokio::time::timeout;
 
 use super::ledger::{Place, key_of, topic_of, value_of};
 
-/// A broker that is there and does not answer within this time has failed.
+/// A running broker must respond within this time.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PRODUCE: i16 = 9;
-/// The checksum of a batch stands here, and covers what stands behind it.
+/// The offset of a batch's checksum, which covers the bytes after it.
 const CRC_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
 const PRODUCER_AT: usize = 43;
 const TRANSACTIONAL: i16 = 0x10;
 
-/// Who a batch says that it is from.
+/// The producer fields of a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct Stamp {
     pub id: i64,
@@ -45,7 +45,7 @@ impl Wire {
         Ok(Self { stream, next_id: 1 })
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
     /// When the broker has gone: whether the request was done is unknown.
@@ -54,7 +54,7 @@ impl Wire {
         self.receive::<R>(version, id).await
     }
 
-    /// Sends a request. Answers its correlation id.
+    /// Sends a request. Returns its correlation id.
     pub async fn send<R: Request>(&mut self, version: i16, request: &R) -> io::Result<i32> {
         let id = self.next_id;
         self.next_id += 1;
@@ -74,7 +74,7 @@ impl Wire {
         Ok(id)
     }
 
-    /// The answer to the request with this correlation id, which must be the next one.
+    /// The response to the request with this correlation id, which must be the next one.
     pub async fn receive<R: Request>(&mut self, version: i16, id: i32) -> io::Result<R::Response> {
         let read = async {
             let length = self.stream.read_i32().await?;
@@ -90,7 +90,7 @@ impl Wire {
         Ok(R::Response::decode(&mut body, version).expect("an answer that can be read"))
     }
 
-    /// Sends one batch with `acks=all`. Answers its correlation id.
+    /// Sends one batch with `acks=all`. Returns its correlation id.
     pub async fn send_batch(
         &mut self,
         transactional_id: Option<&str>,
@@ -113,8 +113,8 @@ impl Wire {
         self.send(PRODUCE, &request).await
     }
 
-    /// The answer to [`Wire::send_batch`]: the offset of its first record. A refusal fails the
-    /// test: nothing that the producers send may be refused.
+    /// Reads the response to [`Wire::send_batch`], and returns its first offset. A rejection fails
+    /// the test, because the producers send only valid batches.
     pub async fn receive_offset(&mut self, id: i32) -> io::Result<i64> {
         let answer = self.receive::<ProduceRequest>(PRODUCE, id).await?;
         let answer = &answer.responses[0].partition_responses[0];
@@ -123,7 +123,7 @@ impl Wire {
     }
 }
 
-/// Encodes one batch of a producer's records at the end of `buffer`; answers its size in bytes.
+/// Encodes one batch of a producer's records at the end of `buffer`, and returns its size in bytes.
 pub fn encode(buffer: &mut Vec<u8>, producer: u64, place: Place, numbers: &[u64]) -> usize {
     let none = HeaderBlock::default();
     let mut encoder = BatchEncoder::begin(buffer);

@@ -84,7 +84,8 @@ fn pubsub_by_its_page() {
     delivers_and_consumes("pubsub", server.url(), &subscription);
 }
 
-/// MQTT has no consumer of ours, for its servers keep nothing to go back to: somebody subscribes.
+/// We have no MQTT consumer, because its brokers cannot replay messages. A plain subscriber counts
+/// them.
 #[test]
 fn mqtt_by_its_page() {
     let (runtime, server) = (runtime(), started(mosquitto::start()));

@@ -1,5 +1,4 @@
-//! Each page of the manual in front of its real server: the configuration as it is printed, a relay, and
-//! messages that arrive.
+//! Runs the configuration on each broker's manual page against a real server, and checks delivery.
 
 mod consumed;
 mod inbox;
@@ -45,7 +44,7 @@ fn block<'a>(page: &'a str, language: &str) -> &'a str {
     rest.split("```").next().expect("its end")
 }
 
-/// The page's configuration, of which only the address is another one.
+/// Returns the page's configuration with its address replaced.
 fn configuration(page: &str, address: &str) -> String {
     let line = |line: &str| match line.starts_with("broker ") {
         true => format!("broker = {address:?}\n"),
@@ -103,7 +102,7 @@ fn runtime() -> Runtime {
     Runtime::new().expect("a runtime")
 }
 
-/// Makes the topic at a Kafka, and answers how clients reach it.
+/// Creates the topic, and returns a client configuration for that Kafka.
 fn with_topic(kafka: &Server) -> ClientConfig {
     let mut client = ClientConfig::new();
     client.set("bootstrap.servers", kafka.address());
@@ -211,7 +210,7 @@ fn postgres_by_its_page() {
     });
 }
 
-/// A receiver that says 200 to everything, one connection after the other.
+/// A receiver that returns 200 for everything, one connection after the other.
 #[test]
 fn webhooks_by_their_page() {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -220,7 +219,7 @@ fn webhooks_by_their_page() {
     let counter = taken.clone();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            // Whoever looks whether it is there sends nothing.
+            // A connection check sends no request.
             if take(stream).unwrap_or_default() {
                 counter.fetch_add(1, Ordering::Relaxed);
             }

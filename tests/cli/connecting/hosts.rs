@@ -22,7 +22,7 @@ async fn long_host_list_finds_the_requested_server_and_follows_a_promotion() {
         let hosts = hosts.join(",");
         format!("postgres://postgres@{hosts}/postgres?connect_timeout=30&{query}")
     };
-    // Nobody listens on port 1.
+    // Nothing listens on port 1.
     for (ports, query, expected) in [
         (&["1", s, p][..], "", p),
         (&[s, p], "target_session_attrs=read-write", p),

@@ -1,4 +1,4 @@
-//! The OpenAPI document and the server say the same.
+//! The OpenAPI document and the server agree.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use uuid::Uuid;
 
 use super::world::{MAIL, SHOP, World, answer, order_of};
 
-/// What was asked, as the document writes it, and the status that came.
+/// Each request's operation, as the document names it, and its response's status.
 type Seen = BTreeSet<(String, String, u16)>;
 
-/// Asks, and notes what was answered; the text of an error must say `expected`.
+/// Sends requests and records their statuses. An error's text must contain `expected`.
 struct Asker<'a> {
     world: &'a World,
     document: &'a Value,
@@ -181,7 +181,7 @@ async fn the_openapi_document_is_what_the_server_does() {
         "has reached the limit of 2 undecided messages",
     );
 
-    // Others' messages are none.
+    // A client cannot see another client's messages.
     for verdict in ["commit", "rollback"] {
         asker.ask(
             MAIL,
@@ -225,12 +225,13 @@ async fn the_openapi_document_is_what_the_server_does() {
         "",
         "send the request again",
     );
-    // Refused before it is read, let alone kept.
+    // Rejected before its body is read or stored.
     let (status, _) = world.ask(SHOP, "POST", prepare, &" ".repeat(3 << 20));
     assert_eq!(status, 413);
 
     let first = world.begin_request(SHOP);
-    // It has its turn by now. One that has to wait for the others may be cut off before its own time is over.
+    // The server is reading that request by now. One that is still queued may be closed before its
+    // own timeout.
     let (status, _) = world.ask(SHOP, "GET", "/v1/openapi.json", "");
     assert_eq!(status, 200);
     let _others: Vec<_> = (0..200).map(|_| world.begin_request(SHOP)).collect();

@@ -1,4 +1,5 @@
-//! Prepared messages: sent once and only when the service has committed, whoever dies in between.
+//! Prepared messages: sent once and only when the service has committed, whichever process dies in
+//! between.
 
 mod contract;
 pub mod world;
@@ -54,7 +55,8 @@ async fn the_same_request_prepares_one_message() {
     assert_eq!(world.arrived(1), [id]);
 }
 
-/// A service that commits or gives up as fast as it can stores no more than its undecided messages.
+/// A service that commits or rolls back as fast as it can stores no more than its undecided
+/// messages.
 #[tokio::test]
 async fn the_payload_of_a_decided_message_is_not_kept() {
     let world = World::new(1).await;
@@ -72,7 +74,7 @@ async fn the_payload_of_a_decided_message_is_not_kept() {
     assert!(kept < 1_000, "{kept} bytes");
 }
 
-/// Whoever has a token can begin any number of requests, and end none.
+/// A client with a token can begin any number of requests without finishing them.
 #[tokio::test]
 async fn one_client_with_half_sent_requests_shuts_out_no_other() {
     let world = World::new(10).await;
@@ -87,14 +89,14 @@ async fn one_client_with_half_sent_requests_shuts_out_no_other() {
         .expect("served");
 }
 
-/// Requests that wait for their turn are not read from, and so cannot give way; whoever says nothing can.
+/// Connections with queued requests are not read, and so cannot be evicted. Idle ones can.
 #[tokio::test]
 async fn connections_that_cannot_give_way_shut_out_nobody() {
     let world = World::new(10).await;
     let connect = |count| -> Vec<_> { (0..count).map(|_| world.connect()).collect() };
     let (waiting, _silent) = (connect(62), connect(191));
     let worked_on = [world.begin_request(SHOP), world.begin_request(SHOP)];
-    // Whoever came before this one has been let in.
+    // This response proves that all earlier connections were accepted.
     assert_eq!(world.ask(MAIL, "GET", "/v1/openapi.json", "").0, 200);
     for stream in &waiting {
         begin(stream, SHOP);
@@ -109,7 +111,7 @@ async fn connections_that_cannot_give_way_shut_out_nobody() {
     }
 }
 
-/// Somebody's open transaction holds a key, and a client hangs up and asks again, as it should.
+/// Another open transaction holds a key, and a client disconnects and retries, as it should.
 #[tokio::test]
 async fn one_client_whose_commits_are_blocked_shuts_out_no_other() {
     let world = World::new(10).await;
@@ -175,7 +177,8 @@ async fn a_relay_that_is_killed_between_the_calls_forgets_nothing() {
     assert_eq!(arrived, [told, silent].into());
 }
 
-/// It does not know, fails, talks nonsense, sends the relay elsewhere, or hangs: nothing is decided until it says so.
+/// The service does not know, fails, returns garbage, redirects or hangs. Only a verdict decides a
+/// message.
 #[tokio::test]
 async fn a_check_url_that_gives_no_verdict_decides_nothing_and_somebody_is_told() {
     let world = World::new(10).await;
@@ -216,7 +219,7 @@ async fn decided_messages_are_forgotten_after_three_days() {
                       decided_at = decided_at - case id when $1 then interval '73 hours' else '0' end";
     let aged = sqlx::query(age).bind(old).execute(world.database.pool());
     aged.await.expect("written");
-    // The relay keeps house as well, and only one does so at a time.
+    // The relay also runs maintenance, and only one process can at a time.
     let swept = async || {
         let pool = world.database.pool();
         let sweep = "select outbox.maintain_sweep('1 hour')";
@@ -232,7 +235,7 @@ async fn decided_messages_are_forgotten_after_three_days() {
     assert_eq!(world.decide(open, "commit").0, 200);
 }
 
-/// What a service does about a message that it has prepared, and what its transaction came to.
+/// What a service does about a message that it has prepared, and the outcome of its transaction.
 #[derive(Clone, Copy)]
 struct Plan {
     committed: bool,
@@ -284,7 +287,7 @@ async fn of_a_thousand_exactly_the_committed_ones_arrive_once() {
     assert_eq!(arrived, committed, "{random}");
 }
 
-/// Prepares and decides as planned; answers the ids of what was committed.
+/// Prepares and decides as planned, and returns the ids of what was committed.
 fn work(world: &World, plans: &[Plan]) -> Vec<Uuid> {
     let mut committed = Vec::new();
     for (order, plan) in plans.iter().enumerate() {
@@ -293,7 +296,7 @@ fn work(world: &World, plans: &[Plan]) -> Vec<Uuid> {
             true => (COMMITTED, "commit"),
             false => (ROLLED_BACK, "rollback"),
         };
-        // Its own transaction: from here on it knows.
+        // This stands for the service's own transaction, after which it knows the verdict.
         world.service.will_say(id, says);
         if plan.committed {
             committed.push(id);

@@ -19,12 +19,12 @@ pub const MAIL: &str = "the-token-of-the-mail";
 
 const LOG: &str = "relay.log";
 
-/// What a service says of one message when it is asked.
+/// A service's response to the check of one message.
 #[derive(Clone, Copy, Debug)]
 pub enum Says {
     /// Status and body.
     This(u16, &'static str),
-    /// Takes the question, and never answers.
+    /// Accepts the request, and never responds.
     Nothing,
 }
 
@@ -40,7 +40,7 @@ impl Service {
         self.0.lock().expect("whole").insert(id, says);
     }
 
-    /// Listens until the test ends; answers where.
+    /// Listens until the test ends, and returns its address.
     fn serve(&self) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
@@ -83,7 +83,8 @@ pub struct World {
 }
 
 impl World {
-    /// A relay with the rights of one, whose clients may have so many undecided messages.
+    /// Sets up a relay with only a relay's privileges, and a limit of `undecided_max` for each
+    /// client.
     pub async fn new(undecided_max: usize) -> Self {
         let (place, database) = (Place::new(), TestDb::new().await);
         let migrate = ["migrate", "--store", database.url()];
@@ -129,7 +130,7 @@ impl World {
         self.relay.take().expect("it runs").kill();
     }
 
-    /// A client's request; answers status and body.
+    /// Sends a client's request, and returns the status and the body.
     pub fn ask(&self, token: &str, method: &str, path: &str, body: &str) -> (u16, Value) {
         request(&self.address, token, method, path, body)
     }
@@ -138,7 +139,7 @@ impl World {
         self.ask(token, "POST", path, &body.to_string())
     }
 
-    /// Connects, and says nothing yet.
+    /// Connects, and sends nothing yet.
     pub fn connect(&self) -> TcpStream {
         TcpStream::connect(&self.address).expect("it listens")
     }
@@ -150,7 +151,7 @@ impl World {
         stream
     }
 
-    /// Asks for a commit of the shop's, and does not wait for an answer.
+    /// Sends the shop's commit request without waiting for the response.
     pub fn begin_commit(&self, id: Uuid) -> TcpStream {
         let mut stream = self.connect();
         let head = format!(
@@ -174,7 +175,7 @@ impl World {
             .expect("an id")
     }
 
-    /// `commit` or `rollback`; answers status and state.
+    /// `commit` or `rollback`; returns status and state.
     pub fn decide(&self, id: Uuid, verdict: &str) -> (u16, Value) {
         let path = format!("/v1/prepared/{id}/{verdict}");
         let (status, told) = self.ask(SHOP, "POST", &path, "");
@@ -186,7 +187,7 @@ impl World {
         logged_in(&self.place, LOG, text)
     }
 
-    /// Ends the relay once so many orders have arrived; answers their ids in order.
+    /// Stops the relay once `count` orders have arrived, and returns their ids in order.
     pub fn arrived(mut self, count: usize) -> Vec<Uuid> {
         wait_for("the messages", || {
             (ids(&self.place).len() >= count).then_some(())
@@ -205,7 +206,7 @@ pub fn begin(mut stream: &TcpStream, token: &str) {
     let head = format!(
         "POST /v1/prepared HTTP/1.1\r\nhost: x\r\nauthorization: Bearer {token}\r\ncontent-length: 100\r\n\r\n{{"
     );
-    // It may be refused already.
+    // It may be rejected already.
     let _ = stream.write_all(head.as_bytes());
 }
 
@@ -222,12 +223,12 @@ fn request(address: &str, token: &str, method: &str, path: &str, body: &str) -> 
         body.len()
     );
     stream.write_all(head.as_bytes()).expect("sent");
-    // A body that is too long is refused before it was read.
+    // A body that is too long is rejected before it was read.
     let _ = stream.write_all(body.as_bytes());
     answer(stream)
 }
 
-/// Status and body of what comes.
+/// Reads a response's status and body.
 pub fn answer(mut stream: TcpStream) -> (u16, Value) {
     let patience = stream.set_read_timeout(Some(PATIENCE));
     patience.expect("a time");

@@ -204,7 +204,7 @@ impl Rig {
         }
     }
 
-    /// Returns whether the destination's stored cursor is at the last message, with so many gaps.
+    /// Returns whether the destination's stored cursor is at the last message, with this many gaps.
     pub fn is_caught_up(&self, store: Store, gaps: u32) -> bool {
         let status = self.json(store, "status");
         let main = &status["destinations"][0];

@@ -1,5 +1,5 @@
 //! Cancels race with firing, and duplicates with each other, while relays are killed. A ledger of
-//! what each transaction was told must equal what the broker holds.
+//! each transaction's result must equal what the broker holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use crate::broker::Served;
 use crate::harness::wait_for;
 
 const TOPIC: &str = "races";
-/// This many timers race at the same time, and so many after each other.
+/// The number of timers that race concurrently, and the number of rounds.
 const TIMERS: (usize, usize) = (16, 6);
 const KEYS: (usize, usize) = (1, 30);
 const HOUR: Duration = Duration::from_hours(1);

@@ -1,4 +1,4 @@
-//! Drives rdkafka, the crate around librdkafka. What it does, in which words: `README.md`.
+//! Drives rdkafka, the crate around librdkafka. `README.md` describes the drivers' protocol.
 
 #![allow(clippy::print_stdout, reason = "its output is its protocol")]
 
@@ -80,7 +80,7 @@ fn settings(job: &Value) -> ClientConfig {
     settings
 }
 
-/// Says what became of each record.
+/// Reports what became of each record.
 struct Tell;
 
 impl ClientContext for Tell {}
@@ -185,7 +185,7 @@ fn send_offsets(
     producer.send_offsets_to_transaction(&offsets, &group, PATIENCE)
 }
 
-/// Says what the consumer holds, and starts at a time if it is told one.
+/// Reports the consumer's assignment, and seeks to the start time if the job has one.
 struct Member {
     from: Option<i64>,
 }
@@ -264,7 +264,7 @@ fn consume(job: &Value) -> Result<()> {
                 let (partition, offset) = (message.partition(), message.offset() + 1);
                 say(&json!({"committed": partition, "offset": offset}));
             }
-            // A rebalance came first: whoever holds the partition now reads the records again.
+            // A rebalance came first: the partition's new owner reads the records again.
             Err(error) => say(&json!({"failed": "commit", "error": error.to_string()})),
         }
     }

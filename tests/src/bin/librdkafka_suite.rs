@@ -9,7 +9,7 @@
 //! `tests/librdkafka/allowlist.txt` names the tests that must pass, and only grows: one of them
 //! that does not pass fails the run. A test that is not listed and passes is reported. Each other
 //! one must have its reason in `tests/librdkafka/FINDINGS.md`. Tests against librdkafka's mock
-//! cluster are left out: they meet no broker.
+//! cluster are left out: they use no broker.
 
 #![allow(clippy::print_stdout)]
 
@@ -22,7 +22,7 @@ use outbox_tests::librdkafka::Librdkafka;
 use outbox_tests::librdkafka::suite::{Outcome, Scenario, Suite};
 use outbox_tests::servers::{Server, kafka};
 
-/// Partitions of a topic that comes into being by itself: what the suite's own clusters have.
+/// The partitions of an auto-created topic, as in the suite's own clusters.
 const PARTITIONS: &str = "4";
 
 fn main() -> Result<ExitCode> {
@@ -115,7 +115,7 @@ fn outbox() -> Result<PathBuf> {
     Ok(path)
 }
 
-/// What is committed about the tests.
+/// The expected results that are checked into the repository.
 struct Expected {
     listed: BTreeSet<String>,
     findings: String,

@@ -1,16 +1,17 @@
-//! A consumer to be killed, whose handler fails, dawdles and panics: for runs that look for what breaks.
+//! A consumer for fault tests, whose handler fails, stalls and panics at random.
 //!
 //! ```console
 //! $ moody_consumer postgres://…/shop log://127.0.0.1:9092 'orders.*' billing 42
 //! ```
 //!
-//! Arguments: the database with the inbox, the broker, which topics, the group, the seed of its moods.
-//! Start as many as you like for one group, each with a seed of its own; SIGTERM stops one gracefully.
+//! Arguments: the database with the inbox, the broker, which topics, the group, the seed of its
+//! faults. Start as many as you like for one group, each with a seed of its own; SIGTERM stops one
+//! gracefully.
 //!
-//! Each application is a row of the table `applied_message`, in the transaction of its inbox row. Nothing
-//! there is unique, so that a message that is applied twice is there twice; `n` rises in the order in
-//! which the messages of a key were applied. Nothing becomes a dead letter: what fails is tried until it
-//! passes. `RUST_LOG` says what it logs.
+//! Each application is a row of the table `applied_message`, in the transaction of its inbox row.
+//! Nothing there is unique, so that a message that is applied twice is there twice; `n` rises in
+//! the order in which the messages of a key were applied. Nothing becomes a dead letter: what fails
+//! is tried until it passes. `RUST_LOG` selects what it logs.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -25,7 +26,7 @@ use sqlx::postgres::{PgConnection, PgPool, PgPoolOptions};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-/// The lock: of two that start at the same time both would create the table, and one fail.
+/// The lock keeps two instances that start together from racing to create the table.
 const TABLE: &str = "begin;
     select pg_advisory_xact_lock(hashtext('applied_message'));
     create table if not exists applied_message (
@@ -39,11 +40,11 @@ const INSERT: &str = "insert into applied_message
     (message_id, topic, partition, log_offset, key, bytes, head, pid)
     values ($1, $2, $3, $4, $5, $6, $7, $8)";
 
-/// So much of a payload's beginning is kept in the table, as far as it is text.
+/// The table keeps this many bytes of each payload, as far as they are text.
 const HEAD_BYTES: usize = 200;
-/// A spell in which one part of the keys fails lasts so long at most.
+/// The longest period in which one group of keys fails.
 const SPELL_MAX: Duration = Duration::from_secs(8);
-/// The keys fall into so many parts.
+/// The number of those groups.
 const PARTS: u64 = 8;
 
 #[tokio::main]
@@ -168,7 +169,7 @@ impl Moods {
         if self.since.elapsed() >= self.spell {
             self.since = Instant::now();
             self.spell = SPELL_MAX.mul_f64(self.seed.random());
-            // As many parts again: then all are well.
+            // Half of the values name no group, and then no group fails.
             self.part = self.seed.random_range(0..2 * PARTS);
         }
         let key = record.key.as_deref().unwrap_or_default();

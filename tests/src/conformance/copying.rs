@@ -1,4 +1,4 @@
-//! A copy of a store must not publish until somebody says that it is now the one.
+//! A copy of a store must not publish until an operator adopts it.
 
 use outbox_core::StoreError;
 
@@ -52,7 +52,8 @@ pub async fn an_adopted_copy_goes_on_where_the_original_stood(f: &dyn Fixture) {
     assert!(next[0].seq > all[4].seq);
 }
 
-/// One that was set back does not always know it. By mistake it costs some duplicates.
+/// A store cannot always detect that it was restored. A needless adoption costs only some
+/// duplicates.
 pub async fn a_store_at_home_can_be_adopted_and_its_leader_has_to_open_it_again(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     f.enqueue(messages("t", 4)).await.expect("enqueue");

@@ -22,7 +22,7 @@ fn refused(result: Result<(), StoreError>) -> String {
     error.to_string()
 }
 
-/// Until somebody resumes it, or its file says something new.
+/// It stays paused until an operator resumes it, or its configuration changes `paused`.
 pub async fn a_paused_destination_stays_paused_when_its_relay_starts_again(f: &dyn Fixture) {
     let declared = destination("d", &["*"]);
     let declare = async |d| f.admin().declare(&[d]).await.expect("declare");
@@ -121,7 +121,8 @@ pub async fn a_renamed_destination_goes_on_where_it_stood(f: &dyn Fixture) {
     assert!(told.contains("already"), "{told}");
 }
 
-/// Brokers fence every epoch that is not above the last one they know of a name, however the name was come by.
+/// A broker fences every epoch that is not above the last one it saw for a name, however the
+/// destination got that name.
 pub async fn whoever_gets_a_name_goes_on_behind_its_epochs(f: &dyn Fixture) {
     let declare = async |name: &str| {
         let declared = f.admin().declare(&[destination(name, &["*"])]).await;
@@ -155,7 +156,8 @@ pub async fn whoever_gets_a_name_goes_on_behind_its_epochs(f: &dyn Fixture) {
     assert!(lead_often("a", 1).await > known, "lost it by being renamed");
 }
 
-/// By another one, what was sent and not settled would be new to them. Whoever gets a name later has sent nothing yet.
+/// Under another identity, a broker would not recognize sent but unsettled messages. A later
+/// destination with the same name has sent nothing yet.
 pub async fn brokers_know_a_destination_by_one_name_for_life(f: &dyn Fixture) {
     let publisher = async |name: &str| {
         let (lease, session) = lead_with_lease(&*f.store(), name).await;
@@ -172,7 +174,7 @@ pub async fn brokers_know_a_destination_by_one_name_for_life(f: &dyn Fixture) {
     assert_ne!(publisher("a").await, "a");
 }
 
-/// Back to an old name is no other destination's name.
+/// A destination's own former name is not a conflict.
 pub async fn a_destination_may_be_renamed_back(f: &dyn Fixture) {
     let declared = [destination("a", &["*"])];
     f.admin().declare(&declared).await.expect("declare");
@@ -182,7 +184,7 @@ pub async fn a_destination_may_be_renamed_back(f: &dyn Fixture) {
     refused(f.admin().declare(&[destination("b", &["*"])]).await);
 }
 
-/// Whoever leads it, and for how long nobody has.
+/// The list has each destination's leader, or how long it has had none.
 pub async fn destinations_tell_who_serves_them(f: &dyn Fixture) {
     let both = [destination("idle", &["a", "b"]), destination("led", &["*"])];
     f.admin().declare(&both).await.expect("declare");
@@ -198,7 +200,7 @@ pub async fn destinations_tell_who_serves_them(f: &dyn Fixture) {
     assert_eq!(all[1].led_by, None);
 }
 
-/// Those already passed, and those that are still to come.
+/// This covers messages both before and after the cursor.
 pub async fn unrouted_messages_are_delivered_once_somebody_covers_them(f: &dyn Fixture) {
     let mut declared = destination("d", &["t"]);
     f.admin()
@@ -265,7 +267,7 @@ pub async fn a_new_destination_clears_the_count_of_what_it_covers_from_the_begin
     read(&mut *lead(&*f.store(), "new", "first").await, 3).await;
 }
 
-/// The alarm is over, and nothing is sent.
+/// The alert resolves, and nothing is sent.
 pub async fn unrouted_messages_can_be_forgotten(f: &dyn Fixture) {
     f.admin()
         .declare(&[destination("d", &["t"])])
@@ -283,7 +285,7 @@ pub async fn unrouted_messages_can_be_forgotten(f: &dyn Fixture) {
     assert!(session.requests().await.expect("requests").is_empty());
 }
 
-/// One that was left in the store by mistake must not hold up the alarm.
+/// An abandoned destination must not suppress the alert.
 pub async fn unrouted_messages_are_counted_though_nobody_serves_the_first_destination(
     f: &dyn Fixture,
 ) {
@@ -387,7 +389,7 @@ pub async fn a_resend_that_was_taken_back_is_not_applied(f: &dyn Fixture) {
     assert_eq!(rows.expect("exceptions").rows, []);
 }
 
-/// What others have asked for is still sent, at the rate that they said.
+/// Other operators' resends continue at their own rate.
 pub async fn only_the_messages_that_are_named_are_taken_back(f: &dyn Fixture) {
     let (mut session, seqs) = asked_slowly(f).await;
     let read = session.requests().await.expect("requests");

@@ -87,7 +87,7 @@ pub async fn a_settled_late_message_does_not_come_again(f: &dyn Fixture) {
     assert_eq!(session.opened().cursor, all[1].seq);
 }
 
-/// Promise 6.
+/// Delivery must not wait for another writer's open transaction.
 pub async fn an_open_transaction_delays_only_its_own_messages(f: &dyn Fixture) {
     let (mut session, open, _) = overtaken(f).await;
     for _ in 0..20 {

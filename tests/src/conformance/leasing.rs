@@ -1,4 +1,4 @@
-//! Leases and beats: one leader for each destination.
+//! Leases and heartbeats: one leader for each destination.
 
 use outbox_core::{Destination, Lease, StoreError};
 
@@ -98,7 +98,7 @@ pub async fn releasing_a_lost_lease_does_nothing(f: &dyn Fixture) {
     );
 }
 
-/// What takeover is decided by.
+/// Heartbeats decide a takeover.
 pub async fn beats_grow_and_every_process_sees_them(f: &dyn Fixture) {
     declare(f).await;
     let (other, _) = f.another_process().await;

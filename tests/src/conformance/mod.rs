@@ -70,7 +70,7 @@ pub trait Fixture: Send + Sync {
     /// Enqueues `messages` in one transaction and commits it.
     ///
     /// # Errors
-    /// What enqueue said; then the transaction was rolled back.
+    /// The enqueue's error; then the transaction was rolled back.
     async fn enqueue(&self, messages: Vec<Message>) -> Result<Vec<Uuid>, StoreError>;
 
     /// Enqueues `messages` in one transaction and rolls it back.
@@ -100,8 +100,8 @@ pub trait Open: Send {
     async fn roll_back(self: Box<Self>);
 }
 
-/// Makes every case of the suite a test. `$fixture` names an async function in scope that answers
-/// a new [`Fixture`].
+/// Makes every case of the suite a test. `$fixture` names an async function in scope that returns a
+/// new [`Fixture`].
 #[macro_export]
 macro_rules! store_conformance {
     ($fixture:ident) => {

@@ -52,7 +52,7 @@ impl Drop for Seed {
 
 /// What the model knows of a committed message.
 struct Known {
-    /// Its place among all messages enqueued.
+    /// Its position among all messages enqueued.
     place: usize,
     /// Its transaction was left open for a while, so that it may come late.
     may_be_late: bool,
@@ -74,7 +74,7 @@ struct Walk<'a> {
     seqs: BTreeMap<Seq, Uuid>,
     /// Settled as sent.
     sent: HashSet<Uuid>,
-    /// Settled with a delivery row.
+    /// Settled with a delivery record.
     rows: BTreeMap<Seq, Exception>,
     cursor: Seq,
     /// Read by this session and not settled, in the order they came.
@@ -268,7 +268,7 @@ impl<'a> Walk<'a> {
         self.cursor = self.cursor.max(through);
     }
 
-    /// Sends what is due, or gives it up.
+    /// Sends what is due, or dead-letters it.
     async fn retry(&mut self) {
         let rows = self.rng.random_range(1..20);
         let limit = PageLimit {
@@ -362,7 +362,7 @@ impl<'a> Walk<'a> {
         assert!(opened.last_seq >= self.cursor);
     }
 
-    /// Closes what is open, crashes once more, reads everything, and takes stock.
+    /// Closes what is open, crashes once more, reads everything, and checks the totals.
     async fn finish(&mut self) {
         while !self.open.is_empty() {
             self.close().await;
@@ -387,7 +387,7 @@ impl<'a> Walk<'a> {
         self.check_order();
     }
 
-    /// Seq order is enqueue order, but for transactions that were left open.
+    /// Seq order is enqueue order, except for transactions that were left open.
     fn check_order(&self) {
         let places = self.seqs.values().map(|id| &self.committed[id]);
         let places: Vec<_> = places.filter(|k| !k.may_be_late).map(|k| k.place).collect();

@@ -73,7 +73,7 @@ pub async fn status_tells_cursor_backlog_and_exceptions(f: &dyn Fixture) {
     assert_eq!((done.pending, done.oldest_pending_seconds), (0, None));
 }
 
-/// What a relay says of itself is seen by whoever has the store, for as long as it beats.
+/// A relay's report is visible to every client of the store while its heartbeats continue.
 pub async fn status_tells_how_relays_do(f: &dyn Fixture) {
     let _session = lead_all(f, "d").await;
     let store = f.store();
@@ -137,7 +137,8 @@ pub async fn a_backlog_counts_what_is_covered_and_nothing_else(f: &dyn Fixture) 
     assert_eq!(pending, [3, 7]);
 }
 
-/// A folder is another log on each machine: the second one is refused until somebody has decided.
+/// A directory is a different log on each machine. The second is rejected until an operator
+/// decides.
 pub async fn another_log_under_the_same_address_is_refused(f: &dyn Fixture) {
     let (admin, one, other) = (f.admin(), Uuid::now_v7(), Uuid::now_v7());
     let mut declared = destination("d", &["*"]);
@@ -266,7 +267,7 @@ pub async fn what_was_committed_comes_with_what_became_of_it(f: &dyn Fixture) {
     assert_eq!(reading.tallies[0].reconciled_undecided, 4);
 }
 
-/// Consumers have their time from when a message was sent, whether it was in its turn or not.
+/// A consumer's time allowance starts when a message was sent, in seq order or not.
 pub async fn what_was_sent_lately_is_told_apart(f: &dyn Fixture) {
     let admin = f.admin();
     let declared = [destination("d", &["*"])];
@@ -414,7 +415,7 @@ pub async fn a_message_is_found_by_id_with_its_state_everywhere(f: &dyn Fixture)
     assert_eq!(found.statuses, expected);
 }
 
-/// Nothing is not an error.
+/// An unknown id is not an error.
 pub async fn an_unknown_message_is_not_found(f: &dyn Fixture) {
     f.enqueue(messages("t", 1)).await.expect("enqueue");
     assert_eq!(
@@ -442,7 +443,7 @@ pub async fn the_doctor_finds_a_healthy_store_healthy(f: &dyn Fixture) {
     }
 }
 
-/// Every relay migrates at its start, perhaps.
+/// Every relay may migrate at its start.
 pub async fn migrating_again_does_nothing(f: &dyn Fixture) {
     let session = lead_all(f, "d").await;
     f.enqueue(messages("t", 2)).await.expect("enqueue");
@@ -456,7 +457,7 @@ pub async fn migrating_again_does_nothing(f: &dyn Fixture) {
     assert_eq!(reopened.opened().incarnation, incarnation);
 }
 
-/// What a relay asks first.
+/// A relay runs this check first.
 pub async fn a_migrated_store_passes_its_check(f: &dyn Fixture) {
     f.store().check().await.expect("check");
     let (other, _) = f.another_process().await;

@@ -14,7 +14,7 @@ async fn parked(session: &mut dyn Session, key: &KeyRef) -> Parked {
         .expect("parked")
 }
 
-/// All parked followers behind the marker of `key`, moving it as the relay does.
+/// All parked followers after the marker of `key`, moving it as the relay does.
 async fn followers(
     session: &mut dyn Session,
     key: &KeyRef,
@@ -169,7 +169,7 @@ pub async fn followers_behind_a_marker_are_read_again_from_the_log(f: &dyn Fixtu
     }
 }
 
-/// What was not read by this session is parked, or sent, when it is.
+/// A follower that this session has not read yet is parked or sent when a page returns it.
 pub async fn followers_behind_a_marker_end_at_what_was_read(f: &dyn Fixture) {
     let (mut session, all) = marked(f).await;
     f.enqueue(keyed("t", "k", 5)).await.expect("enqueue");
@@ -181,7 +181,7 @@ pub async fn followers_behind_a_marker_end_at_what_was_read(f: &dyn Fixture) {
     assert_eq!(Some(through), found.last().map(|m| m.seq));
 }
 
-/// A row says more than the marker does.
+/// A delivery record takes precedence over the marker.
 pub async fn followers_with_rows_of_their_own_are_left_out(f: &dyn Fixture) {
     let (mut session, all) = marked(f).await;
     let rows = vec![
@@ -229,7 +229,7 @@ pub async fn followers_of_other_keys_and_topics_are_left_out(f: &dyn Fixture) {
     assert!(found.is_empty(), "{found:?}");
 }
 
-/// Rows are earlier than the marker behind them.
+/// Parked records precede their key's marker.
 pub async fn parked_rows_go_before_the_marker(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     f.enqueue(keyed("t", "k", 4)).await.expect("enqueue");
@@ -294,7 +294,7 @@ pub async fn only_rows_that_block_count_as_blockers(f: &dyn Fixture) {
         row(&all[3], DeliveryState::Dead),
         row(&all[4], DeliveryState::Retrying),
         row(&all[5], DeliveryState::Parked),
-        // Sent again on request: those behind it went long ago.
+        // A resent message, whose successors were delivered long ago.
         free(&all[6], DeliveryState::Retrying),
     ];
     settle_rows(&mut *session, &all, rows).await;

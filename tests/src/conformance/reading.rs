@@ -71,7 +71,7 @@ pub async fn every_field_comes_back_as_it_was_enqueued(f: &dyn Fixture) {
     assert_eq!(read[1].headers, None, "no headers are None on the hot path");
 }
 
-/// Promise 2.
+/// A message is delivered only if its transaction commits.
 pub async fn a_rolled_back_message_is_never_seen(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     f.enqueue(messages("kept", 2)).await.expect("enqueue");
@@ -84,7 +84,7 @@ pub async fn a_rolled_back_message_is_never_seen(f: &dyn Fixture) {
     nothing_more(&mut *session).await;
 }
 
-/// `rows` bounds a page, and the next one reads on.
+/// `rows` bounds a page, and the next one continues from there.
 pub async fn a_page_ends_at_its_number_of_rows(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     f.enqueue(messages("t", 10)).await.expect("enqueue");
@@ -179,7 +179,7 @@ pub async fn pages_are_read_ahead_of_settlements(f: &dyn Fixture) {
     assert_eq!(status(f).await.destinations[0].cursor, first[5].seq);
 }
 
-/// Nothing is something to handle too.
+/// An empty store is not an error.
 pub async fn an_empty_store_gives_an_empty_page(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     assert_eq!((session.opened().cursor, session.opened().waiting), (0, 0));
@@ -188,7 +188,7 @@ pub async fn an_empty_store_gives_an_empty_page(f: &dyn Fixture) {
     assert!(!page.more && page.gaps_open == 0 && page.unrouted.is_empty());
 }
 
-/// The idle loop's look.
+/// The idle loop relies on this.
 pub async fn poll_says_yes_when_there_is_something_to_read(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     nothing_more(&mut *session).await;

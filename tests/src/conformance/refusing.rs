@@ -124,7 +124,7 @@ pub async fn a_time_from_the_year_10000_on_is_refused(f: &dyn Fixture) {
     enqueued.expect("the last moment is allowed");
 }
 
-/// Wherever in the batch it stands.
+/// Its position in the batch does not matter.
 pub async fn a_batch_with_one_invalid_message_writes_nothing(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     let batch = [messages("t", 200), vec![Message::bytes("", "")]];

@@ -87,7 +87,7 @@ pub async fn a_request_comes_to_the_leader_and_goes_when_applied(f: &dyn Fixture
     assert_eq!(take_all(&mut *session).await, [all[2].seq]);
 }
 
-/// The leader's sign that there is one.
+/// That is how the leader notices a request.
 pub async fn a_request_raises_the_control_version(f: &dyn Fixture) {
     let (_session, all) = sent(f, 1).await;
     let before = lease_row(&*f.store(), "d").await;
@@ -97,7 +97,7 @@ pub async fn a_request_raises_the_control_version(f: &dyn Fixture) {
     assert_eq!((after.owner, after.epoch), (before.owner, before.epoch));
 }
 
-/// The leader decides by it.
+/// The leader needs the record to apply the request.
 pub async fn a_request_brings_the_delivery_row(f: &dyn Fixture) {
     let (mut session, all) = sent(f, 1).await;
     let dead = Exception {
@@ -198,7 +198,7 @@ pub async fn a_resend_of_a_dead_message_gives_it_fresh_attempts(f: &dyn Fixture)
     assert_eq!((one.dead, one.retrying), (0, 1));
 }
 
-/// Given up.
+/// A discarded message no longer waits.
 pub async fn a_discard_removes_the_row(f: &dyn Fixture) {
     let (mut session, all) = sent(f, 2).await;
     let rows = vec![
@@ -302,7 +302,7 @@ pub async fn dead_messages_are_selected_by_window_and_state(f: &dyn Fixture) {
     }
 }
 
-/// An underscore of a topic is one, and no wildcard.
+/// An underscore in a topic is literal, not a wildcard.
 pub async fn a_window_selects_by_topic_and_key(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     let before = now();
@@ -332,7 +332,7 @@ pub async fn a_window_selects_by_topic_and_key(f: &dyn Fixture) {
     assert_eq!(f.admin().resends("d").await.expect("resends"), 0);
 }
 
-/// Failures are looked at before something is asked for them: somebody else may have been faster.
+/// Another operator may act between the listing of the failures and the request.
 pub async fn what_was_decided_about_meanwhile_is_not_asked_for_again(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     f.enqueue(keyed("t", "k", 3)).await.expect("enqueue");
@@ -348,7 +348,8 @@ pub async fn what_was_decided_about_meanwhile_is_not_asked_for_again(f: &dyn Fix
     assert_eq!(take_all(&mut *session).await, [all[0].seq]);
 }
 
-/// While the relay is away, or its destination paused, nobody sees that somebody else has decided.
+/// While the relay is down or the destination is paused, operators cannot see each other's
+/// requests.
 pub async fn what_was_given_up_is_not_sent_before_the_relay_knows_of_it(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     f.enqueue(keyed("t", "k", 2)).await.expect("enqueue");
@@ -374,7 +375,7 @@ pub async fn what_was_given_up_is_not_sent_before_the_relay_knows_of_it(f: &dyn 
     assert_eq!(ask(f, RequestAction::Resend, dead).await, 1);
 }
 
-/// One about many messages is one, though it comes to the relay in parts.
+/// A request for many messages has one audit record, although the relay gets it in parts.
 pub async fn decisions_are_noted_newest_first(f: &dyn Fixture) {
     let (_session, all) = sent(f, 1_001).await;
     let everything = Selection::Seqs(all.iter().map(|m| m.seq).collect());
@@ -484,7 +485,7 @@ pub async fn a_window_selects_whatever_the_state(f: &dyn Fixture) {
     assert_eq!(take_all(&mut *session).await, expected);
 }
 
-/// Another destination's messages are none of its business.
+/// Another destination's messages are not selected.
 pub async fn a_window_selects_only_what_the_destination_covers(f: &dyn Fixture) {
     f.admin()
         .declare(&[destination("d", &["a.*"]), destination("e", &["*"])])
@@ -525,7 +526,7 @@ pub async fn a_request_of_many_messages_comes_in_bounded_parts(f: &dyn Fixture) 
     assert_eq!(take_all(&mut *session).await, expected);
 }
 
-/// A mistyped name changes nothing, and is told what there is.
+/// A mistyped name changes nothing, and the error lists the existing names.
 pub async fn a_request_for_an_unknown_destination_names_those_that_exist(f: &dyn Fixture) {
     let (_session, all) = sent(f, 1).await;
     let error = f

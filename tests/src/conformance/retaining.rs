@@ -1,4 +1,4 @@
-//! Retention: what is old and done with goes, and nothing else.
+//! Retention deletes only old messages that nothing needs.
 
 use std::time::Duration;
 
@@ -121,7 +121,7 @@ pub async fn retention_never_removes_followers_of_a_marker(f: &dyn Fixture) {
     assert_eq!(found, all[21..50]);
 }
 
-/// Messages stay readable for a while after everybody is done.
+/// Messages stay readable for a while after every destination is done.
 pub async fn retention_keeps_what_is_young(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     let ids = f.enqueue(messages("t", 50)).await.expect("enqueue");

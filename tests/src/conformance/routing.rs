@@ -78,7 +78,7 @@ pub async fn a_change_of_patterns_loses_nothing_for_a_session_that_is_open(f: &d
     assert_eq!(topics, ["new"]);
 }
 
-/// The topics behind `seq`, or `None` when the session says that it must reopen.
+/// The topics after `seq`, or `None` when the session reports that it must reopen.
 async fn read_or_settle_fails(session: &mut dyn Session, seq: i64) -> Option<Vec<String>> {
     let mut topics = Vec::new();
     let mut last = seq;
@@ -286,7 +286,7 @@ async fn lead_missing(f: &dyn Fixture) -> Result<(), StoreError> {
     f.store().open(&lease).await.map(drop)
 }
 
-/// Whoever names ids need not know where they belong.
+/// An operator who passes ids need not know their destinations.
 pub async fn a_message_is_sent_by_its_id_only_to_those_who_cover_it(f: &dyn Fixture) {
     declare(f, &[destination("d", &["a"]), destination("e", &["b"])]).await;
     f.enqueue([messages("a", 1), messages("b", 1)].concat())

@@ -1,4 +1,4 @@
-//! Settlements: the cursor, delivery rows, and the guard of the epoch.
+//! Settlements: the cursor, delivery records, and epoch fencing.
 
 use std::time::Duration;
 
@@ -72,7 +72,7 @@ async fn exceptions(f: &dyn Fixture) -> Vec<outbox_core::ExceptionRow> {
     f.admin().exceptions(&all).await.expect("exceptions").rows
 }
 
-/// A released lease is over, though nobody has taken it.
+/// A released lease is over, though no other relay has taken it.
 pub async fn a_settle_after_the_release_changes_nothing(f: &dyn Fixture) {
     f.admin()
         .declare(&[destination("d", &["*"])])
@@ -200,8 +200,8 @@ pub async fn an_empty_settlement_writes_nothing(f: &dyn Fixture) {
     assert_eq!(before, (status(f).await, lease_row(&*f.store(), "d").await));
 }
 
-/// Up to it an earlier leader may have published, and a broker that holds more than it knows that the
-/// store was set back.
+/// Up to it an earlier leader may have published, and a broker that holds more than it knows that
+/// the store was restored from a backup.
 pub async fn a_session_knows_the_last_seq_that_was_taken(f: &dyn Fixture) {
     let session = lead_all(f, "d").await;
     assert_eq!(session.opened().last_seq, 0);

@@ -1,4 +1,4 @@
-//! The props of every case: destinations, messages, leaders.
+//! Helpers for every case: destinations, messages, leaders.
 
 use std::time::Duration;
 
@@ -65,7 +65,7 @@ pub async fn lease_row(store: &dyn Store, destination: &str) -> LeaseRow {
         .expect("a lease for each destination")
 }
 
-/// Takes the lease of `destination` from whoever holds it.
+/// Takes the lease of `destination` from its current owner.
 pub async fn claim(store: &dyn Store, destination: &str, instance: &str) -> Lease {
     store.beat(instance).await.expect("beat");
     let seen = lease_row(store, destination).await;
@@ -112,7 +112,7 @@ pub async fn read_in(session: &mut dyn Session, count: usize, limit: PageLimit) 
     all
 }
 
-/// The page that says there is nothing more to read now; fails when it holds a message.
+/// Reads the final page, and fails if it holds a message.
 pub async fn nothing_more(session: &mut dyn Session) -> Page {
     loop {
         let page = session.page(PageLimit::default()).await.expect("page");
@@ -135,8 +135,8 @@ pub fn through(through: Seq) -> Settlement {
     }
 }
 
-/// A delivery row for `message` in `state`: due now where that state is ever due, blocking its key
-/// where that state does in an ordered destination.
+/// A delivery record for `message` in `state`: due now where that state is ever due, blocking its
+/// key where that state does in an ordered destination.
 pub fn row(message: &Pending, state: DeliveryState) -> Exception {
     let due = matches!(state, DeliveryState::Retrying | DeliveryState::Scheduled);
     let blocks = matches!(
@@ -178,7 +178,8 @@ pub async fn settle_rows(session: &mut dyn Session, read: &[Pending], rows: Vec<
     session.settle(&settlement).await.expect("settle");
 }
 
-/// What an operator sees, without what changes with the clock alone (ages, and who is alive).
+/// What an operator sees, without what changes with the clock alone (ages, and which relays are
+/// alive).
 pub async fn status(fixture: &dyn Fixture) -> Status {
     let mut status = fixture.admin().status().await.expect("status");
     status.relays.clear();
@@ -197,7 +198,7 @@ pub fn keep_nothing() -> Maintenance {
     }
 }
 
-/// House-keeping until a round finds nothing more to do.
+/// Runs maintenance until a round finds nothing more to do.
 pub async fn maintain(store: &dyn Store, policy: &Maintenance) {
     for _ in 0..1_000 {
         let done = store.maintain(policy).await.expect("maintain");

@@ -1,4 +1,4 @@
-//! Messages with a delivery row that come due.
+//! Messages with a delivery record that come due.
 
 use chrono::TimeDelta;
 use outbox_core::{DeliveryState, Exception, PageLimit, Pending, Session};
@@ -84,7 +84,7 @@ pub async fn due_ends_at_its_limit_and_says_what_is_next(f: &dyn Fixture) {
     assert_eq!(one.next, rows[1].next_attempt);
 }
 
-/// `deliver_after` goes by the same way.
+/// `deliver_after` uses the same mechanism.
 pub async fn a_scheduled_message_is_due_at_its_time(f: &dyn Fixture) {
     let mut session = lead_all(f, "d").await;
     let at = now() + TimeDelta::seconds(60);

@@ -147,7 +147,7 @@ pub async fn size_limit_deletes_delivered_messages_and_no_others(f: &dyn Fixture
     assert_eq!(all.iter().map(|m| m.id).collect::<Vec<_>>(), new);
 }
 
-/// An unrouted message is behind every cursor, but was never delivered.
+/// An unrouted message is below every cursor, but was never delivered.
 pub async fn size_limit_keeps_unrouted_messages(f: &dyn Fixture) {
     let declared = [destination("d", &["routed"])];
     f.admin().declare(&declared).await.expect("declare");

@@ -22,20 +22,20 @@ const TIMEOUT_MULTIPLIER: u32 = 3;
 /// Numbers that quick mode would leave out.
 const NOT_QUICK: [&str; 1] = ["0082"];
 
-/// What the suite takes the broker for: it leaves out tests of what a release did not have.
+/// The broker version that the suite assumes. It skips tests of later features.
 const BROKER_VERSION: &str = "3.9.0.0";
 
 /// The state of the broker that a test wants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Scenario {
-    /// Topics come into being when a client asks for them.
+    /// Topics are auto-created.
     Default,
-    /// They do not.
+    /// Auto-creation is off.
     NoAutoCreate,
 }
 
 impl Scenario {
-    /// All that a single node can be.
+    /// The scenarios that a single node supports.
     pub const ALL: [Self; 2] = [Self::Default, Self::NoAutoCreate];
 
     fn name(self) -> &'static str {
@@ -49,7 +49,7 @@ impl Scenario {
 /// How one test ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// As its authors want it.
+    /// The test passed.
     Passed,
     /// The suite left it out: its reason.
     Skipped(String),
@@ -85,7 +85,7 @@ impl Suite {
         })
     }
 
-    /// Where each number's output lies.
+    /// Returns the directory with each number's output.
     pub fn logs(&self) -> &PathBuf {
         &self.logs
     }
@@ -111,8 +111,8 @@ impl Suite {
         Ok(numbers)
     }
 
-    /// Runs `numbers` against the broker at `address`; answers how each of their tests ended that
-    /// belongs to the scenario and meets a broker.
+    /// Runs `numbers` against the broker at `address`. Returns the outcome of each test that
+    /// belongs to the scenario and uses a broker.
     ///
     /// # Errors
     /// When a process cannot be started.
@@ -166,7 +166,7 @@ impl Suite {
             // A failed test ends in an abort, which would take a buffered summary with it.
             .args(["stdbuf", "-oL"])
             .arg(&self.runner)
-            // One at a time, without those that meet no broker.
+            // One at a time, without those that use no broker.
             .args(["-p1", "-L"]);
         if !NOT_QUICK.contains(&number) {
             command.arg("-Q");
@@ -198,7 +198,7 @@ impl Suite {
         let said = String::from_utf8_lossy(&said);
         let mut outcomes = read_summary(&said);
         if !said.contains(SUMMARY) {
-            // A process that broke down has no summary: each test that it had begun has failed.
+            // A process that crashed has no summary: each test that it had begun has failed.
             let reason = format!("the process ended before its summary: {}", output.status);
             let begun = begun(&said);
             ensure!(!begun.is_empty(), "number {number} ran nothing: {said}");
@@ -230,7 +230,7 @@ fn read_summary(said: &str) -> BTreeMap<String, Outcome> {
         }
         let outcome = match state {
             "PASSED" => Outcome::Passed,
-            // Without a word: it belongs to the other scenario.
+            // A test that is skipped without a reason belongs to the other scenario.
             "SKIPPED" if reason.is_empty() || reason.contains("negative test flags") => continue,
             "SKIPPED" => Outcome::Skipped(reason.to_owned()),
             _ => Outcome::Failed(reason.to_owned()),

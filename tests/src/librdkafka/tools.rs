@@ -7,13 +7,13 @@ use anyhow::Result;
 
 use outbox_test_servers::Jars;
 
-/// Each script and the class that it runs; `kafka-run-class.sh` is told which.
+/// Each script and the class that it runs; `kafka-run-class.sh` takes it as an argument.
 const SCRIPTS: [(&str, &str); 2] = [
     ("kafka-topics.sh", "org.apache.kafka.tools.TopicCommand"),
     ("kafka-run-class.sh", ""),
 ];
 
-/// Makes `folder` what the suite takes for Kafka's own (`KAFKA_PATH`).
+/// Lays `folder` out as a Kafka installation, for `KAFKA_PATH`.
 pub(super) fn lay_out(folder: &Path, jars: &Jars) -> Result<()> {
     let bin = folder.join("bin");
     std::fs::create_dir_all(&bin)?;

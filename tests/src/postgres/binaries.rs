@@ -5,7 +5,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result, bail};
 
-/// Folder that holds `initdb` and `postgres`; it goes before every other place.
+/// Folder that holds `initdb` and `postgres`; it overrides every other location.
 pub const BIN_VARIABLE: &str = "OUTBOX_TEST_POSTGRES_BIN";
 
 /// Folders that hold one folder for each major version.
@@ -46,7 +46,7 @@ impl Binaries {
             })
     }
 
-    /// An installation that also holds the client programs `names`, for those must be of the
+    /// An installation that also holds the client programs `names`, because those must be of the
     /// server's version. Not every set of binaries brings them.
     ///
     /// # Errors
@@ -59,7 +59,7 @@ impl Binaries {
         Ok(known.into_iter().flatten().find(whole))
     }
 
-    /// The installation in `folder`, if it is one. Links are followed, for `postgres` finds its
+    /// The installation in `folder`, if it is one. Links are followed, because `postgres` finds its
     /// libraries beside the file it was started as.
     pub fn in_folder(folder: &Path) -> Option<Self> {
         let whole =

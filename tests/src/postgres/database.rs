@@ -26,7 +26,7 @@ impl TestDb {
     /// A database on the shared server.
     ///
     /// # Panics
-    /// With one sentence that says what to install, when there is no server to be had.
+    /// If no server is available. The message names what to install.
     pub async fn new() -> Self {
         Self::copy_of("template0").await
     }
@@ -85,8 +85,8 @@ impl TestDb {
         self.roles_url.replace("{role}", role)
     }
 
-    /// Creates a login role, a member of `groups` (comma-separated, or empty), and answers its URL
-    /// of this database. It is dropped with the database.
+    /// Creates a login role, a member of `groups` (comma-separated, or empty), and returns its URL
+    /// for this database. It is dropped with the database.
     pub async fn login(&self, groups: &str) -> Result<String> {
         let mut logins = self.logins.lock().await;
         let name = format!("{}_login_{}", self.name, logins.len());
@@ -110,8 +110,8 @@ impl TestDb {
 }
 
 impl Drop for TestDb {
-    /// Drops the database on a thread of its own, for a test's runtime may be ending. A failure
-    /// leaves an empty-handed database behind on a server that goes anyway.
+    /// Drops the database on its own thread, because the test's runtime may be shutting down. A
+    /// failure only leaves an unused database on a temporary server.
     fn drop(&mut self) {
         let (url, name) = (self.admin_url.clone(), self.name.clone());
         let logins = std::mem::take(self.logins.get_mut());
@@ -128,7 +128,7 @@ fn drop_database(url: &str, name: &str, logins: &[String]) -> Result<()> {
         .build()?;
     runtime.block_on(async {
         let mut connection = sqlx::PgConnection::connect(url).await?;
-        // A statement for each, for DROP DATABASE refuses to share a transaction.
+        // Separate statements, because DROP DATABASE cannot run in a transaction.
         sqlx::query(AssertSqlSafe(format!(
             "drop database if exists {name} with (force)"
         )))

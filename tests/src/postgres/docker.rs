@@ -23,7 +23,7 @@ const IMAGE: &str = "postgres";
 /// The newest major we support.
 const TAG: &str = "18";
 
-/// How long a daemon may take to answer before it counts as absent.
+/// How long a daemon may take to respond before it counts as absent.
 const DAEMON_ANSWERS_WITHIN: Duration = Duration::from_secs(2);
 
 /// Longest pull and start of a container.
@@ -65,7 +65,7 @@ pub(super) struct Container {
 }
 
 impl Container {
-    /// Whether a Docker daemon answers.
+    /// Whether a Docker daemon responds.
     pub(super) async fn daemon_answers() -> bool {
         let Ok(docker) = Docker::connect_with_defaults() else {
             return false;
@@ -102,7 +102,7 @@ impl Container {
             .with_cmd(command)
             .with_startup_timeout(STARTED_WITHIN)
             .with_host_config_modifier(move |host| {
-                // A fixed port, for a restart must not change it, and this machine only.
+                // A fixed port on loopback, because a restart must not change it.
                 let binding = PortBinding {
                     host_ip: Some("127.0.0.1".to_owned()),
                     host_port: Some(port.to_string()),
@@ -144,7 +144,7 @@ impl Container {
             .kill_container(self.container.id(), Some(options))
             .await?;
         let mut ended = docker.wait_container(self.container.id(), None::<WaitContainerOptions>);
-        // The exit status of a killed process is an error to the client, and what was asked for.
+        // The client reports a killed process's exit status as an error, which is expected here.
         while let Some(Ok(_)) = ended.next().await {}
         Ok(())
     }

@@ -41,7 +41,7 @@ impl PgBouncer {
     }
 
     /// Starts one that passes on each database of the server at `url`, through `connections` server
-    /// connections. The URL's user is used for everybody.
+    /// connections. The URL's user is used for every client.
     pub async fn start(program: &Path, url: &str, connections: u32) -> Result<Self> {
         let server = Endpoint::of(url)?;
         let folder = tempfile::tempdir()?;
@@ -106,7 +106,7 @@ impl Drop for PgBouncer {
     }
 }
 
-/// The server behind.
+/// The server behind the pooler.
 struct Endpoint {
     host: String,
     port: u16,
@@ -134,8 +134,8 @@ impl Endpoint {
         })
     }
 
-    /// Clients may send start-up parameters that a pooler cannot keep: it is told to ignore them,
-    /// as every guide to PgBouncer says.
+    /// Clients may send start-up parameters that a pooler cannot keep: it is configured to ignore
+    /// them, as is usual.
     fn ini(&self, port: u16, connections: u32) -> String {
         let Self {
             host,

@@ -32,7 +32,7 @@ fn data_root() -> PathBuf {
     }
 }
 
-/// How a stopped server may go.
+/// How to stop a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stop {
     /// Checkpoint and exit, as an operator would.
@@ -202,7 +202,7 @@ impl Process {
         Ok(self.reaper.release()?)
     }
 
-    /// Picks another port, after somebody else took ours between finding and using it.
+    /// Picks another port, after another process took ours between finding and using it.
     pub(super) fn change_port(&mut self) -> Result<()> {
         self.port = free_port()?;
         Ok(())
@@ -270,8 +270,8 @@ fn replace(from: &Path, to: &Path) -> Result<()> {
     copy_folder(from, to, &|path| path.ends_with("postmaster.pid"))
 }
 
-/// Copies a folder of a running server, but for the files that `skip` names. A file that is gone
-/// before it was copied is none that recovery needs.
+/// Copies a running server's directory, except the files that `skip` names. Recovery does not need
+/// a file that disappears during the copy.
 fn copy_folder(from: &Path, to: &Path, skip: &dyn Fn(&Path) -> bool) -> Result<()> {
     DirBuilder::new().mode(0o700).create(to)?;
     own(to)?;

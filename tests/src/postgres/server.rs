@@ -19,7 +19,7 @@ pub const URL_VARIABLE: &str = "OUTBOX_TEST_POSTGRES_URL";
 /// Longest wait for a server to accept connections: crash recovery on a slow disk included.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
-/// How often a server that starts is asked.
+/// How often a server that starts is polled.
 const READY_POLL: Duration = Duration::from_millis(20);
 
 /// Settings of every server of ours. Everything that a crash test relies on stays at its durable
@@ -51,7 +51,7 @@ pub(super) enum Life {
 static SHARED: OnceCell<Server> = OnceCell::const_new();
 static DATABASES: AtomicU32 = AtomicU32::new(0);
 
-/// What a private server is to be like.
+/// The options of a private server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ServerOptions {
     /// `name=value` of `postgresql.conf`, on top of ours. Default none.
@@ -70,7 +70,7 @@ pub struct Server {
 
 #[derive(Debug)]
 enum Backend {
-    /// Somebody else's: it is used, never stopped.
+    /// A server that was already running. It is never stopped.
     External,
     Process(Arc<Mutex<Process>>),
     Container(Box<Container>),
@@ -164,8 +164,8 @@ impl Server {
         })
     }
 
-    /// The session outlives the runtime that opened it, for nobody uses it: its socket is open
-    /// until this is dropped or the process ends.
+    /// The session outlives the runtime that opened it, which is safe because it is never used: its
+    /// socket is open until this is dropped or the process ends.
     async fn start_owned_container(options: &ServerOptions) -> Result<Self> {
         let container = Container::start(&settings(options), Life::Owned).await?;
         let url = local_url(container.port());
@@ -191,12 +191,12 @@ impl Server {
         with_role_and_database(&self.url, role, database)
     }
 
-    /// Creates an empty database with a name nobody has, and answers the name.
+    /// Creates an empty database with a unique name, and returns the name.
     pub async fn create_database(&self) -> Result<String> {
         self.copy_database("template0").await
     }
 
-    /// The same with all that is in `template`, which nobody may be connected to.
+    /// Like [`Self::create_database`], as a copy of `template`, which must have no connections.
     pub async fn copy_database(&self, template: &str) -> Result<String> {
         crate::servers::usage::test()?;
         let number = DATABASES.fetch_add(1, Ordering::Relaxed);
@@ -299,7 +299,7 @@ impl Server {
         self.with_files(Process::keep_snapshot).await
     }
 
-    /// Puts the last snapshot back in its place, whatever was committed since, and starts the server.
+    /// Restores the last snapshot, whatever was committed since, and starts the server.
     pub async fn restore_snapshot(&self) -> Result<()> {
         self.with_files(Process::restore_snapshot).await
     }
@@ -317,7 +317,7 @@ impl Server {
 
     async fn with_files(&self, work: fn(&Process) -> Result<()>) -> Result<()> {
         let process = self.process()?;
-        // Without a checkpoint, as after a kill, but nobody is left who still writes.
+        // Without a checkpoint, as after a kill, but no backend is left writing.
         self.halt(Stop::Immediate).await?;
         blocking(move || work(&lock(&process))).await?;
         self.restart().await
@@ -395,8 +395,8 @@ fn lock(process: &Mutex<Process>) -> std::sync::MutexGuard<'_, Process> {
 }
 
 /// Waits until a child accepts connections, and starts it again when it ended by itself: after
-/// `kill -9` the old sessions hold the shared memory for a moment, and with `new_port` the port
-/// may have been taken in between. Answers the port.
+/// `kill -9` the old sessions hold the shared memory for a moment, and with `new_port` the port may
+/// have been taken in between. Returns the port.
 async fn ready(process: &Mutex<Process>, new_port: bool) -> Result<u16> {
     let deadline = Instant::now() + READY_WITHIN;
     loop {

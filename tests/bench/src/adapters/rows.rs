@@ -11,7 +11,7 @@ use super::bare::{Client, Http, Kafka, Mqtt, Nats, Rabbit, Redis, Sqs};
 
 /// An adapter, its server, and what it is compared with.
 pub struct Row {
-    /// The rows of `rabbitmq` are all that begin so.
+    /// An argument such as `rabbitmq` selects all rows whose names start with it.
     pub name: &'static str,
     /// Starts the server. It blocks.
     pub start: fn() -> Result<Place>,
@@ -25,9 +25,9 @@ pub struct Row {
     pub textbook: bool,
 }
 
-/// A server for as long as this is there.
+/// A server that runs until this is dropped.
 pub struct Place {
-    /// What a destination would say.
+    /// The broker's address, as a destination would configure it.
     pub address: String,
     /// The server's process, unless it runs in this one.
     pub pid: Option<u32>,
@@ -98,7 +98,7 @@ pub const ROWS: &[Row] = &[
     },
     Row {
         name: "mqtt",
-        // Nobody subscribes: the server only reads.
+        // There is no subscriber, so the server only reads.
         start: || place(mosquitto::start(), "?no_subscriber=drop"),
         client: |url| Box::pin(Mqtt::connect(url)),
         messages: 100_000,
@@ -124,8 +124,8 @@ fn place(server: Result<Server>, options: &str) -> Result<Place> {
     })
 }
 
-/// On a core of its own, with the heap and the collector that Kafka comes with. It answers when a batch is on
-/// the disk.
+/// On a core of its own, with the heap and the collector that Kafka comes with. It responds when a
+/// batch is on the disk.
 fn start_kafka() -> Result<Place> {
     let settings = [("log.flush.interval.messages", "1")];
     place(kafka::start_on(1, &settings), "")

@@ -183,7 +183,7 @@ fn key(n: u64) -> String {
     format!("key-{}", n % KEYS)
 }
 
-/// Messages a second of an adapter that always has the next page at hand.
+/// Returns the messages per second of an adapter that never waits for its next page.
 async fn alone(broker: Arc<dyn Broker>, count: u64) -> Result<f64> {
     let messages = messages(count);
     let pages = messages.chunks(limits::PAGE_ROWS);

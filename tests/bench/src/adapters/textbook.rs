@@ -1,5 +1,5 @@
-//! The relay that everybody writes first: it locks a hundred rows, publishes them one after the other, and
-//! marks them as sent.
+//! A naive polling relay: it locks a hundred rows, publishes them one after the other, and marks
+//! them as sent.
 
 use std::time::Instant;
 

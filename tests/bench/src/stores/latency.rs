@@ -24,7 +24,7 @@ const PAYLOAD_BYTES: usize = 300;
 const WARM_UP: Duration = Duration::from_secs(2);
 const MEASURED: Duration = Duration::from_secs(12);
 
-/// How many idle stores get a first message without a ring, and with one.
+/// How many idle stores get a first message without a wake-up notification, and with one.
 const VISITED: usize = 20;
 const RUNG: usize = 10;
 
@@ -40,7 +40,7 @@ pub async fn first(scene: &Scene, relay: &Relay) -> Result<Figures> {
     scene.latencies(from).await
 }
 
-/// The same, one store at a time, with a ring after each commit.
+/// The same, one store at a time, with a wake-up notification after each commit.
 pub async fn rung(scene: &Scene, relay: &Relay) -> Result<Figures> {
     relay.wait_until_dormant().await?;
     let from = scene.sent();

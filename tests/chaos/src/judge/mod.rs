@@ -1,5 +1,5 @@
 //! Compares what was committed with what was delivered and what was applied. PostgreSQL joins and
-//! sorts, on its disk where it has to; what comes here is a stream.
+//! sorts, on disk if necessary, and streams the result.
 
 mod order;
 
@@ -12,7 +12,7 @@ use sqlx::{AssertSqlSafe, Row};
 use crate::limits::SAMPLES;
 use order::{Later, Snapshot};
 
-/// A promise that was broken, and the first messages that show it.
+/// A violated guarantee, and the first messages that show it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     /// What is wrong.
@@ -26,7 +26,7 @@ pub struct Finding {
 }
 
 impl Finding {
-    /// Something that is wrong once and has no message.
+    /// Returns a finding with a count of 1 and no messages.
     pub fn of(what: impl Into<String>) -> Self {
         Self {
             what: what.into(),
@@ -44,7 +44,7 @@ impl Finding {
     }
 }
 
-/// The same with one finding for each thing that is wrong: a program may have ended a hundred times.
+/// Merges equal findings, because a program may have exited a hundred times.
 pub fn summed_up(findings: Vec<Finding>) -> Vec<Finding> {
     let mut sums: Vec<Finding> = Vec::new();
     for finding in findings {
@@ -76,8 +76,8 @@ const WRONG: [(&str, &str); 2] = [
     ),
 ];
 
-/// What it must not hold either, unless the database went back to an earlier state: then it holds what
-/// the database forgot, and may be sent some of the rest again.
+/// Further violations, unless the database was restored. After a restore, the broker log holds
+/// messages that the database has lost, and may get duplicates of others.
 const WRONG_IN_ONE_HISTORY: [(&str, &str); 2] = [
     (
         "delivered, and never committed",
@@ -127,11 +127,11 @@ pub async fn select_destination(books: &mut PgConnection, destination: usize) ->
     Ok(())
 }
 
-/// Everything that is wrong with what was delivered; `one_history` says that the database was never put
-/// back, and is no copy.
+/// Returns every violation in what was delivered. `one_history`: the database was never restored,
+/// and is not a copy.
 ///
 /// # Errors
-/// When the books cannot be read.
+/// When the ledger cannot be read.
 pub async fn delivered(books: &mut PgConnection, one_history: bool) -> Result<Vec<Finding>> {
     // The planner knows nothing of tables that were just filled.
     let analyze = "analyze shop.ledger, shop.record, shop.call, public.applied_message";
@@ -153,7 +153,7 @@ pub async fn delivered(books: &mut PgConnection, one_history: bool) -> Result<Ve
 /// Everything that is wrong with what was applied.
 ///
 /// # Errors
-/// When the books cannot be read.
+/// When the ledger cannot be read.
 pub async fn applied(books: &mut PgConnection) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for (what, query) in APPLIED {
@@ -165,7 +165,7 @@ pub async fn applied(books: &mut PgConnection) -> Result<Vec<Finding>> {
 /// The finding `what`, if `query` finds any (id, note).
 ///
 /// # Errors
-/// When the books cannot be read.
+/// When the ledger cannot be read.
 pub async fn look(
     books: &mut PgConnection,
     what: &str,
@@ -193,7 +193,7 @@ pub async fn look(
     }))
 }
 
-/// Messages as a person looks for them: with their seq, as long as the outbox has them.
+/// Describes messages for the report, with their seqs if the outbox still has them.
 async fn describe(books: &mut PgConnection, of: Vec<(String, String)>) -> Result<Vec<String>> {
     let ids: Vec<&str> = of.iter().map(|(id, _)| id.as_str()).collect();
     let query = "select id::text, seq from outbox.message
@@ -212,7 +212,7 @@ async fn out_of_order(books: &mut PgConnection) -> Result<Option<Finding>> {
     let (mut count, mut samples) = (0, Vec::new());
     let mut rows = sqlx::query(IN_ORDER).fetch(&mut *books);
     let (mut key, mut later) = (String::new(), Later::default());
-    // Rows of one call stand together mostly, and have the same snapshot.
+    // Rows of one call are usually adjacent, and have the same snapshot.
     let (mut text, mut seen) = (String::new(), Snapshot::default());
     while let Some(row) = rows.try_next().await? {
         let placed = Placed::from(&row)?;
@@ -244,7 +244,7 @@ async fn out_of_order(books: &mut PgConnection) -> Result<Option<Finding>> {
     }))
 }
 
-/// A message and its place in the order.
+/// A message and its position in the order.
 struct Placed<'a> {
     key: &'a str,
     transaction: u64,

@@ -1,5 +1,4 @@
-//! Who had to come first: the order of one key's messages, judged by what PostgreSQL says was
-//! visible. Pure.
+//! Checks the order of one key's messages against PostgreSQL's snapshots. It does no I/O.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +15,7 @@ impl Snapshot {
     /// Reads PostgreSQL's text.
     ///
     /// # Errors
-    /// When it is none.
+    /// The text is not a snapshot.
     pub fn parse(text: &str) -> Result<Self> {
         let mut parts = text.split(':');
         let (_, end, running) = (parts.next(), parts.next(), parts.next());
@@ -31,23 +30,24 @@ impl Snapshot {
         Ok(Self { end, running })
     }
 
-    /// Whether the commit of `transaction` was visible; only asked of those that did commit.
+    /// Whether the commit of `transaction` was visible; valid only for committed transactions.
     fn sees(&self, transaction: u64) -> bool {
         transaction < self.end && self.running.binary_search(&transaction).is_err()
     }
 }
 
-/// The messages of one key that the log holds behind the one which is looked at. A key is walked
-/// from its last message to its first.
+/// The messages of one key that the log holds after the current one. A key is walked from its last
+/// message to its first.
 #[derive(Debug, Default)]
 pub struct Later {
-    /// The earliest place within each transaction, for that one has the most to come before.
+    /// The earliest position within each transaction, because that message must precede the most
+    /// others.
     places: BTreeMap<u64, (i32, String)>,
 }
 
 impl Later {
-    /// One of the later messages that had to come before this one, if there is any: it stood earlier in the
-    /// same transaction, or its commit was visible before this one's call began.
+    /// One of the later messages that had to come before this one, if there is any: it was enqueued
+    /// earlier in the same transaction, or its commit was visible before this one's call began.
     ///
     /// Costs a step for each transaction that ran during the call at most.
     pub fn overtaken(&self, transaction: u64, place: i32, seen: &Snapshot) -> Option<&str> {
@@ -61,7 +61,7 @@ impl Later {
         before.next().map(|(_, (_, id))| id.as_str())
     }
 
-    /// Adds the message, on the way to the one before it.
+    /// Adds the current message, before the walk moves to the previous one.
     pub fn add(&mut self, transaction: u64, place: i32, id: String) {
         let earliest = self
             .places
@@ -79,8 +79,8 @@ mod tests {
 
     const NONE: [usize; 0] = [];
 
-    /// Messages as (transaction, place, what was seen), in the order of the log. Answers the
-    /// places in that order which had overtaken another message.
+    /// Takes messages as (transaction, position, snapshot) in the broker log's order. Returns the
+    /// indexes of those that overtook another message.
     fn wrong(log: &[(u64, i32, &str)]) -> Vec<usize> {
         let mut later = Later::default();
         let mut wrong = Vec::new();

@@ -147,7 +147,8 @@ impl Services {
         if holds && self.held.fetch_add(1, Ordering::Relaxed) >= HELD_MAX {
             return Ok(Some(writer));
         }
-        // MySQL has no lazy commit for one transaction. That deed commits in two phases here.
+        // MySQL has no asynchronous commit for one transaction. That action commits in two phases
+        // here.
         let is_xa = matches!(deed, Deed::Prepare | Deed::SendLazily);
         writer.begin(seed.random(), is_xa).await?;
         let mut batch = small(seed);

@@ -16,7 +16,7 @@ use crate::witness::{TOPIC, Waiting};
 
 const APPLIED: &str = "select cast(coalesce(sum(messages), 0) as signed) from applied";
 
-/// The witness of one run.
+/// Checks the results of one run.
 pub struct Judge<'a> {
     rig: &'a Rig<Arc<Servers>>,
     ledger: Shared,

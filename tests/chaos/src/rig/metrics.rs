@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use crate::limits::ANSWERS_WITHIN;
 
-/// A counter that goes back to 0 with its relay, added up over its lives.
+/// A counter that resets when its relay restarts, summed across the restarts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
     past: u64,
@@ -15,7 +15,7 @@ pub struct Tally {
 }
 
 impl Tally {
-    /// What the relay says now.
+    /// Records the relay's current value.
     pub fn see(&mut self, now: u64) {
         if now < self.last {
             self.past += self.last;
@@ -32,7 +32,7 @@ impl Tally {
 /// The sum of the counter `name` over its labels; 0 when there is none of this name.
 ///
 /// # Errors
-/// When nobody answers.
+/// The relay does not respond.
 pub async fn counter(port: u16, name: &str) -> Result<u64> {
     let page = timeout(ANSWERS_WITHIN, request(port, "GET /metrics")).await;
     let page = page.with_context(|| format!("no answer within {ANSWERS_WITHIN:?}"))??;

@@ -25,7 +25,7 @@ pub use program::Program;
 pub use reaper::Reaper;
 pub use route::Route;
 
-/// The counter of messages that the log knew already, and should not have. Absent from older programs.
+/// The counter of unexpected duplicates at the broker. Older releases lack it.
 const UNEXPECTED: &str = "outbox_relay_unexpected_duplicates_total";
 
 /// A database, a broker for each destination, relays and consumers.
@@ -35,7 +35,7 @@ pub struct Rig<S = Arc<Server>> {
     pub server: S,
     /// The database on it.
     pub database: String,
-    /// Where everything of this rig lies.
+    /// The directory with all of this rig's files.
     pub folder: PathBuf,
     /// What its programs are.
     pub programs: Programs,
@@ -77,7 +77,7 @@ impl Rig {
     /// Makes an outbox in the database.
     ///
     /// # Errors
-    /// What `outbox migrate` says.
+    /// `outbox migrate` fails.
     pub async fn migrate(&self, schema: &str) -> Result<()> {
         let url = self.server.url(&self.database);
         let arguments = ["migrate", "--store", &url, "--schema", schema];
@@ -93,7 +93,7 @@ impl Rig {
         self.add_relays_at(&server.url_as("courier", &self.database), schema)
     }
 
-    /// The relays go over to this server, which has taken the place of the other one.
+    /// Moves the relays to `server`, which replaces the previous one.
     ///
     /// # Errors
     /// When one does not stop or start.
@@ -109,20 +109,20 @@ impl Rig {
     /// A service's connection.
     ///
     /// # Errors
-    /// When the server does not let it in.
+    /// The connection fails.
     pub async fn writer(&self) -> sqlx::Result<Writer> {
         Writer::connect(&self.writer_url()).await
     }
 
-    /// Where a service connects, and as whom.
+    /// Returns a service's database URL, with its login.
     pub fn writer_url(&self) -> String {
         self.server.url_as("shop", &self.database)
     }
 
-    /// A connection that may end everybody's prepared transactions.
+    /// A connection that may end any role's prepared transactions.
     ///
     /// # Errors
-    /// When the server does not let it in.
+    /// The connection fails.
     pub async fn operator(&self) -> sqlx::Result<Writer> {
         Writer::connect(&self.server.url(&self.database)).await
     }
@@ -233,7 +233,8 @@ impl<S> Rig<S> {
             .chain(&self.consumers)
     }
 
-    /// Starts again what ended. A program that ended without saying that it cannot work now is a finding.
+    /// Restarts the programs that exited. An exit is a finding unless its status reports a
+    /// temporary condition.
     ///
     /// # Errors
     /// When a program cannot be started.
@@ -246,7 +247,8 @@ impl<S> Rig<S> {
         Ok(findings)
     }
 
-    /// Asks each relay for the duplicates that it did not expect. Answers which ones do not tell.
+    /// Reads each relay's count of unexpected duplicates. Returns a finding for each that does not
+    /// respond.
     pub async fn count_duplicates(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
         for (n, (port, duplicates)) in self.told.iter().enumerate() {
@@ -261,7 +263,7 @@ impl<S> Rig<S> {
         findings
     }
 
-    /// What the relays have to say for themselves at the end: nothing, if all is well.
+    /// Returns the findings from the relays' final metrics.
     pub async fn ask_relays(&self) -> Vec<Finding> {
         let mut findings = self.count_duplicates().await;
         for (n, (_, duplicates)) in self.told.iter().enumerate() {
@@ -288,11 +290,11 @@ impl<S> Rig<S> {
         Ok(())
     }
 
-    /// Stops whoever writes to the log, so that what was in flight is there to be judged. One that has to be
-    /// killed is a finding.
+    /// Stops the programs that write to the log, so that what was in flight is there to be judged.
+    /// One that has to be killed is a finding.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// A process cannot be signalled.
     pub async fn stop_writing_to_the_log(&self) -> Result<Vec<Finding>> {
         let mut findings = Vec::new();
         for program in self.relays.iter().chain(&self.consumers) {

@@ -9,15 +9,15 @@ use tokio::net::TcpStream;
 use super::Program;
 use crate::limits::{LEASE_TTL, LOOK_EVERY, STARTS_WITHIN};
 
-/// Which programs are tried.
+/// The programs under test.
 #[derive(Clone, Debug)]
 pub struct Programs {
     /// The `outbox` command.
     pub outbox: PathBuf,
-    /// A consumer, called as [`crate::consume::Arguments`] says: it adds a row to `applied_message` for each
-    /// message that it applies.
+    /// A consumer, called with [`crate::consume::Arguments`]: it adds a row to `applied_message`
+    /// for each message that it applies.
     pub consumer: PathBuf,
-    /// Arguments that stand before those.
+    /// Arguments that precede those.
     pub consumer_first: Vec<String>,
 }
 
@@ -25,7 +25,7 @@ impl Programs {
     /// Runs `outbox` with these arguments to its end.
     ///
     /// # Errors
-    /// When it fails, with what it says.
+    /// The command fails. The error includes its output.
     pub async fn outbox(&self, folder: &Path, arguments: &[&str]) -> Result<()> {
         let mut command = tokio::process::Command::new(&self.outbox);
         let ran = command.args(arguments).current_dir(folder).output().await;
@@ -44,7 +44,7 @@ impl Programs {
         program(&format!("broker-{n}"), &self.outbox, folder, &arguments)
     }
 
-    /// Without a name of its own: each start must be another relay.
+    /// Sets no instance name, so that each start counts as a new relay.
     pub(super) fn relay(&self, folder: &Path, n: usize, port: u16) -> Program {
         let arguments = format!("relay --lease-ttl {LEASE_TTL} --listen 127.0.0.1:{port}");
         program(&format!("relay-{n}"), &self.outbox, folder, &arguments)
@@ -83,7 +83,7 @@ pub(super) fn write_config(folder: &Path, stores: &str, brokers: &[u16]) -> Resu
     std::fs::write(folder.join("outbox.toml"), config).context("failed to write outbox.toml")
 }
 
-/// The `outbox` program to try: unless one is named, what lies beside us.
+/// Returns the `outbox` binary under test: `named`, or the one beside this executable.
 ///
 /// # Errors
 /// When there is none.
@@ -92,7 +92,7 @@ pub fn outbox(named: Option<&Path>) -> Result<PathBuf> {
     absolute(named.unwrap_or(&us.with_file_name("outbox")))
 }
 
-/// The path of a program from wherever it is started.
+/// Returns a program's absolute path.
 ///
 /// # Errors
 /// When there is none.
@@ -101,10 +101,10 @@ pub fn absolute(path: &Path) -> Result<PathBuf> {
     found.with_context(|| format!("there is no program {}", path.display()))
 }
 
-/// Waits until somebody listens there.
+/// Waits until `port` accepts connections.
 ///
 /// # Errors
-/// When nobody does in time.
+/// The wait times out.
 pub async fn listens(port: u16) -> Result<()> {
     let began = Instant::now();
     while TcpStream::connect(("127.0.0.1", port)).await.is_err() {

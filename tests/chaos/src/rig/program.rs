@@ -12,8 +12,8 @@ use tokio::time::timeout;
 
 use crate::limits::STOPS_WITHIN;
 
-/// Exit statuses of a program that cannot work now: a server is away, or a person has to decide. Whoever
-/// supervises starts it again; if that never helps, messages are missing.
+/// Exit statuses for a temporary condition: a server is unavailable, or an operator must act. The
+/// supervisor restarts the program. If that never helps, messages show up as missing.
 const NOT_NOW: [i32; 2] = [5, 7];
 
 /// One program with its arguments, and while it runs its process. It dies with its owner.
@@ -32,7 +32,7 @@ pub struct Program {
 }
 
 impl Program {
-    /// Starts it. What it says is added to its log.
+    /// Starts it, and appends its output to its log file.
     ///
     /// # Errors
     /// When it cannot be started.
@@ -55,7 +55,7 @@ impl Program {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // Ctrl-C at the terminal is for us; we stop them.
+            // Keeps Ctrl-C from reaching the children, which this process stops itself.
             .process_group(0)
             .kill_on_drop(true)
             .spawn();
@@ -67,7 +67,7 @@ impl Program {
     /// `kill -9`, and waits until it is gone.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// The process cannot be signalled.
     pub async fn kill(&mut self) -> Result<()> {
         if let Some(mut child) = self.child.take() {
             child.kill().await.context("failed to kill a program")?;
@@ -78,7 +78,7 @@ impl Program {
     /// Asks it to stop. `false` when it had to be killed.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// The process cannot be signalled.
     pub async fn stop(&mut self) -> Result<bool> {
         self.signal(Signal::TERM)?;
         let Some(child) = &mut self.child else {
@@ -92,7 +92,7 @@ impl Program {
     /// Sends a signal, if it runs.
     ///
     /// # Errors
-    /// When the system refuses.
+    /// The process cannot be signalled.
     pub fn signal(&self, signal: Signal) -> Result<()> {
         let id = self.child.as_ref().and_then(Child::id);
         let Some(id) = id.and_then(|id| Pid::from_raw(id.cast_signed())) else {
@@ -101,8 +101,8 @@ impl Program {
         kill_process(id, signal).with_context(|| format!("failed to signal {}", self.name))
     }
 
-    /// Starts it again if it ended, as a supervisor does. Answers how it ended, unless it said that it
-    /// cannot work now.
+    /// Restarts it if it has exited. Returns how it exited, unless that was for a temporary
+    /// condition.
     ///
     /// # Errors
     /// When it cannot be started.

@@ -1,5 +1,6 @@
-//! Programs under test must not outlive us, even when we are killed. A small shell holds the reading end of a
-//! pipe whose writing end only we hold; when we are gone it kills whoever works in our folder.
+//! Programs under test must not outlive us, even when we are killed. A small shell holds the
+//! reading end of a pipe whose writing end only we hold; when we are gone it kills every process
+//! that runs in our directory.
 
 use std::os::unix::process::CommandExt;
 use std::path::Path;
@@ -23,7 +24,7 @@ done
 pub struct Reaper(Child);
 
 impl Reaper {
-    /// Kills whoever works below `folder` once this is dropped or this process has gone.
+    /// Kills the processes that run below `folder` once this is dropped or this process has gone.
     ///
     /// # Errors
     /// When the shell cannot be started.

@@ -21,8 +21,8 @@ pub async fn slow_transaction(trial: &mut Trial) -> Result<()> {
 
 const FLIGHT: usize = 24;
 
-/// Each transaction enqueues its messages in three calls, between those of the others. Afterwards everybody
-/// sends a little more, which has to come behind.
+/// Each transaction enqueues its messages in three calls, between those of the others. Afterwards
+/// each writer sends a few more, which must arrive later.
 pub async fn flight(trial: &mut Trial) -> Result<()> {
     let mut writers = Vec::new();
     for _ in 0..FLIGHT {
@@ -36,7 +36,7 @@ pub async fn flight(trial: &mut Trial) -> Result<()> {
             writer.enqueue(&keys(n)).await?;
         }
     }
-    // Last come, first committed.
+    // Commit in reverse order.
     for writer in writers.iter_mut().rev() {
         writer.run("commit").await?;
     }
@@ -47,7 +47,7 @@ pub async fn flight(trial: &mut Trial) -> Result<()> {
     Ok(())
 }
 
-/// Every second call is taken back, and the whole of every third transaction.
+/// Every second call is rolled back, and the whole of every third transaction.
 pub async fn savepoints(trial: &mut Trial) -> Result<()> {
     let mut writer = trial.rig.writer().await?;
     for n in 0..20 {

@@ -1,6 +1,6 @@
 //! Databases that share a past, or a broker: restored backups, clones, promotions, and two outboxes
-//! side by side. Whatever the database holds in the end has to be delivered, once somebody said
-//! `outbox adopt` where the documents ask for it; and an original never suffers from its copy.
+//! side by side. Whatever the database holds in the end has to be delivered, after `outbox adopt`
+//! where the manual requires it. A copy must never affect its original.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -32,7 +32,7 @@ pub async fn two_outboxes(trial: &mut Trial) -> Result<()> {
     Ok(())
 }
 
-/// The server's files are put back as they were, while relays and services go on.
+/// The server's files are restored from a backup, while relays and services keep running.
 pub async fn restored(trial: &mut Trial) -> Result<()> {
     send(&trial.rig).await?;
     trial.expect_delivery("before the backup").await?;
@@ -74,7 +74,8 @@ pub async fn dumped(trial: &mut Trial) -> Result<()> {
     trial.expect_delivery("after the dump").await?;
     let pg_restore = programs.program("pg_restore");
     let arguments = ["--clean".as_ref(), "-d".as_ref(), url.as_ref(), file];
-    // It cannot drop what partitions inherit before it drops them, says so, and goes on.
+    // It cannot drop what partitions inherit before it drops them, so it reports errors and
+    // continues.
     let ran = run(pg_restore, &arguments).await;
     if let Err(error) = ran
         && !format!("{error:#}").contains("errors ignored on restore")
@@ -99,7 +100,7 @@ pub async fn cloned(trial: &mut Trial) -> Result<()> {
     trial.witness.expect_silence().await?;
     send(&trial.rig).await?;
     trial.expect_delivery("beside a clone").await?;
-    // Here still by all rules: nothing of the clone may be in the log.
+    // The strict rules still apply: no message of the clone may be in the broker log.
     trial.findings.extend(trial.witness.judge(true).await?);
     adopt(&trial.rig, &clone).await?;
     trial.one_history = false;
@@ -119,7 +120,7 @@ async fn clone_of(server: &Server) -> Result<Arc<Server>> {
     Ok(Arc::new(clone))
 }
 
-/// Two standbys are promoted one after the other: both call what they begin timeline 2.
+/// Two standbys are promoted one after the other: both start a timeline 2.
 pub async fn promoted(trial: &mut Trial) -> Result<()> {
     send(&trial.rig).await?;
     trial.expect_delivery("before the first promotion").await?;
@@ -134,7 +135,7 @@ pub async fn promoted(trial: &mut Trial) -> Result<()> {
     Ok(())
 }
 
-/// Services write before anybody has looked at the relays, then somebody adopts, and they write on.
+/// Services write both before and after an operator adopts the store.
 async fn go_on(trial: &mut Trial, when: &str) -> Result<()> {
     send(&trial.rig).await?;
     adopt(&trial.rig, &trial.rig.server).await?;
@@ -150,7 +151,7 @@ async fn send(rig: &Rig) -> Result<()> {
     Ok(())
 }
 
-/// What a person would say. Older programs do not ask, and know no `--yes`.
+/// Runs `outbox adopt`. Older releases ask for no confirmation, and lack `--yes`.
 async fn adopt(rig: &Rig, server: &Server) -> Result<()> {
     let url = server.url_as("courier", &rig.database);
     let arguments = ["adopt", "--store", &url, "--yes"];

@@ -1,4 +1,4 @@
-//! Named scenarios: each is one way in which an outbox could break a promise, in seconds and without chance.
+//! Named scenarios. Each tests one way to violate a guarantee, in seconds and without randomness.
 
 mod bulk;
 mod copies;
@@ -52,8 +52,7 @@ impl Scenario {
         value.map_or_else(String::new, |value| value.get_name().to_owned())
     }
 
-    /// Whether a database goes back to an earlier state, or is copied: not a thing to do to a server
-    /// that others use.
+    /// Returns whether it restores or copies a database, which is unsafe on a shared server.
     pub fn copies(self) -> bool {
         matches!(
             self,
@@ -61,7 +60,7 @@ impl Scenario {
         )
     }
 
-    /// Does what it says to the trial's rig.
+    /// Runs the scenario on the trial's rig.
     ///
     /// # Errors
     /// When a writer that nothing disturbs fails.

@@ -1,4 +1,4 @@
-//! Transactions that stay open, or prepared, while others go on.
+//! Transactions that stay open, or prepared, while others continue.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::writing::{Batch, Writer};
 const TURNS: usize = 60;
 const TAKING_TURNS: usize = 40;
 
-/// A bystander commits all the while, so that there is always something to be read behind the open seqs.
+/// Another writer keeps committing, so that there is always something to read after the open seqs.
 pub async fn seqs(trial: &mut Trial) -> Result<()> {
     let mut bystander = trial.rig.writer().await?;
     let mut writers = Vec::new();
@@ -39,7 +39,7 @@ pub async fn seqs(trial: &mut Trial) -> Result<()> {
     Ok(())
 }
 
-/// The forgotten one enqueued before, between and behind what the others rolled back.
+/// The abandoned transaction enqueues before, between and after the others' rollbacks.
 pub async fn forgotten(trial: &mut Trial) -> Result<()> {
     let mut forgotten = trial.rig.writer().await?;
     let mut others = trial.rig.writer().await?;
@@ -89,7 +89,7 @@ pub async fn prepared(trial: &mut Trial) -> Result<()> {
     for mut writer in writers {
         names.push(writer.prepare().await?);
     }
-    // What is tried is that time passes.
+    // The passing of time is what this tests.
     let steps = LEFT_FOR.as_secs() as u32;
     for _ in 0..steps {
         roll_back_between_commits(&mut others, 1, 100).await?;

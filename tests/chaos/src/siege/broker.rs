@@ -1,4 +1,4 @@
-//! The program under test, as somebody would run it among strangers: with users, rules and quotas.
+//! The broker under test, configured for untrusted clients: with users, ACLs and quotas.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::rig::{Program, free_port, listens, outbox};
 pub const TOPIC: &str = "orders";
 /// See [`TOPIC`].
 pub const GROUP: &str = "mail";
-/// What is written to one record at a time.
+/// The topic of the synchronous producer.
 pub const CALLS: &str = "calls";
 /// Writes to [`TOPIC`] and [`CALLS`].
 pub const PRODUCER: &str = "shop";
@@ -28,14 +28,15 @@ pub const PRODUCER: &str = "shop";
 pub const CONSUMER: &str = "mail";
 /// May do everything, and does only what has to be done before the siege.
 const ADMIN: &str = "admin";
-/// May do what he likes to what begins with his own name.
+/// Users with all permissions on resources whose names start with their own.
 pub const GREEDY: [&str; 3] = ["grabber", "hoarder", "glutton"];
-/// Have a password, no rights, and no quota. Several, for each waits for his own requests.
+/// Users with a password, but no permissions or quota. There are several, because the broker
+/// serializes each one's requests.
 pub const POWERLESS: [&str; 3] = ["nobody", "no-one", "nemo"];
-/// Everybody's.
+/// The password of every user.
 pub const PASSWORD: &str = "correct horse battery staple";
 
-/// A topic of each greedy user, without its owner: as large as it may be.
+/// The name suffix of each greedy user's topic, which may grow to its size limit.
 pub const LOG: &str = ".log";
 /// The same, compacted.
 pub const KEYS: &str = ".keys";
@@ -43,23 +44,23 @@ pub const KEYS: &str = ".keys";
 pub const GREEDY_PARTITIONS: i32 = 4;
 /// One with very many partitions.
 pub const WIDE: &str = ".wide";
-/// So many.
+/// The number of those partitions.
 pub const WIDE_PARTITIONS: i32 = 5_000;
 
-/// What whoever runs a broker for strangers gives each user with rights: so many bytes and so much work in a second.
+/// The per-second quotas that an operator would give each untrusted user with permissions.
 const QUOTAS: [(&str, f64); 4] = [
     ("producer_byte_rate", 8e6),
     ("consumer_byte_rate", 32e6),
-    // A quarter of a processor.
+    // A quarter of a CPU core.
     ("request_percentage", 25.0),
-    // Partitions that he makes and deletes.
+    // Partitions created or deleted.
     ("controller_mutation_rate", 100.0),
 ];
 
 /// The broker, and where it listens.
 #[derive(Debug)]
 pub struct Broker {
-    /// Of Kafka's protocol.
+    /// Its Kafka listener.
     pub address: SocketAddr,
     program: Program,
 }
@@ -70,7 +71,7 @@ impl Broker {
     /// # Errors
     /// When it does not start.
     pub async fn start(folder: &Path, binary: Option<&Path>) -> Result<Self> {
-        // Whoever cleans up after us looks below `folder`.
+        // The reaper finds only processes that run below `folder`.
         let folder = folder.join("broker");
         std::fs::create_dir_all(&folder)?;
         std::fs::write(folder.join("outbox.toml"), configuration())?;
@@ -95,7 +96,7 @@ impl Broker {
     /// Makes topics and quotas.
     ///
     /// # Errors
-    /// When the broker refuses.
+    /// The broker rejects a request.
     pub async fn prepare(&self) -> Result<()> {
         let mut options = ClientOptions::new(self.address.to_string());
         options.login = Some(ClientLogin {
@@ -109,7 +110,7 @@ impl Broker {
             let owned = |(name, value): &(&str, &str)| ((*name).to_owned(), (*value).to_owned());
             pairs.iter().map(owned).collect()
         };
-        // The disk is bounded by whoever runs the broker.
+        // Limiting disk use is the operator's job.
         let log = config(&[
             ("retention.bytes", "67108864"),
             ("segment.bytes", "16777216"),
@@ -152,7 +153,7 @@ impl Broker {
         Ok(())
     }
 
-    /// How a client of this user's begins.
+    /// Returns the base configuration for a client of `user`.
     pub fn client(&self, user: &str) -> ClientConfig {
         let mut config = ClientConfig::new();
         config
@@ -164,10 +165,10 @@ impl Broker {
         config
     }
 
-    /// Waits for so long.
+    /// Waits for `time`.
     ///
     /// # Errors
-    /// When the broker ends meanwhile, with how it did.
+    /// The broker exits meanwhile. The error has its status.
     pub async fn endure(&mut self, time: Duration) -> Result<()> {
         let child = self.program.child.as_mut().context("there is no broker")?;
         match timeout(time, child.wait()).await {
@@ -176,7 +177,7 @@ impl Broker {
         }
     }
 
-    /// The most memory that it has ever had, in MiB; `None` when it is not there any more.
+    /// Returns its peak memory in MiB, or `None` if it has exited.
     pub fn memory_peak(&self) -> Option<u64> {
         let id = self.program.child.as_ref()?.id()?;
         let status = std::fs::read_to_string(format!("/proc/{id}/status")).ok()?;

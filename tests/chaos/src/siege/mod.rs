@@ -1,10 +1,10 @@
-//! `outbox broker` under siege: users with few rights, and clients that are slow, greedy or broken, do their worst at
-//! once. What counts is what honest users notice of it.
+//! Tests `outbox broker` with many hostile clients at once: unauthorized, slow, greedy or broken
+//! ones. It measures their effect on honest users.
 //!
-//! - [`run`]: peace, strangers alone, siege, and the reckoning.
-//! - [`broker`]: the program under test, its users, rules and quotas.
+//! - [`run`]: a baseline, then the unauthorized attackers, then all attackers, and the verdict.
+//! - [`broker`]: the program under test, its users, ACLs and quotas.
 //! - [`honest`]: producers and consumers, what they measure, and the ledger that they keep.
-//! - [`attackers`]: one function for each way to be a nuisance; [`requests`] and [`wire`] are their tools.
+//! - [`attackers`]: one function for each attack; [`requests`] and [`wire`] are their tools.
 //! - [`verdict`]: what must hold, and what did. [`limits`]: every bound.
 
 pub mod attackers;
@@ -32,10 +32,10 @@ use limits::{CAUGHT_UP, PEACE, TOLD_EVERY, WARM_UP_MAX};
 pub use options::Arguments;
 use verdict::{Outcome, Verdict};
 
-/// Measures honest users in peace, lays siege to their broker, and judges what became of them.
+/// Measures honest users without and with attackers, and judges the difference.
 ///
 /// # Errors
-/// When something of ours fails. What the broker does wrong stands in the verdict.
+/// The test harness fails. The broker's failures are reported in the verdict.
 pub async fn run(arguments: &Arguments, seed: u64, folder: &Path) -> Result<Verdict> {
     let _reaper = Reaper::of(folder)?;
     open_many_files()?;
@@ -99,7 +99,7 @@ async fn settle(broker: &mut Broker, honest: &mut Honest) -> Result<()> {
     Ok(())
 }
 
-/// Lets the siege last, and tells how it stands from time to time: the figures of an hour do not show what grows.
+/// Waits for `length`, and prints progress regularly, because an hour's totals would hide a trend.
 async fn endure(broker: &mut Broker, honest: &mut Honest, length: Duration) -> Result<()> {
     let began = Instant::now();
     while let Some(left) = length.checked_sub(began.elapsed()) {
@@ -124,7 +124,7 @@ fn chosen(arguments: &Arguments) -> Vec<Attacker> {
     }
 }
 
-/// Thousands of connections end here, and the broker inherits what we may.
+/// Raises the limit of open files for thousands of connections. The broker inherits it.
 fn open_many_files() -> Result<()> {
     let maximum = getrlimit(Resource::Nofile).maximum;
     let raised = Rlimit {

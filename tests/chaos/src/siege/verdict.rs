@@ -14,15 +14,15 @@ use super::limits::{LATENCY_MAX, LOGIN_MAX, MEMORY_MIB_MAX, RATE_KEPT_MIN};
 pub struct Outcome {
     /// Honest users without the siege.
     pub peace: Measured,
-    /// While those attack who have no right to anything.
+    /// With only the attackers that have no permissions.
     pub among_strangers: Measured,
-    /// While all do.
+    /// With all attackers.
     pub besieged: Measured,
     /// Most memory of the broker, in MiB; `None` when it had ended.
     pub memory: Option<u64>,
     /// How the broker ended, which it should not have.
     pub ended: Option<String>,
-    /// The log, held against what was acknowledged.
+    /// The log, compared with what was acknowledged.
     pub ledger: Ledger,
     /// What the attackers did.
     pub attacks: Vec<Attacks>,
@@ -33,9 +33,9 @@ pub struct Outcome {
 pub struct Verdict {
     /// Whether everything that is judged held.
     pub kept: bool,
-    /// One thing each.
+    /// One for each criterion.
     pub lines: Vec<Line>,
-    /// The log, held against what was acknowledged.
+    /// The log, compared with what was acknowledged.
     pub ledger: Ledger,
     /// What the attackers did.
     pub attacks: Vec<Attacks>,
@@ -44,9 +44,9 @@ pub struct Verdict {
 /// One thing that must hold.
 #[derive(Clone, Debug, Serialize)]
 pub struct Line {
-    /// What was looked at, with its unit.
+    /// What was measured, with its unit.
     pub what: &'static str,
-    /// Without the siege, where that says something.
+    /// The baseline, if one applies.
     pub peace: Option<f64>,
     /// In the siege; `None` when it could not be seen.
     pub siege: Option<f64>,
@@ -57,7 +57,8 @@ pub struct Line {
 }
 
 impl Verdict {
-    /// Judges. A `lenient` one only reports rates and latencies, but for users who got nothing at all.
+    /// Judges the outcome. With `lenient`, rates and latencies fail only if users got no service at
+    /// all.
     pub fn of(outcome: &Outcome, lenient: bool) -> Self {
         let (peace, siege) = (&outcome.peace, &outcome.besieged);
         let served = |what, then: &Measured, of: fn(&Measured) -> Service| {
@@ -123,7 +124,7 @@ impl Verdict {
         }
     }
 
-    /// For a person.
+    /// Renders the verdict as a table.
     pub fn table(&self) -> String {
         let mut text = format!(
             "{:<28}{:>12}{:>12}{:>12}  verdict\n",

@@ -1,4 +1,4 @@
-//! One connection that says what it is told to, sense or not.
+//! A raw Kafka connection that sends any bytes, valid or not.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -11,7 +11,8 @@ use tokio::net::{TcpSocket, TcpStream};
 
 use super::limits::ANSWER_BYTES_MAX;
 
-/// The correlation id of every request: answers come in order, and nobody asks for two things at once.
+/// The correlation id of every request. One is enough, because responses arrive in order and calls
+/// do not overlap.
 const ID: i32 = 7;
 
 /// One connection.
@@ -19,10 +20,11 @@ const ID: i32 = 7;
 pub struct Wire(TcpStream);
 
 impl Wire {
-    /// Connects from an address of loopback, for the broker tells clients apart by theirs.
+    /// Connects from the loopback address `from`, because the broker distinguishes clients by
+    /// address.
     ///
     /// # Errors
-    /// When nobody answers.
+    /// The connection fails.
     pub async fn connect(broker: SocketAddr, from: Ipv4Addr) -> io::Result<Self> {
         let socket = TcpSocket::new_v4()?;
         socket.bind(SocketAddr::new(IpAddr::V4(from), 0))?;
@@ -34,7 +36,7 @@ impl Wire {
     /// Its port is free at once when it is dropped.
     ///
     /// # Errors
-    /// When the system says no.
+    /// The socket option cannot be set.
     pub fn end_by_reset(&self) -> io::Result<()> {
         self.0.set_zero_linger()
     }
@@ -42,7 +44,7 @@ impl Wire {
     /// Logs in by PLAIN.
     ///
     /// # Errors
-    /// When the broker refuses or hangs up.
+    /// The broker rejects the login, or closes the connection.
     pub async fn log_in(&mut self, user: &str, password: &str) -> io::Result<()> {
         let mechanism = SaslHandshakeRequest::default().with_mechanism("PLAIN".into());
         self.call(1, &mechanism).await?;
@@ -62,15 +64,15 @@ impl Wire {
         self.0.write_all(bytes).await
     }
 
-    /// Sends a request and waits for its answer.
+    /// Sends a request and waits for its response.
     ///
     /// # Errors
-    /// When the broker hangs up, or answers something else.
+    /// The broker closes the connection, or sends an unexpected response.
     pub async fn call<R: Request>(&mut self, version: i16, request: &R) -> io::Result<R::Response> {
         self.write(&frame(version, request)).await?;
         let mut body = vec![0; self.answer_bytes().await? as usize];
         self.0.read_exact(&mut body).await?;
-        // Behind the number of the request, and the tagged fields, of which there are none.
+        // Skips the correlation id and the empty tagged fields.
         let head = 4 + usize::from(R::Response::header_version(version) >= 1);
         let mut body = Bytes::from(body);
         if body.len() < head {
@@ -80,7 +82,7 @@ impl Wire {
         R::Response::decode(&mut body, version).map_err(io::Error::other)
     }
 
-    /// Reads the next answer, and forgets it. Answers its size.
+    /// Discards the next response, and returns its size.
     ///
     /// # Errors
     /// When the broker hangs up.

@@ -24,7 +24,7 @@ pub const CONTROL: &str = "postgres";
 const LEDGER: &str = "create table ledger (call bigint not null)";
 const LEDGER_ACCESS: &str = "grant select, insert, update on ledger to shop";
 
-/// A service gives up on a locked table, so that it continues with other tenants.
+/// A service times out on a locked table, so that it continues with other tenants.
 const SERVICE_LOGIN: &str = "
     create role shop login in role outbox_writer;
     alter role shop set lock_timeout = '300ms'";

@@ -9,7 +9,7 @@ use sqlx::Result;
 use super::{Batch, Held, Way, Writer};
 use crate::limits::PAYLOAD_MAX;
 
-/// Keys that everybody writes to without a lock.
+/// Keys that all writers use without a lock.
 const FREE_KEYS: i32 = 40;
 /// Keys whose writers hold the same row lock.
 const HOT_KEYS: i32 = 3;
@@ -21,7 +21,7 @@ pub enum Deed {
     Send,
     /// The same without waiting for the disk.
     SendLazily,
-    /// Behind the row lock of a hot key.
+    /// Under the row lock of a hot key.
     SendHot,
     /// Payloads up to the largest.
     SendLarge,
@@ -29,11 +29,11 @@ pub enum Deed {
     SendBulk,
     /// One call after the other, for seconds.
     SendSlowly,
-    /// Some of it is taken back.
+    /// Rolls some messages back to a savepoint.
     Savepoints,
-    /// All of it is.
+    /// Rolls the transaction back.
     RollBack,
-    /// Thousands of seqs are gone.
+    /// Rolls back thousands of seqs.
     RollBackBulk,
     /// Enqueues, and stays open for the rest of the round.
     Forget,
@@ -41,7 +41,7 @@ pub enum Deed {
     Prepare,
 }
 
-/// How often each deed comes.
+/// The relative frequency of each action.
 const WEIGHTS: [(Deed, u32); 11] = [
     (Deed::Send, 300),
     (Deed::SendLazily, 60),
@@ -78,7 +78,7 @@ pub struct Mix {
     pub bulk_max: i32,
     /// Bulk transactions that begin together.
     pub flight: u64,
-    /// What is forgotten.
+    /// The abandoned transactions.
     pub held: Held,
 }
 
@@ -86,10 +86,10 @@ pub struct Mix {
 pub const BULK_MIN: i32 = 3_000;
 
 impl Mix {
-    /// Does it. The writer comes back, unless its transaction was left open.
+    /// Runs the action. Returns the writer, unless its transaction was left open.
     ///
     /// # Errors
-    /// What the server says; the connection is of no more use then.
+    /// The server's error. The connection is then unusable.
     pub async fn act(
         &self,
         deed: Deed,

@@ -1,25 +1,25 @@
-//! What is forgotten during a round: transactions left open, prepared or in another database.
+//! The transactions that a round abandons: open, prepared or in another database.
 
 use std::sync::{Mutex, PoisonError};
 
 use super::Writer;
 
-/// At most so many at once: the server has 20 places for prepared transactions.
+/// The most at once. The server allows 20 prepared transactions.
 const HELD_MAX: usize = 15;
 
-/// One transaction that nobody ends for now.
+/// One abandoned transaction.
 #[derive(Debug)]
 enum Left {
     Open(Writer),
     Prepared(String),
 }
 
-/// Everything forgotten.
+/// All abandoned transactions.
 #[derive(Debug, Default)]
 pub struct Held(Mutex<Vec<Left>>);
 
 impl Held {
-    /// Whether nothing more may be forgotten.
+    /// Returns whether the limit is reached.
     pub fn is_full(&self) -> bool {
         self.lock().len() >= HELD_MAX
     }

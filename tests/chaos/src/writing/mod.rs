@@ -1,4 +1,4 @@
-//! The services: what they commit, what they roll back, and what they forget.
+//! The services: what they commit, what they roll back, and what they leave open.
 
 mod deeds;
 mod held;
@@ -9,13 +9,13 @@ pub(crate) use deeds::{hot_key, small};
 pub use held::Held;
 pub use writer::{Batch, SCHEMA, Way, Writer};
 
-/// The witness' tables, beside an outbox that is there already.
+/// The ledger's tables, which need an installed outbox.
 const BOOKS: &str = include_str!("../sql/ledger.sql");
 
-/// Creates the books in the database of the outbox.
+/// Creates the ledger's tables in the database of the outbox.
 ///
 /// # Errors
-/// What the server says.
+/// The server's error.
 pub async fn create_books(owner: &mut sqlx::PgConnection) -> sqlx::Result<()> {
     sqlx::raw_sql(BOOKS).execute(owner).await.map(drop)
 }

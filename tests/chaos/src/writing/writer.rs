@@ -1,4 +1,4 @@
-//! A service that enqueues: one connection, and in each transaction the books beside the messages.
+//! A service on one connection. Each transaction writes its ledger rows beside its messages.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use sqlx::{AssertSqlSafe, ConnectOptions, Result};
 pub struct Batch {
     /// Name of the key, or the beginning of their names.
     pub name: String,
-    /// 0: without a key; 1: all of one key; more: of so many keys in turn.
+    /// 0: without a key; 1: all of one key; more: of this many keys in turn.
     pub keys: i32,
     /// Messages.
     pub count: i32,
     /// Largest size of a payload in bytes; sizes are spread evenly from 0 on.
     pub size_max: i32,
-    /// By which function.
+    /// The SQL function or view to use.
     pub way: Way,
 }
 
@@ -103,7 +103,8 @@ impl Way {
 /// Where an outbox is unless another schema was chosen.
 pub const SCHEMA: &str = "outbox";
 
-/// Books a call and its messages, and answers its id. One statement, for it is run before each call.
+/// Records a call and its messages in the ledger, and returns its id. It is one statement, because
+/// it runs before each call.
 const BOOK: &str = "
     with call as (insert into shop.call default values returning id),
          booked as (
@@ -121,7 +122,7 @@ pub struct Writer {
     connection: PgConnection,
     /// Schema of the outbox it writes to.
     schema: &'static str,
-    /// Place of the transaction's next message.
+    /// Position of the transaction's next message.
     next: i32,
 }
 
@@ -129,7 +130,7 @@ impl Writer {
     /// Connects.
     ///
     /// # Errors
-    /// When the server does not let it in.
+    /// The connection fails.
     pub async fn connect(url: &str) -> Result<Self> {
         let options: PgConnectOptions = url.parse()?;
         Ok(Self {
@@ -147,16 +148,16 @@ impl Writer {
     /// Begins a transaction.
     ///
     /// # Errors
-    /// What the server says; so do all others here.
+    /// The server's error.
     pub async fn begin(&mut self) -> Result<()> {
         self.next = 0;
         self.run("begin").await
     }
 
-    /// Enqueues, and books what it enqueued.
+    /// Enqueues a batch, and records it in the ledger.
     ///
     /// # Errors
-    /// What the server says.
+    /// The server's error.
     pub async fn enqueue(&mut self, batch: &Batch) -> Result<()> {
         let call: i64 = sqlx::query_scalar(BOOK)
             .bind(self.next)
@@ -181,10 +182,10 @@ impl Writer {
         Ok(())
     }
 
-    /// Enqueues in `steps` calls, with a pause behind each: a transaction that takes its time.
+    /// Enqueues in `steps` calls with a pause after each, as a slow transaction does.
     ///
     /// # Errors
-    /// What the server says.
+    /// The server's error.
     pub async fn enqueue_slowly(
         &mut self,
         batch: &Batch,
@@ -201,7 +202,7 @@ impl Writer {
     /// Locks a key's row, as every writer of a hot key does before it enqueues.
     ///
     /// # Errors
-    /// What the server says.
+    /// The server's error.
     pub async fn lock(&mut self, key: &str) -> Result<()> {
         let lock = sqlx::query(LOCK).bind(key);
         lock.execute(&mut self.connection).await.map(drop)
@@ -210,7 +211,7 @@ impl Writer {
     /// Begins, enqueues and commits.
     ///
     /// # Errors
-    /// What the server says; whether it committed is then unknown, and the ledger tells.
+    /// The server's error. Only the ledger then shows whether the transaction committed.
     pub async fn send(&mut self, batch: &Batch) -> Result<()> {
         self.begin().await?;
         self.enqueue(batch).await?;
@@ -220,17 +221,17 @@ impl Writer {
     /// Begins, enqueues and rolls back: the seqs are gone.
     ///
     /// # Errors
-    /// What the server says.
+    /// The server's error.
     pub async fn discard(&mut self, batch: &Batch) -> Result<()> {
         self.begin().await?;
         self.enqueue(batch).await?;
         self.run("rollback").await
     }
 
-    /// Ends the transaction in two phases; answers the name by which it can be ended.
+    /// Prepares the transaction for two-phase commit, and returns its name.
     ///
     /// # Errors
-    /// What the server says.
+    /// The server's error.
     pub async fn prepare(&mut self) -> Result<String> {
         let name = format!("chaos-{:016x}", rand::rng().random::<u64>());
         self.run(format!("prepare transaction '{name}'")).await?;
@@ -240,7 +241,7 @@ impl Writer {
     /// Runs a statement without arguments, such as `commit`.
     ///
     /// # Errors
-    /// What the server says.
+    /// The server's error.
     pub async fn run(&mut self, statement: impl Into<String>) -> Result<()> {
         let statement = sqlx::raw_sql(AssertSqlSafe(statement.into()));
         statement.execute(&mut self.connection).await.map(drop)

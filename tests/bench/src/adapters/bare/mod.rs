@@ -31,7 +31,7 @@ use super::meter::{Meter, Usage};
 /// A message with its headers.
 pub type Wrapped<'a> = (&'a Pending, Envelope<'a>);
 
-/// A client that somebody uses without an adapter.
+/// A broker's client library, used without an adapter.
 #[async_trait]
 pub trait Client: Send + Sync {
     /// What the adapter puts before the names of attributes.
@@ -66,7 +66,7 @@ pub async fn run(client: &dyn Client, messages: &[Pending], meter: &Meter) -> Re
     let requests = stream::iter(wrapped.chunks(client.group())).map(|request| client.send(request));
     let mut responses = requests.buffer_unordered(client.width());
     let start = meter.read();
-    // Tokio's task budget would have the whole window polled in vain, again and again.
+    // Tokio's task budget would cause repeated useless polls of the whole window.
     while let Some(response) = unconstrained(responses.next()).await {
         response?;
     }

@@ -14,7 +14,7 @@ pub struct Redis(MultiplexedConnection);
 impl Redis {
     pub async fn connect(url: String) -> Result<Box<dyn Client>> {
         let client = redis::Client::open(url)?;
-        // By default it gives up after half a second, which a busy disk takes.
+        // The default timeout is half a second, which a busy disk can exceed.
         let patient = AsyncConnectionConfig::new().set_response_timeout(None);
         let connected = client.get_multiplexed_async_connection_with_config(&patient);
         let connection = connected.await?;

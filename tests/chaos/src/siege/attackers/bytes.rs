@@ -1,4 +1,4 @@
-//! Bytes that are no request, or nearly one.
+//! Malformed and nearly valid requests.
 
 use std::io;
 use std::time::Duration;
@@ -13,11 +13,12 @@ use crate::siege::wire::framed;
 
 /// Frames of one attack.
 const FRAMES: usize = 100;
-/// An answer that has not come by then is not waited for.
+/// The longest wait for a response.
 const ANSWERED: Duration = Duration::from_millis(20);
-/// Length and key, which are left as they are: a request that is known for none is not looked into.
+/// The length and the API key stay intact, because the broker does not parse a request of an
+/// unknown type.
 const HEAD: usize = 8;
-/// Counts that are not there, as the two ways of writing them have it.
+/// Impossibly large counts, in the protocol's two encodings.
 const ENORMOUS: [&[u8]; 4] = [
     &[0x7f, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xff, 0x0f],
@@ -41,7 +42,7 @@ pub async fn truncated(tools: &mut Tools) -> io::Result<()> {
     send_each(tools, |seed, request| {
         let cut = seed.random_range(HEAD..request.len());
         match seed.random() {
-            // What follows is taken for the rest of it.
+            // The broker reads the following bytes as the rest of this request.
             true => request[..cut].to_vec(),
             false => framed(&request[4..cut]),
         }
@@ -70,7 +71,7 @@ pub async fn mutations(tools: &mut Tools) -> io::Result<()> {
     .await
 }
 
-/// Sends what `make` makes of valid requests, on one connection until the broker has had enough.
+/// Sends what `make` makes of valid requests, on one connection until the broker closes it.
 async fn send_each(
     tools: &mut Tools,
     make: impl Fn(&mut Seed, Vec<u8>) -> Vec<u8>,

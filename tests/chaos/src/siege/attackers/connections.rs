@@ -1,4 +1,4 @@
-//! Connections that take a place, and give nothing for it.
+//! Connections that hold a slot without doing useful work.
 
 use std::io;
 use std::time::Duration;
@@ -17,11 +17,11 @@ const STRANGERS: usize = 1_000;
 const USERS: usize = 500;
 const DEAF: usize = 16;
 const EMPTY: usize = 250;
-/// Partitions in a request that is small enough to need no room while it arrives.
+/// Partitions in a request that is small enough to need no memory reservation while it arrives.
 const EMPTY_PARTITIONS: usize = 8_000;
-/// Requests of each deaf client.
+/// Requests of each client that never reads.
 const UNREAD: usize = 100;
-/// A broker that reads no further is left alone after this time.
+/// The client stops writing when the broker has read nothing for this long.
 const STUCK: Duration = Duration::from_millis(500);
 
 /// A second or so, or half a minute.

@@ -1,4 +1,4 @@
-//! What is cheap by itself, as often as the broker lets one, by those who have no right to anything.
+//! Floods of cheap requests from clients without permissions.
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,18 +16,18 @@ use crate::siege::wire::{Wire, frame};
 
 /// Connections that come and go at a time.
 const RETURNING: usize = 8;
-/// Connections that have asked, and are left open.
+/// Connections that have sent a request, and are left open.
 const HAILING: usize = 250;
 /// Addresses that passwords are guessed from, or connections made.
 const ADDRESSES: u8 = 250;
-/// Connections that ask for what is refused.
+/// Connections whose requests are denied.
 const REFUSED: usize = 100;
 /// Requests that each of them sends before it reads.
 const AHEAD: usize = 10;
 /// Names in a request that is just small enough not to wait for its turn.
 const NAMES: usize = 2_000;
 
-/// Does something again and again, so many times at once.
+/// Repeats `once` in `at_once` concurrent loops.
 async fn flood<F: Future>(at_once: usize, once: impl Fn(usize) -> F) -> io::Result<()> {
     let once = &once;
     let again = |number| async move {
@@ -41,7 +41,7 @@ async fn flood<F: Future>(at_once: usize, once: impl Fn(usize) -> F) -> io::Resu
     Ok(())
 }
 
-/// Asks until it is cut off, and is back at once.
+/// Sends requests until it is disconnected, and reconnects at once.
 pub async fn asking(tools: &mut Tools) -> io::Result<()> {
     let questions = frame(3, &ApiVersionsRequest::default()).repeat(100);
     let (tools, questions) = (&*tools, &questions);
@@ -60,7 +60,7 @@ pub async fn returning(tools: &mut Tools) -> io::Result<()> {
     flood(RETURNING, |_| tools.logged_in_as(POWERLESS[1])).await
 }
 
-/// With ever new names, for which nobody waits.
+/// Uses a new user name each time, so that no per-user delay applies.
 pub async fn scattered(tools: &mut Tools) -> io::Result<()> {
     let broker = tools.broker;
     flood(usize::from(ADDRESSES), |number| async move {
@@ -72,14 +72,14 @@ pub async fn scattered(tools: &mut Tools) -> io::Result<()> {
     .await
 }
 
-/// Asks, and hangs up only when so many newer connections are open.
+/// Sends a request, and disconnects only when `HAILING` newer connections are open.
 pub async fn hailing(tools: &mut Tools) -> io::Result<()> {
     let question = frame(3, &ApiVersionsRequest::default());
     let mut open = VecDeque::new();
     loop {
         let from = Ipv4Addr::new(127, 0, 3, tools.seed.random_range(1..=ADDRESSES));
         let mut wire = Wire::connect(tools.broker, from).await?;
-        // He may be cut off already.
+        // The broker may have closed the connection already.
         let _ = wire.write(&question).await;
         wire.end_by_reset()?;
         open.push_back(wire);
@@ -109,7 +109,7 @@ pub async fn refused(tools: &mut Tools) -> io::Result<()> {
     .await
 }
 
-/// Requests that are too large to be taken, and are read through to be answered.
+/// Oversized requests, which the broker must read to their end before it rejects them.
 pub async fn oversized(tools: &mut Tools) -> io::Result<()> {
     let records = vec![0; SKIMMED_BYTES_MAX / 4];
     let request = requests::produce(None, TOPIC, &[(0, records.into())]);

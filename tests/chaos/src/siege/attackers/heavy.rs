@@ -1,4 +1,4 @@
-//! Requests that ask for as much work, room or time as one may.
+//! Requests that need the most CPU, memory or time that the limits allow.
 
 use std::io;
 use std::ops::Range;
@@ -15,7 +15,8 @@ use crate::siege::broker::{GREEDY_PARTITIONS, KEYS, LOG, PASSWORD, WIDE, WIDE_PA
 use crate::siege::requests;
 use crate::siege::wire::Wire;
 
-/// MiB that a bomb opens to, from a thousandth of them. Only those up to 12 are stored.
+/// The decompressed size in MiB of a batch that is compressed 1,000 times. Only those up to 12 are
+/// stored.
 const BOMB_MIB: Range<usize> = 1..16;
 /// Bytes of a batch in a request as large as it may be: two of them fit.
 const BULK_BYTES: usize = 7 << 20;
@@ -36,7 +37,7 @@ pub async fn bombs(tools: &mut Tools) -> io::Result<()> {
     Ok(())
 }
 
-/// Connections that wait for more of these partitions than there can be.
+/// Opens connections whose fetches wait for more bytes than these partitions can have.
 async fn waiting(tools: &Tools, topic: &str, partitions: i32) -> io::Result<Vec<Wire>> {
     let wait = requests::fetch(topic, partitions, i32::MAX, i32::MAX);
     let mut wires = Vec::new();
@@ -55,7 +56,7 @@ pub async fn patient(tools: &mut Tools) -> io::Result<()> {
     Ok(())
 }
 
-/// What is written wakes all who wait.
+/// Each write wakes all waiting fetches.
 pub async fn watching(tools: &mut Tools) -> io::Result<()> {
     let topic = format!("{}{WIDE}", tools.user);
     let _waiting = waiting(tools, &topic, WIDE_PARTITIONS).await?;
@@ -133,7 +134,7 @@ pub async fn rereading(tools: &mut Tools) -> io::Result<()> {
     Ok(())
 }
 
-/// The offset behind the last whole batch.
+/// Returns the offset after the last complete batch.
 fn end_of(mut batches: &[u8]) -> Option<i64> {
     let mut end = None;
     while let Ok(header) = BatchHeader::parse(batches) {

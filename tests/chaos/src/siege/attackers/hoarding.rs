@@ -1,4 +1,5 @@
-//! A user with rights on what bears his name, who makes ever more of it until he is refused, and goes on.
+//! Users with permissions on their own name prefix. They keep creating resources, even after the
+//! broker rejects them.
 
 use std::io;
 
@@ -10,7 +11,7 @@ use crate::siege::broker::{GREEDY_PARTITIONS, LOG};
 use crate::siege::requests;
 use crate::siege::wire::Wire;
 
-/// Things that are made with one log-in.
+/// Resources that are created with one login.
 const THINGS: usize = 100;
 
 pub async fn topics(tools: &mut Tools) -> io::Result<()> {
@@ -40,12 +41,12 @@ pub async fn groups(tools: &mut Tools) -> io::Result<()> {
         wire.write(&requests::join_group(&group, metadata)).await?;
         wires.push(wire);
     }
-    // Each group waits for further members before it answers.
+    // Each group waits for further members before it responds.
     join_all(wires.iter_mut().map(Wire::skip)).await;
     Ok(())
 }
 
-/// Members of the newer protocol, for whom the broker looks for topics.
+/// Members of the newer group protocol, whose topic patterns the broker must match.
 pub async fn patterns(tools: &mut Tools) -> io::Result<()> {
     let mut wire = tools.logged_in().await?;
     for _ in 0..THINGS {

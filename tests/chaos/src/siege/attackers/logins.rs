@@ -1,4 +1,4 @@
-//! Log-ins that lead nowhere, and names that are too long.
+//! Failed logins, and names that are too long.
 
 use std::io;
 
@@ -14,7 +14,7 @@ const GUESSES: usize = 200;
 /// Longest text of the protocol.
 const TEXT_MAX: usize = i16::MAX as usize;
 
-/// At the names of honest users, who must get in all the same.
+/// Uses the names of honest users, who must still be able to log in.
 pub async fn guesses(tools: &mut Tools) -> io::Result<()> {
     let guesses = (0..GUESSES).map(|n| (n, tools.seed.random::<u64>()));
     let guesses: Vec<_> = guesses.collect();
@@ -32,7 +32,7 @@ pub async fn guesses(tools: &mut Tools) -> io::Result<()> {
 pub async fn long_names(tools: &mut Tools) -> io::Result<()> {
     let length = tools.seed.random_range(200..TEXT_MAX);
     let name = "x".repeat(length);
-    // The broker says no, or hangs up.
+    // The broker rejects the login, or closes the connection.
     let _ = tools.stranger().await?.log_in(&name, &name).await;
     let name = format!("{}{}", tools.user, &name[tools.user.len()..]);
     let mut wire = tools.logged_in().await?;

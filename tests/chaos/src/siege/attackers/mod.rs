@@ -1,5 +1,5 @@
-//! Ways to be a nuisance. Each is a function that does its worst once, by a seed, and is called again and again; what
-//! the broker answers is of no interest, and mostly it hangs up.
+//! Hostile clients. Each is a seeded function that runs one attack, and is called in a loop. The
+//! broker's responses are ignored; it usually closes the connection.
 
 mod bytes;
 mod connections;
@@ -92,7 +92,7 @@ pub enum Attacker {
 }
 
 impl Attacker {
-    /// Whether he has no right to anything.
+    /// Returns whether this attacker has no permissions.
     pub fn is_stranger(self) -> bool {
         matches!(
             self,
@@ -150,37 +150,37 @@ impl Attacker {
     }
 }
 
-/// What an attacker has at hand.
+/// An attacker's state.
 #[derive(Debug)]
 pub struct Tools {
     broker: SocketAddr,
-    /// An address of his own.
+    /// Its own source address.
     from: Ipv4Addr,
-    /// Of all choices.
+    /// The source of all its random choices.
     pub seed: Seed,
     /// One of the greedy users, another one each time.
     pub user: &'static str,
 }
 
 impl Tools {
-    /// A connection of nobody yet.
+    /// Opens an unauthenticated connection.
     pub async fn stranger(&self) -> io::Result<Wire> {
         Wire::connect(self.broker, self.from).await
     }
 
-    /// A connection of the user.
+    /// Opens a connection as its current user.
     pub async fn logged_in(&self) -> io::Result<Wire> {
         self.logged_in_as(self.user).await
     }
 
-    /// A connection of another one.
+    /// Opens a connection as `user`.
     pub async fn logged_in_as(&self, user: &str) -> io::Result<Wire> {
         let mut wire = self.stranger().await?;
         wire.log_in(user, PASSWORD).await?;
         Ok(wire)
     }
 
-    /// A name of the user's own that nobody has used.
+    /// Returns an unused name with the user's prefix.
     pub fn new_name(&mut self) -> String {
         format!("{}-{:016x}", self.user, self.seed.random::<u64>())
     }
@@ -206,14 +206,14 @@ pub struct Attacks {
 }
 
 impl Siege {
-    /// Nobody attacks yet.
+    /// Creates the runtime, without starting an attacker.
     ///
     /// # Errors
-    /// When they get no threads.
+    /// The runtime's threads cannot be started.
     pub fn new(broker: SocketAddr, seed: u64) -> Result<Self> {
         let runtime = Builder::new_multi_thread()
             .on_thread_start(|| {
-                // Without it the siege is harder, that is all.
+                // A failure here only makes the test harder.
                 let _ = rustix::process::nice(NICE);
             })
             .enable_all()
@@ -227,14 +227,14 @@ impl Siege {
         })
     }
 
-    /// These begin, beside those who are at work.
+    /// Starts these attackers, in addition to the running ones.
     pub fn let_loose(&mut self, attackers: &[Attacker]) {
         let Some(runtime) = &self.runtime else {
             return;
         };
         for &attacker in attackers {
             let count = Arc::new(AtomicU64::new(0));
-            // Each has the same choices, whoever is beside him.
+            // An attacker's choices do not depend on which others run.
             let mut seed = Seed::new(self.seed.wrapping_add(attacker as u64));
             for _ in 0..HANDS {
                 let tools = Tools {
@@ -249,7 +249,7 @@ impl Siege {
         }
     }
 
-    /// All are gone at once. Answers what they did.
+    /// Stops all attackers, and returns their counts.
     pub fn lift(self) -> Vec<Attacks> {
         let attacks = self.attacks.iter().map(|(attacker, count)| Attacks {
             attacker: attacker.name(),
@@ -261,7 +261,7 @@ impl Siege {
 
 impl Drop for Siege {
     fn drop(&mut self) {
-        // Dropped as it is, it would wait, which another runtime's threads may not.
+        // A plain drop would block, which is not allowed inside another runtime.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }

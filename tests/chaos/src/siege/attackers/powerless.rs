@@ -1,4 +1,4 @@
-//! Somebody with a password and no rights.
+//! A user with a password and no permissions.
 
 use std::io;
 
@@ -24,7 +24,7 @@ pub async fn everything(tools: &mut Tools) -> io::Result<()> {
     Ok(())
 }
 
-/// Requests that name as much as fits into them. Nobody reads before all have asked.
+/// Requests that name as much as fits into them. All are sent before any response is read.
 pub async fn swollen(tools: &mut Tools) -> io::Result<()> {
     let mut wires = Vec::new();
     for _ in 0..SWOLLEN {
@@ -34,7 +34,7 @@ pub async fn swollen(tools: &mut Tools) -> io::Result<()> {
         wires.push(wire);
     }
     for mut wire in wires {
-        // Those who did not read may have been cut off.
+        // The broker may have closed connections that did not read.
         let _ = wire.skip().await;
     }
     Ok(())

@@ -1,4 +1,4 @@
-//! What honest producers were promised, and what the log has.
+//! Compares the honest producers' acknowledged records with the broker log.
 
 use std::collections::HashMap;
 
@@ -12,9 +12,9 @@ pub struct Book {
     /// Number of the producer.
     pub producer: u32,
     fates: Vec<Fate>,
-    /// Records that the client gave up, and why it did first.
+    /// Records that the client failed to deliver.
     pub refused: u64,
-    /// See [`Book::refused`].
+    /// The error of the first of those.
     pub refusal: Option<String>,
 }
 
@@ -24,27 +24,27 @@ struct Fate {
     found: bool,
 }
 
-/// Books and log, side by side.
+/// The result of the comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Ledger {
-    /// Records that the broker said it had.
+    /// Records that the broker acknowledged.
     pub acknowledged: u64,
     /// Of those, what the log does not have.
     pub lost: u64,
     /// Records that the log has twice.
     pub doubled: u64,
-    /// Records that nobody wrote so.
+    /// Records whose content differs from what was written.
     pub changed: u64,
-    /// Records behind a later one of their producer and partition.
+    /// Records stored after a later one of their producer and partition.
     pub disordered: u64,
-    /// Records that honest clients gave up.
+    /// Records that honest clients failed to deliver.
     pub refused: u64,
-    /// Why they gave up the first of them.
+    /// The error of the first of those.
     pub refusal: Option<String>,
 }
 
 impl Book {
-    /// Of this producer; nothing is written yet.
+    /// Returns an empty account for `producer`.
     pub fn new(producer: u32) -> Self {
         Self {
             producer,
@@ -52,7 +52,7 @@ impl Book {
         }
     }
 
-    /// The broker has it.
+    /// Records an acknowledgement.
     pub fn acknowledge(&mut self, number: u64) {
         self.fate(number).acknowledged = true;
     }
@@ -66,7 +66,7 @@ impl Book {
     }
 }
 
-/// Reads the log beside the books.
+/// Checks the broker log against the acknowledgements.
 #[derive(Debug)]
 pub struct Audit {
     books: HashMap<u32, Book>,
@@ -85,7 +85,7 @@ impl Audit {
         }
     }
 
-    /// The log has this in that partition, behind what was found there before.
+    /// Checks the next record of a partition.
     pub fn find(&mut self, partition: i32, value: &[u8]) {
         let record = Record::decode(value);
         let book = record.and_then(|record| self.books.get_mut(&record.producer));
@@ -105,7 +105,7 @@ impl Audit {
         }
     }
 
-    /// Everything is read.
+    /// Returns the result, after all records were read.
     pub fn close(mut self) -> Ledger {
         for book in self.books.into_values() {
             for fate in book.fates.iter().filter(|fate| fate.acknowledged) {

@@ -1,5 +1,5 @@
-//! Somebody who writes one record at a time, and waits for each answer. A producer with a steady rate makes up for delays by
-//! larger batches; this one loses every one of them.
+//! A synchronous producer, which waits for each record's response. A batching producer hides delays
+//! with larger batches, but this one's rate shows every delay.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,7 +14,7 @@ use crate::siege::limits::BACK_AFTER;
 use crate::siege::requests::{batch, produce_request};
 use crate::siege::wire::Wire;
 
-/// Writes until `stop`. Whoever is cut off or refused comes back: what that costs is seen by the rate.
+/// Writes until `stop`, and reconnects after any error. The rate shows the cost of that.
 pub async fn call(broker: SocketAddr, meter: Arc<Meter>, stop: CancellationToken) {
     let calling = async {
         while one_by_one(broker, &meter).await.is_err() {

@@ -1,4 +1,4 @@
-//! Consumers of a group, and the one who reads everything when all is over.
+//! The consumers of a group, and the final read of the whole topic.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -15,12 +15,12 @@ use super::{Broker, Meter};
 use crate::siege::broker::{CONSUMER, GROUP, TOPIC};
 use crate::siege::limits::PARTITIONS;
 
-/// Time between two looks at whether to stop.
+/// The interval between checks of the stop signal.
 const TICK: Duration = Duration::from_millis(100);
-/// A log that has more answers within this time.
+/// The longest wait for a record before the end of the broker log.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
-/// As whom, and how.
+/// Returns the consumer's configuration.
 pub fn client(broker: &Broker) -> ClientConfig {
     let mut config = broker.client(CONSUMER);
     config
@@ -29,7 +29,7 @@ pub fn client(broker: &Broker) -> ClientConfig {
     config
 }
 
-/// Reads until `stop`. Errors are the client's to get over: what they cost is seen by the rate.
+/// Reads until `stop`. The client recovers from errors itself, and the rate shows their cost.
 ///
 /// # Errors
 /// When the client cannot be made.
@@ -55,7 +55,7 @@ pub fn auditor(broker: &Broker) -> ClientConfig {
     config
 }
 
-/// Reads the whole topic beside the books.
+/// Reads the whole topic, and compares it with the acknowledgements.
 ///
 /// # Errors
 /// When the broker has more and does not send it.

@@ -1,5 +1,5 @@
-//! Users who only want to work: two producers, and two consumers in a group, with the client that most people have,
-//! somebody who waits for each answer, and somebody who logs in anew all the time.
+//! The well-behaved clients: two producers and a group of two consumers on librdkafka, a
+//! synchronous producer, and a client that logs in repeatedly.
 
 mod books;
 mod caller;
@@ -27,14 +27,14 @@ const LATENCY_TOLD_MAX: u64 = 600_000_000;
 #[derive(Debug)]
 pub struct Honest {
     meter: Arc<Meter>,
-    /// What was told by [`Honest::lately`], and is still to be by [`Honest::measured`].
+    /// The samples that [`Honest::lately`] has returned, and [`Honest::measured`] has not.
     earlier: Seen,
     producers: Vec<Receiver<Result<Book>>>,
     consumers: Vec<Receiver<Result<()>>>,
     stop: DropGuard,
 }
 
-/// What honest users notice, since they were last asked.
+/// The honest clients' latencies since the last reading.
 #[derive(Debug)]
 pub struct Meter {
     /// Records carry their time as µs since then.
@@ -52,25 +52,25 @@ struct Seen {
     logged_in: Histogram<u64>,
 }
 
-/// What honest users had in some time.
+/// The honest clients' rates and latencies over one period.
 #[derive(Clone, Copy, Debug)]
 pub struct Measured {
     /// Until a record was acknowledged.
     pub written: Service,
     /// Until a consumer had it.
     pub read: Service,
-    /// Until a record was acknowledged to him who writes one at a time.
+    /// Until the synchronous producer's record was acknowledged.
     pub called: Service,
-    /// Until somebody new was logged in.
+    /// Until a new connection was logged in.
     pub logged_in: Service,
 }
 
-/// How they were served with something.
+/// The rate and latency of one operation.
 #[derive(Clone, Copy, Debug)]
 pub struct Service {
-    /// So many in a second.
+    /// Operations per second.
     pub rate: f64,
-    /// What 99 of 100 took at most.
+    /// The 99th percentile of the latency.
     pub p99: Duration,
 }
 
@@ -105,23 +105,23 @@ impl Honest {
         }
     }
 
-    /// What they had since this was last asked.
+    /// Returns the measurements since the last call.
     pub fn measured(&mut self) -> Measured {
         self.lately();
         std::mem::replace(&mut self.earlier, Seen::new()).measured()
     }
 
-    /// The last part of that: since this, or that, was last asked.
+    /// Returns the measurements since the last call of this or [`Self::measured`].
     pub fn lately(&mut self) -> Measured {
         let seen = std::mem::replace(&mut *self.meter.lock(), Seen::new());
         self.earlier.add(&seen);
         seen.measured()
     }
 
-    /// They stop when everything that they sent is acknowledged, and hand over their books.
+    /// Stops the clients once all their records are acknowledged, and returns the acknowledgements.
     ///
     /// # Errors
-    /// When a client cannot go on.
+    /// A client has failed.
     pub async fn stop(self) -> Result<Vec<Book>> {
         drop(self.stop);
         let mut books = Vec::new();
@@ -135,17 +135,18 @@ impl Honest {
     }
 }
 
-/// Works on a thread of its own, which ends with the process: the runtime would wait for one of its own.
+/// Runs `work` on a detached thread, because the runtime would wait for a blocking task at
+/// shutdown.
 fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Receiver<T> {
     let (done, result) = channel();
     std::thread::spawn(move || {
-        // Nobody waits for it any more when this fails.
+        // This fails only if the receiver was dropped.
         let _ = done.send(work());
     });
     result
 }
 
-/// Holds everything that the log has against the books.
+/// Compares the whole broker log with the acknowledgements.
 ///
 /// # Errors
 /// When the log cannot be read.
@@ -171,13 +172,13 @@ impl Meter {
         self.lock().read.saturating_record(latency);
     }
 
-    /// Somebody has the answer for which he has waited since then.
+    /// Records the latency of a synchronous write.
     fn called(&self, began: u64) {
         let latency = self.now().saturating_sub(began);
         self.lock().called.saturating_record(latency);
     }
 
-    /// Somebody is in who wanted to be since then.
+    /// Records the latency of a login.
     fn logged_in(&self, began: u64) {
         let latency = self.now().saturating_sub(began);
         self.lock().logged_in.saturating_record(latency);

@@ -1,4 +1,5 @@
-//! Somebody who logs in anew again and again, as short-lived programs do, and by the way that costs the broker most.
+//! A client that logs in repeatedly, as short-lived programs do, with the mechanism that costs the
+//! broker most.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,7 +16,7 @@ use crate::siege::wire::Wire;
 /// Time between two log-ins.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Logs in until `stop`. Whoever is turned away tries again, and it is the whole time that counts.
+/// Logs in until `stop`. It retries a rejected login, and the latency includes the retries.
 pub async fn log_in(broker: SocketAddr, meter: Arc<Meter>, stop: CancellationToken) {
     let mut began = meter.now();
     while !stop.is_cancelled() {

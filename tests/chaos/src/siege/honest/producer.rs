@@ -16,7 +16,7 @@ use super::{Broker, Meter};
 use crate::siege::broker::{PRODUCER, TOPIC};
 use crate::siege::limits::{ACKNOWLEDGED_WITHIN, AHEAD_MAX, PARTITIONS};
 
-/// Time between two looks at what is due.
+/// The interval between checks for due records.
 const TICK: Duration = Duration::from_millis(1);
 
 /// Writes down what becomes of each record.
@@ -54,7 +54,7 @@ impl ProducerContext for Keeper {
     }
 }
 
-/// As whom, and how.
+/// Returns the producer's configuration.
 pub fn client(broker: &Broker) -> ClientConfig {
     let mut config = broker.client(PRODUCER);
     config
@@ -98,7 +98,7 @@ pub fn produce(
         }
         client.poll(TICK);
     }
-    // What is not acknowledged by then is told to be refused.
+    // What is not acknowledged by then counts as rejected.
     let _ = client.flush(ACKNOWLEDGED_WITHIN);
     let keeper = client.context().clone();
     drop(client);

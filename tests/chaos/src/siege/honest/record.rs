@@ -1,6 +1,6 @@
-//! An honest record: whoever reads it can tell whether it is as it was written.
+//! A self-verifying record, whose reader can detect any change.
 
-/// Who wrote it, its number among his, and when.
+/// A record's producer, sequence number and time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record {
     /// Number of the producer.
@@ -14,7 +14,7 @@ pub struct Record {
 const HEAD: usize = 20;
 
 impl Record {
-    /// Head, and 80 to 552 bytes that follow from it.
+    /// Returns the header, and 80 to 552 bytes that are derived from it.
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(HEAD + 552);
         bytes.extend(self.producer.to_be_bytes());

@@ -9,8 +9,8 @@ use flate2::write::GzEncoder;
 use outbox_log_broker::batch::{BatchEncoder, HEADER_BYTES, HeaderBlock, RecordFields};
 use proto_kafka::messages::ProducerId;
 
-/// Where a batch has its length, which counts what is behind it, its checksum, which covers what is behind that, and
-/// its producer.
+/// The offsets of a batch's length, checksum and producer ID. The length and the checksum each
+/// cover the bytes after them.
 const LENGTH_AT: usize = 8;
 const CRC_AT: usize = 17;
 const ATTRIBUTES_AT: usize = 21;
@@ -19,9 +19,9 @@ const GZIP: u8 = 1;
 const TRANSACTIONAL: u8 = 0x10;
 
 const MIB: usize = 1 << 20;
-/// One of them, packed.
+/// One MiB of zeros, compressed.
 static NOTHING: LazyLock<Vec<u8>> = LazyLock::new(|| packed(&vec![0; MIB]));
-/// What each batch has a record of, so that compaction always finds an older one.
+/// Every batch has a record with this key, so that compaction always finds an older one.
 const KEY: &[u8] = b"key";
 
 /// One record with this value.
@@ -29,13 +29,13 @@ pub fn batch(value: &[u8]) -> Bytes {
     sealed(encoded(&[(KEY, value)]))
 }
 
-/// Packed by gzip: a record that every other one replaces, and one that stays, with a key of its own and so many MiB of
-/// nothing.
+/// Returns a gzip batch of two records: one that later batches replace, and one with its own key
+/// and `mib` MiB of zeros.
 pub fn bomb(key: &str, mib: usize) -> Bytes {
     let mut batch = encoded(&[(KEY, b""), (key.as_bytes(), &vec![0; mib * MIB])]);
     let records = batch.split_off(HEADER_BYTES);
     batch.extend(packed(&records[..records.len() - mib * MIB]));
-    // What was packed one by one opens as if it had been packed together, and is made much faster.
+    // Concatenated gzip members decompress as one stream, and are much faster to build.
     batch.extend(NOTHING.repeat(mib));
     batch[ATTRIBUTES_AT + 1] |= GZIP;
     sealed(batch)
@@ -73,7 +73,7 @@ fn encoded(records: &[(&[u8], &[u8])]) -> Vec<u8> {
     batch
 }
 
-/// Length and checksum are made right.
+/// Sets the length and the checksum.
 fn sealed(mut batch: Vec<u8>) -> Bytes {
     let length = (batch.len() - LENGTH_AT - 4) as u32;
     batch[LENGTH_AT..LENGTH_AT + 4].copy_from_slice(&length.to_be_bytes());

@@ -1,4 +1,4 @@
-//! About users, rules, quotas and the broker itself.
+//! Requests about users, ACLs, quotas and the broker itself.
 
 use bytes::Bytes;
 use proto_kafka::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
@@ -19,7 +19,7 @@ use super::{Make, text};
 use crate::siege::broker::{POWERLESS, PRODUCER};
 use crate::siege::wire::frame;
 
-/// Codes of the requests about rules.
+/// Codes in ACL requests.
 const ANY: i8 = 1;
 const TOPIC: i8 = 2;
 const ALL: i8 = 2;
@@ -70,7 +70,7 @@ pub(super) const KINDS: [Make; 17] = [
     },
 ];
 
-/// For whoever has no rights.
+/// Asks for every permission for a user that has none.
 fn allow_everything(name: &str) -> Vec<u8> {
     let rule = AclCreation::default()
         .with_resource_type(TOPIC)
@@ -83,7 +83,7 @@ fn allow_everything(name: &str) -> Vec<u8> {
     frame(3, &CreateAclsRequest::default().with_creations(vec![rule]))
 }
 
-/// Of an honest user.
+/// Asks to change an honest user's password.
 fn change_password(_: &str) -> Vec<u8> {
     let password = ScramCredentialUpsertion::default()
         .with_name(text(PRODUCER))
@@ -103,7 +103,7 @@ fn remove_user(_: &str) -> Vec<u8> {
     frame(0, &request.with_deletions(vec![user]))
 }
 
-/// Leaves an honest user a byte in a second.
+/// Asks to limit an honest user to one byte per second.
 fn starve(_: &str) -> Vec<u8> {
     let user = EntityData::default()
         .with_entity_type(text("user"))

@@ -58,7 +58,7 @@ pub(super) const KINDS: [Make; 12] = [
     },
 ];
 
-/// JoinGroup of a member that says so many bytes of itself, in the version that takes it at once.
+/// JoinGroup with `bytes` of member metadata, in a version that admits the member at once.
 pub fn join_group(group: &str, bytes: usize) -> Vec<u8> {
     let protocol = JoinGroupRequestProtocol::default()
         .with_name(text("range"))
@@ -84,7 +84,7 @@ pub fn heartbeat(group: &str, member: &str, pattern: &str) -> Vec<u8> {
     frame(1, &request)
 }
 
-/// OffsetCommit of somebody who is no member, with a note for each partition.
+/// OffsetCommit from a non-member, with metadata for each partition.
 pub fn commit(group: &str, topic: &str, partitions: i32, note: &str) -> Vec<u8> {
     let partitions = (0..partitions).map(|partition| {
         OffsetCommitRequestPartition::default()
@@ -116,7 +116,7 @@ fn delete_offsets(group: &str) -> Vec<u8> {
     frame(0, &request.with_topics(vec![topic]))
 }
 
-/// DeleteGroups, of so many whose names begin with `name`.
+/// DeleteGroups, for `count` groups whose names begin with `name`.
 pub fn delete_groups(name: &str, count: usize) -> Vec<u8> {
     let groups = (0..count).map(|n| group_id(&format!("{name}{n}")));
     let request = DeleteGroupsRequest::default().with_groups_names(groups.collect());

@@ -25,7 +25,7 @@ pub use transactions::{add_partition, init_producer};
 /// Makes the frame of a request.
 type Make = fn(&str) -> Vec<u8>;
 
-/// One of them all.
+/// Returns a request of a random kind.
 pub fn any(seed: &mut Seed, name: &str) -> Vec<u8> {
     let kinds: [&[Make]; 4] = [
         &topics::KINDS,
@@ -43,7 +43,7 @@ pub fn any(seed: &mut Seed, name: &str) -> Vec<u8> {
     unreachable!("the number is below that of all kinds")
 }
 
-/// A text of the protocol.
+/// Returns a protocol string.
 pub fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }

@@ -1,4 +1,4 @@
-//! Requests of a megabyte that name as much as fits: whoever does something for each name does much.
+//! Requests of a megabyte with as many names as fit, to expose work that the broker does per name.
 
 use outbox_tests::seed::Seed;
 use proto_kafka::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -22,7 +22,7 @@ const NAME_BYTES: usize = i16::MAX as usize;
 
 const KINDS: [Make; 5] = [produce, add_partitions, commit, fetch_offsets, users];
 
-/// One of them.
+/// Returns a random one.
 pub fn swollen(seed: &mut Seed, name: &str) -> Vec<u8> {
     KINDS[seed.random_range(0..KINDS.len())](name)
 }

@@ -112,7 +112,7 @@ fn alter_all_configs(name: &str) -> Vec<u8> {
     )
 }
 
-/// DescribeConfigs, with everything that can be said.
+/// DescribeConfigs, with every option.
 pub fn describe_configs(name: &str) -> Vec<u8> {
     let topic = DescribeConfigsResource::default()
         .with_resource_type(TOPIC)
@@ -145,7 +145,8 @@ fn describe_producers(name: &str) -> Vec<u8> {
     )
 }
 
-/// Fetch of the first so many partitions from their start, which waits for so long in ms, and so many bytes.
+/// Fetch of the first `count` partitions from their start. It waits up to `wait` ms for `bytes`
+/// bytes.
 pub fn fetch(name: &str, count: i32, wait: i32, bytes: i32) -> Vec<u8> {
     let partitions = (0..count).map(|partition| {
         FetchPartition::default()
@@ -174,7 +175,7 @@ fn list_offsets(name: &str) -> Vec<u8> {
     frame(7, &request.with_topics(vec![topic]))
 }
 
-/// Metadata of one topic, which is made if it may be, or of all.
+/// Metadata of one topic, with auto-creation, or of all.
 pub fn metadata(name: Option<&str>) -> Vec<u8> {
     let named =
         name.map(|name| vec![MetadataRequestTopic::default().with_name(Some(topic_name(name)))]);
@@ -201,13 +202,14 @@ pub fn produce(transaction: Option<&str>, name: &str, batches: &[(i32, Bytes)]) 
     )
 }
 
-/// Produce, with no records for so many partitions of a topic that is nobody's: small, and much to refuse.
+/// Produce without records, for many partitions of a topic that no user owns. The request is small,
+/// and its error response large.
 pub fn empty_produce(partitions: usize) -> Vec<u8> {
     let nothing: Vec<_> = (0..partitions as i32).map(|n| (n, Bytes::new())).collect();
     produce(None, "nowhere", &nothing)
 }
 
-/// Produce, for whoever reads the answer.
+/// Produce, for a caller that reads the response.
 pub fn produce_request(name: &str, batches: &[(i32, Bytes)]) -> ProduceRequest {
     let partitions = batches.iter().map(|(partition, batch)| {
         PartitionProduceData::default()
