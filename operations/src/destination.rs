@@ -10,10 +10,10 @@ use tokio_util::sync::CancellationToken;
 use crate::Error;
 
 /// How long a relay has to finish what is in flight and to release a destination.
-const HAND_BACK_MAX: Duration = Duration::from_secs(15);
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The interval between polls for that release.
-const LOOK_PERIOD: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// The result of [`list`].
 #[derive(Debug, Serialize)]
@@ -180,11 +180,11 @@ async fn wait_until_idle(
     admin: &dyn Admin,
     stop: &CancellationToken,
 ) -> Result<(), Error> {
-    let end = Instant::now() + HAND_BACK_MAX;
+    let end = Instant::now() + RELEASE_TIMEOUT;
     while Instant::now() < end && find(name, admin).await?.is_some_and(|d| d.led_by.is_some()) {
         tokio::select! {
             () = stop.cancelled() => return Err(Error::Interrupted),
-            () = tokio::time::sleep(LOOK_PERIOD) => {}
+            () = tokio::time::sleep(POLL_INTERVAL) => {}
         }
     }
     Ok(())

@@ -16,7 +16,7 @@ use crate::request::unknown;
 use crate::{Error, OnProgress, Requested, Stage};
 
 /// The interval between polls of the relay's progress.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// After a message is parked for this long, the wait checks whether a dead message blocks its key.
 const PARKED_FOR: Duration = Duration::from_secs(10);
@@ -134,11 +134,11 @@ async fn wait(
         if left == 0 {
             break;
         }
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     // A message that was never sent is delivered when the cursor reaches it.
     while !has_passed(enqueued, destination, admin).await? {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     arrived(destination, selection, admin).await
 }
@@ -225,14 +225,14 @@ async fn arrived(destination: &str, selection: &Selection, admin: &dyn Admin) ->
                     seq: row.seq - 1,
                     destination: None,
                 });
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Some(row) if row.state == DeliveryState::Retrying => {
                 filter.after = Some(ExceptionCursor {
                     seq: row.seq - 1,
                     destination: None,
                 });
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Some(row) => {
                 return Err(Error::NotDelivered {

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
 use outbox_core::{Admin, Start};
@@ -45,8 +45,6 @@ pub struct Landed {
     pub verdict: Verdict,
     /// Events in the file.
     pub events: u64,
-    /// From the start of the sender to the last effect.
-    pub seconds: f64,
 }
 
 impl Flights {
@@ -56,7 +54,6 @@ impl Flights {
         let committed = expected(&self.file)?;
         let events = committed.len() as u64;
         let pool = self.prepare().await?;
-        let started = Instant::now();
         let mut sender = Running(self.send().spawn().context("start outbox send")?);
         let mut node = self.start_node()?;
         for kill in 1..=self.kills {
@@ -71,7 +68,6 @@ impl Flights {
             node = self.start_node()?;
         }
         wait_for(&pool, events).await?;
-        let seconds = started.elapsed().as_secs_f64();
         ensure!(sender.0.wait()?.success(), "outbox send failed ({seed})");
         drop(node);
         // A repeated command sends nothing, because the database has the file's position.
@@ -80,11 +76,7 @@ impl Flights {
             "outbox send failed when repeated"
         );
         let verdict = verify(&committed, &effects(&pool).await?);
-        Ok(Landed {
-            verdict,
-            events,
-            seconds,
-        })
+        Ok(Landed { verdict, events })
     }
 
     async fn prepare(&self) -> anyhow::Result<PgPool> {

@@ -6,7 +6,7 @@
 //! - [`node`]: relay, log and consumer in one process that a test may kill.
 //! - [`flights`]: real events end to end, with kills on the way.
 //! - [`servers`]: every other server, Apache Kafka for one.
-//! - [`librdkafka`]: its load generator and its own tests.
+//! - [`librdkafka`]: that library's own test suite.
 //! - [`condition`]: polling for a condition.
 //! - [`ledger`]: what was committed against what was applied.
 //! - [`seed`]: random numbers that replay.

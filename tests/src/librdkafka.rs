@@ -1,4 +1,4 @@
-//! librdkafka as its authors build it: its load generator and its own test suite.
+//! Builds librdkafka and its own test suite.
 //!
 //! The sources are those that the crate `rdkafka-sys` carries. A manifest of its own below
 //! `target/librdkafka` fetches them, so that the workspace does not depend on that crate.
@@ -28,7 +28,7 @@ pub struct Librdkafka {
 }
 
 impl Librdkafka {
-    /// Builds the library and its load generator, unless that was done before.
+    /// Builds the library, unless that was done before.
     ///
     /// # Errors
     /// The sources cannot be fetched, or a build dependency is missing.
@@ -37,7 +37,8 @@ impl Librdkafka {
         std::fs::create_dir_all(&kept)?;
         let folder = kept.join(VERSION);
         let built = Self { folder };
-        if built.performance().exists() {
+        let stamp = built.folder.join(".built");
+        if stamp.exists() {
             return Ok(built);
         }
         let sources = sources(&kept)?;
@@ -60,14 +61,8 @@ impl Librdkafka {
         run(&built.folder, Command::new("./configure").args(configure))
             .with_context(|| format!("librdkafka needs {DEBIAN_PACKAGES} to build"))?;
         run(&built.folder, Command::new("make").args(["-j2", "libs"]))?;
-        let performance = ["-C", "examples", "rdkafka_performance"];
-        run(&built.folder, Command::new("make").args(performance))?;
+        std::fs::write(stamp, "")?;
         Ok(built)
-    }
-
-    /// The load generator.
-    pub fn performance(&self) -> PathBuf {
-        self.folder.join("examples/rdkafka_performance")
     }
 
     /// The folder of the test suite, in which its runner must be started.
@@ -76,7 +71,7 @@ impl Librdkafka {
     }
 
     /// Creates topics with one replica where the suite would have three.
-    fn let_one_node_do(&self) -> Result<()> {
+    fn use_one_replica(&self) -> Result<()> {
         for (name, three, one) in THREE_REPLICAS {
             let file = self.tests().join(name);
             let source = std::fs::read_to_string(&file)?;
@@ -96,7 +91,7 @@ impl Librdkafka {
     pub fn build_tests(&self) -> Result<PathBuf> {
         let runner = self.tests().join("test-runner");
         if !runner.exists() {
-            self.let_one_node_do()?;
+            self.use_one_replica()?;
             let targets = ["-j2", "-C", "tests", "interceptor_test", "test-runner"];
             run(&self.folder, Command::new("make").args(targets))?;
         }

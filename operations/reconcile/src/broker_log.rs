@@ -16,10 +16,10 @@ use crate::limits::{FETCH_BYTES, MARGIN, SILENCE_MAX};
 use crate::row::SightingRow;
 
 /// The longest wait for new records before a partition is fetched again.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A group for which nothing is committed, so that each partition is read from its first record on.
-const NOBODY: &str = "";
+const NO_GROUP: &str = "";
 
 /// The records of one window.
 pub struct BrokerLog {
@@ -28,24 +28,24 @@ pub struct BrokerLog {
     since: DateTime<Utc>,
     until: DateTime<Utc>,
     /// Partitions that have not ended; `None` until they are listed.
-    left: Option<VecDeque<Reading>>,
+    left: Option<VecDeque<PartitionCursor>>,
     /// For each topic, the enqueue time of the newest record that follows a hole in a partition's
     /// offsets. Retention or compaction may have removed an older message that is absent. A source
     /// whose holes have other causes implements [`Source::whole_since`].
     whole_since: HashMap<Arc<str>, DateTime<Utc>>,
     /// When a fetch last made progress.
-    heard: Instant,
+    last_progress: Instant,
     /// The name of the store, if it is one of several.
     store: Option<String>,
     /// Records from outside the window count if their id matches.
     matches_any_time: bool,
 }
 
-struct Reading {
+struct PartitionCursor {
     partition: TopicPartition,
     next: i64,
     /// The offset after the last record; `None` before the first.
-    behind: Option<i64>,
+    after_last: Option<i64>,
 }
 
 impl BrokerLog {
@@ -62,7 +62,7 @@ impl BrokerLog {
             until,
             left: None,
             whole_since: HashMap::new(),
-            heard: Instant::now(),
+            last_progress: Instant::now(),
             store: None,
             matches_any_time: false,
         }
@@ -86,14 +86,14 @@ impl BrokerLog {
         self.store = Some(name.to_owned());
     }
 
-    async fn partitions(&mut self) -> Result<VecDeque<Reading>, SourceError> {
+    async fn partitions(&mut self) -> Result<VecDeque<PartitionCursor>, SourceError> {
         let mut all = VecDeque::new();
         for partition in self.source.partitions(&self.topics).await? {
-            let next = self.source.committed(NOBODY, &partition).await?;
-            all.push_back(Reading {
+            let next = self.source.committed(NO_GROUP, &partition).await?;
+            all.push_back(PartitionCursor {
                 partition,
                 next,
-                behind: None,
+                after_last: None,
             });
         }
         Ok(all)
@@ -102,7 +102,7 @@ impl BrokerLog {
     /// Fetches the next records of a partition, and returns whether it has ended.
     async fn read(
         &mut self,
-        reading: &mut Reading,
+        reading: &mut PartitionCursor,
     ) -> Result<(Vec<SightingRow>, bool), SourceError> {
         let (partition, from) = (&reading.partition, reading.next);
         let stretch = match self.source.fetch(partition, from, FETCH_BYTES).await {
@@ -115,23 +115,23 @@ impl BrokerLog {
         };
         let mut hole = None;
         for record in &stretch.records {
-            if record.offset > reading.behind.unwrap_or(0) {
+            if record.offset > reading.after_last.unwrap_or(0) {
                 hole = hole.max(Some(record.timestamp));
             }
-            reading.behind = Some(record.offset + 1);
+            reading.after_last = Some(record.offset + 1);
         }
-        if stretch.ended && reading.behind.is_none() && stretch.next > 0 {
+        if stretch.ended && reading.after_last.is_none() && stretch.next > 0 {
             hole = Some(self.until);
         }
-        if let Some(behind) = hole {
+        if let Some(after_hole) = hole {
             let whole = self.whole_since.entry(partition.topic.clone());
             whole
-                .and_modify(|whole| *whole = behind.max(*whole))
-                .or_insert(behind);
+                .and_modify(|whole| *whole = after_hole.max(*whole))
+                .or_insert(after_hole);
         }
         if stretch.next > from || stretch.ended {
-            self.heard = Instant::now();
-        } else if self.heard.elapsed() > SILENCE_MAX {
+            self.last_progress = Instant::now();
+        } else if self.last_progress.elapsed() > SILENCE_MAX {
             let text = format!(
                 "partition {} of {:?} returns no records after offset {from}, and does not \
                  report its end",
@@ -140,7 +140,7 @@ impl BrokerLog {
             return Err(SourceError::Outage(text));
         } else {
             // Dropping it loses nothing: the partition is asked again in any case.
-            let _ = timeout(LOOK_EVERY, self.source.changed()).await;
+            let _ = timeout(POLL_INTERVAL, self.source.changed()).await;
         }
         reading.next = stretch.next;
         let sightings = stretch

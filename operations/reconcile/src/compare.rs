@@ -15,7 +15,7 @@ pub(crate) trait Findings {
     /// The ledger does not have the message.
     fn absent(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()>;
     /// The ledger has a message that was not read in the outbox.
-    fn stranger(&mut self, ledger: usize, seen: &Seen) -> io::Result<()>;
+    fn unmatched(&mut self, ledger: usize, seen: &Seen) -> io::Result<()>;
 }
 
 /// All that a ledger has of one id.
@@ -42,7 +42,7 @@ pub(crate) fn compare(
         for (at, ledger) in ledgers.iter_mut().enumerate() {
             while let Some(seen) = next(ledger, |id| id < message.id)? {
                 if !seen.may_be_foreign {
-                    findings.stranger(at, &seen)?;
+                    findings.unmatched(at, &seen)?;
                 }
             }
             match next(ledger, |id| id == message.id)? {
@@ -58,7 +58,7 @@ pub(crate) fn compare(
     for (at, ledger) in ledgers.iter_mut().enumerate() {
         while let Some(seen) = next(ledger, |_| true)? {
             if !seen.may_be_foreign {
-                findings.stranger(at, &seen)?;
+                findings.unmatched(at, &seen)?;
             }
         }
     }
@@ -132,9 +132,9 @@ mod tests {
 
     /// The results by ledger and id: whether the outbox has it, and how often the ledger does.
     #[derive(Debug, Default, PartialEq)]
-    struct Met(BTreeMap<(usize, Uuid), (bool, u64)>);
+    struct Joined(BTreeMap<(usize, Uuid), (bool, u64)>);
 
-    impl Met {
+    impl Joined {
         fn note(&mut self, ledger: usize, id: Uuid, known: bool, times: u64) -> io::Result<()> {
             assert_eq!(
                 self.0.insert((ledger, id), (known, times)),
@@ -145,7 +145,7 @@ mod tests {
         }
     }
 
-    impl Findings for Met {
+    impl Findings for Joined {
         fn arrived(
             &mut self,
             ledger: usize,
@@ -157,7 +157,7 @@ mod tests {
         fn absent(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
             self.note(ledger, message.id, true, 0)
         }
-        fn stranger(&mut self, ledger: usize, seen: &Seen) -> io::Result<()> {
+        fn unmatched(&mut self, ledger: usize, seen: &Seen) -> io::Result<()> {
             self.note(ledger, seen.id, false, seen.times)
         }
     }
@@ -182,10 +182,10 @@ mod tests {
                 id: id(*n), seq: 1, created_at: 0, topic: 0, fate: Fate::Sent,
             };
             let sighting = |n: &u8| SightingRow { id: id(*n), arrived_at: None, dead: false, may_be_foreign: false };
-            let mut met = Met::default();
+            let mut met = Joined::default();
             let sightings = ledgers.iter().map(|l| sorted(l.iter().map(sighting))).collect();
             compare(sorted(committed.iter().map(message)), sightings, &mut met).expect("compared");
-            let mut expected = Met::default();
+            let mut expected = Joined::default();
             for (at, ledger) in ledgers.iter().enumerate() {
                 for n in &committed {
                     expected.0.insert((at, id(*n)), (true, 0));

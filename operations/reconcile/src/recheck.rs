@@ -22,14 +22,14 @@ const AT_ONCE: usize = 1_000;
 const SEND_TIME_ERROR: TimeDelta = TimeDelta::seconds(30);
 
 /// A ledger that was read, and stays open for lookups.
-pub(crate) struct Witness {
+pub(crate) struct OpenLedger {
     pub ledger: Box<dyn Ledger>,
     /// It needs a message's key and headers to explain its absence.
     pub needs_keys: bool,
 }
 
 /// Classifies the absent messages that a [`Tally`] has set aside.
-pub(crate) struct Inquiry<'a> {
+pub(crate) struct Rechecker<'a> {
     pub outbox: &'a dyn CommitLedger,
     pub inspect: Option<&'a dyn Inspect>,
     pub destination: &'a str,
@@ -43,23 +43,26 @@ struct Claim {
     sent_by: DateTime<Utc>,
 }
 
-impl Inquiry<'_> {
-    /// `witnesses` has an entry for each ledger of the tally.
-    pub async fn run(mut self, witnesses: &mut [Option<Witness>]) -> Result<(), ReconcileError> {
-        let mut doubts = std::mem::replace(&mut self.tally.doubts, Sorter::new()).sorted()?;
-        while let Some(at) = doubts.peek().map(|doubt| doubt.ledger as usize) {
+impl Rechecker<'_> {
+    /// `open_ledgers` has an entry for each ledger of the tally.
+    pub async fn run(
+        mut self,
+        open_ledgers: &mut [Option<OpenLedger>],
+    ) -> Result<(), ReconcileError> {
+        let mut rechecks = std::mem::replace(&mut self.tally.rechecks, Sorter::new()).sorted()?;
+        while let Some(at) = rechecks.peek().map(|recheck| recheck.ledger as usize) {
             let mut page = Vec::new();
-            while page.len() < AT_ONCE && doubts.peek().is_some_and(|d| d.ledger as usize == at) {
-                page.extend(doubts.next()?.map(|doubt| doubt.message));
+            while page.len() < AT_ONCE && rechecks.peek().is_some_and(|d| d.ledger as usize == at) {
+                page.extend(rechecks.next()?.map(|recheck| recheck.message));
             }
-            let Some(witness) = &mut witnesses[at] else {
+            let Some(open_ledger) = &mut open_ledgers[at] else {
                 continue;
             };
             // The queue comes first, so a message that leaves it meanwhile is found afterwards.
-            let page = self.without_queued(at, witness, page).await?;
-            let absent = self.look_up(at, witness, page).await?;
-            let absent = self.without_expired(at, witness, absent).await?;
-            let claims = self.explain(at, witness, absent).await?;
+            let page = self.without_queued(at, open_ledger, page).await?;
+            let absent = self.look_up(at, open_ledger, page).await?;
+            let absent = self.without_expired(at, open_ledger, absent).await?;
+            let claims = self.explain(at, open_ledger, absent).await?;
             let pruned = self.sent_in_time(at, claims).await?;
             self.tally.sides[at].pruned += pruned.len() as u64;
         }
@@ -70,14 +73,14 @@ impl Inquiry<'_> {
     async fn without_queued(
         &mut self,
         at: usize,
-        witness: &mut Witness,
+        open_ledger: &mut OpenLedger,
         mut page: Vec<CommittedRow>,
     ) -> Result<Vec<CommittedRow>, ReconcileError> {
         let side = &mut self.tally.sides[at];
         let sent = page.iter().filter(|message| message.fate == Fate::Sent);
         let ids: Vec<_> = sent.map(|message| message.id).collect();
         if side.has_queue && !ids.is_empty() {
-            let queued = witness.ledger.queued(&ids).await;
+            let queued = open_ledger.ledger.queued(&ids).await;
             let queued = queued.map_err(|error| unreadable(&side.report.name, error))?;
             side.report.under_way += queued.len() as u64;
             let queued: HashSet<_> = queued.into_iter().collect();
@@ -91,10 +94,10 @@ impl Inquiry<'_> {
     async fn without_expired(
         &mut self,
         at: usize,
-        witness: &mut Witness,
+        open_ledger: &mut OpenLedger,
         mut absent: Vec<CommittedRow>,
     ) -> Result<Vec<CommittedRow>, ReconcileError> {
-        let is_needed = witness.ledger.drops_expired() && !absent.is_empty();
+        let is_needed = open_ledger.ledger.drops_expired() && !absent.is_empty();
         if let Some(inspect) = self.inspect.filter(|_| is_needed) {
             let seqs: Vec<_> = absent.iter().map(|message| message.seq).collect();
             let (stored, now) = (inspect.messages(&seqs, 0).await?.into_iter(), Utc::now());
@@ -111,7 +114,7 @@ impl Inquiry<'_> {
     async fn look_up(
         &mut self,
         at: usize,
-        witness: &mut Witness,
+        open_ledger: &mut OpenLedger,
         page: Vec<CommittedRow>,
     ) -> Result<Vec<CommittedRow>, ReconcileError> {
         let side = &self.tally.sides[at];
@@ -121,7 +124,7 @@ impl Inquiry<'_> {
             .collect();
         let mut found = HashMap::new();
         if !ids.is_empty() {
-            let sightings = witness.ledger.find(&ids).await;
+            let sightings = open_ledger.ledger.find(&ids).await;
             let sightings = sightings.map_err(|error| unreadable(&side.report.name, error))?;
             found.extend(sightings.into_iter().map(|seen| (seen.id, seen)));
         }
@@ -147,13 +150,13 @@ impl Inquiry<'_> {
     async fn explain(
         &mut self,
         at: usize,
-        witness: &mut Witness,
+        open_ledger: &mut OpenLedger,
         absent: Vec<CommittedRow>,
     ) -> Result<Vec<Claim>, ReconcileError> {
         let mut old = Vec::new();
         for message in absent {
             let topic = &self.tally.topics[message.topic as usize];
-            match witness.ledger.held_since(topic).map(micros) {
+            match open_ledger.ledger.held_since(topic).map(micros) {
                 Some(held) if message.created_at < held && !self.never_pruned => old.push(message),
                 _ => self.tally.missing(at, &message)?,
             }
@@ -161,22 +164,22 @@ impl Inquiry<'_> {
         let mut stored = HashMap::new();
         if let Some(inspect) = self
             .inspect
-            .filter(|_| witness.needs_keys && !old.is_empty())
+            .filter(|_| open_ledger.needs_keys && !old.is_empty())
         {
             let seqs: Vec<_> = old.iter().map(|message| message.seq).collect();
             let messages = inspect.messages(&seqs, 0).await?.into_iter();
             stored.extend(messages.map(|message| (message.detail.seq, message.detail)));
         }
         // Twice the largest difference that was seen, because the slowest messages show too little.
-        let skew = TimeDelta::microseconds(2 * self.tally.sides[at].behind);
+        let skew = TimeDelta::microseconds(2 * self.tally.sides[at].clock_skew);
         let mut claims = Vec::new();
         for message in old {
             let mut pending = self.pending(&message);
             pending.created_at -= skew;
             let absence = match stored.remove(&message.seq) {
-                None if witness.needs_keys => Absence::Undecided,
-                None => witness.ledger.explain(&pending),
-                Some(detail) => witness.ledger.explain(&Pending {
+                None if open_ledger.needs_keys => Absence::Undecided,
+                None => open_ledger.ledger.explain(&pending),
+                Some(detail) => open_ledger.ledger.explain(&Pending {
                     key: detail.key.map(Arc::from),
                     headers: Some(Arc::new(detail.headers)),
                     ..pending

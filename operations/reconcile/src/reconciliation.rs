@@ -16,13 +16,13 @@ use crate::error::ReconcileError;
 use crate::gaps::Gaps;
 use crate::limits::{MARGIN, PAGE_ROWS};
 use crate::outcome::{Outcome, Unseen};
-use crate::recheck::{Inquiry, Witness};
+use crate::recheck::{OpenLedger, Rechecker};
 use crate::report::{OutboxReport, Report};
 use crate::row::{CommittedRow, SightingRow};
 use crate::shared_ids::SharedIds;
 use crate::sorter::{Sorted, Sorter};
 use crate::tally::{Rules, Side, Tally, micros};
-use crate::unmatched::Strangers;
+use crate::unmatched::UnmatchedIds;
 
 /// Which messages are compared.
 #[derive(Clone, Debug)]
@@ -54,7 +54,7 @@ pub struct Reconciliation {
     topics: HashMap<Arc<str>, Topic>,
     ledgers: Vec<Sorted<SightingRow>>,
     /// Each ledger, if it stays open for lookups. The mutex only keeps this type `Sync`.
-    witnesses: Mutex<Vec<Option<Witness>>>,
+    open_ledgers: Mutex<Vec<Option<OpenLedger>>>,
     tally: Tally,
     notes: Vec<String>,
     unseen: Unseen,
@@ -184,8 +184,8 @@ impl Reconciliation {
             committed: Sorter::new(),
             topics: HashMap::new(),
             ledgers: Vec::new(),
-            witnesses: Mutex::default(),
-            tally: Tally::new(rules, Strangers::new(since, extent.retained_since)),
+            open_ledgers: Mutex::default(),
+            tally: Tally::new(rules, UnmatchedIds::new(since, extent.retained_since)),
             notes,
             unseen: Unseen {
                 is_shortened: retained.is_some(),
@@ -285,7 +285,7 @@ impl Reconciliation {
             ledgers,
             mut tally,
             topics,
-            witnesses,
+            open_ledgers,
             mut notes,
             ..
         } = self;
@@ -299,23 +299,23 @@ impl Reconciliation {
         });
         let mut tally = compared.await.map_err(io::Error::other)??;
         let destination = &self.plan.destination;
-        let inquiry = Inquiry {
+        let rechecker = Rechecker {
             outbox,
             inspect,
             destination,
             never_pruned: self.plan.never_pruned,
             tally: &mut tally,
         };
-        let mut witnesses = witnesses
+        let mut open_ledgers = open_ledgers
             .into_inner()
             .unwrap_or_else(PoisonError::into_inner);
-        inquiry.run(&mut witnesses).await?;
-        let strangers = tally
-            .strangers
+        rechecker.run(&mut open_ledgers).await?;
+        let unmatched_ids = tally
+            .unmatched_ids
             .unexpected(outbox, destination, &self.unread);
-        let mut strangers = strangers.await?;
-        while let Some(stranger) = strangers.next()? {
-            tally.unexpected(&stranger);
+        let mut unmatched_ids = unmatched_ids.await?;
+        while let Some(unmatched) = unmatched_ids.next()? {
+            tally.unexpected(&unmatched);
         }
         notes.extend(tally.sides.iter().flat_map(Side::notes));
         let skipped = tally.sides.iter().filter_map(|side| side.start.skipped());

@@ -42,7 +42,7 @@ pub(crate) struct SightingRow {
 
 /// A message that a ledger has and the outbox seems not to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct StrangerRow {
+pub(crate) struct UnmatchedRow {
     pub id: Uuid,
     pub ledger: u32,
     pub arrived_at: Option<i64>,
@@ -50,7 +50,7 @@ pub(crate) struct StrangerRow {
 
 /// An absent message that needs a recheck. They sort by ledger, and then newest first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct DoubtRow {
+pub(crate) struct RecheckRow {
     pub ledger: u32,
     pub seq: Reverse<i64>,
     pub message: CommittedRow,
@@ -64,7 +64,7 @@ pub(crate) struct LackingRow {
     pub created_at: i64,
 }
 
-impl DoubtRow {
+impl RecheckRow {
     pub fn new(ledger: usize, message: CommittedRow) -> Self {
         Self {
             ledger: ledger as u32,
@@ -150,7 +150,7 @@ impl Row for SightingRow {
     }
 }
 
-impl Row for StrangerRow {
+impl Row for UnmatchedRow {
     const BYTES: usize = 28;
 
     fn write(&self, to: &mut Vec<u8>) {
@@ -168,7 +168,7 @@ impl Row for StrangerRow {
     }
 }
 
-impl Row for DoubtRow {
+impl Row for RecheckRow {
     const BYTES: usize = 4 + CommittedRow::BYTES;
 
     fn write(&self, to: &mut Vec<u8>) {

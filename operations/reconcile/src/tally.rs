@@ -13,10 +13,10 @@ use crate::compare::{Findings, Seen};
 use crate::limits::{EXAMPLES, MARGIN, SLICES, TOPICS};
 use crate::outcome::{Missing, Unseen};
 use crate::report::{Example, Finding, LedgerReport, Slice, TopicReport};
-use crate::row::{CommittedRow, DoubtRow, LackingRow, StrangerRow};
+use crate::row::{CommittedRow, LackingRow, RecheckRow, UnmatchedRow};
 use crate::sorter::Sorter;
 use crate::start::Start;
-use crate::unmatched::Strangers;
+use crate::unmatched::UnmatchedIds;
 
 /// The thresholds for classifying a message. All times are microseconds since 1970.
 #[derive(Clone, Copy, Debug)]
@@ -40,7 +40,7 @@ pub(crate) struct Side {
     /// Missing messages by topic.
     pub missing: BTreeMap<u32, u64>,
     /// It stays open for lookups of single messages.
-    pub is_witness: bool,
+    pub allows_lookups: bool,
     /// An absent message may wait in its queue.
     pub has_queue: bool,
     /// The absent messages that expired in that queue.
@@ -50,7 +50,7 @@ pub(crate) struct Side {
     /// The absent messages that it is shown to have pruned.
     pub pruned: u64,
     /// The most by which a message seemed to arrive before it was created, in microseconds.
-    pub behind: i64,
+    pub clock_skew: i64,
     /// Its oldest undecided message.
     pub undecided: Option<CommittedRow>,
     pub start: Start,
@@ -106,21 +106,21 @@ pub(crate) struct Tally {
     /// What is missing or undecided, once for each ledger.
     lacking: Sorter<LackingRow>,
     /// Absent messages that need a lookup in their ledger.
-    pub doubts: Sorter<DoubtRow>,
+    pub rechecks: Sorter<RecheckRow>,
     /// What ledgers have and the outbox was not seen to have.
-    pub strangers: Strangers,
+    pub unmatched_ids: UnmatchedIds,
 }
 
 impl Tally {
-    pub fn new(rules: Rules, strangers: Strangers) -> Self {
+    pub fn new(rules: Rules, unmatched_ids: UnmatchedIds) -> Self {
         Self {
             rules,
             sides: Vec::new(),
             slices: vec![Slice::default(); SLICES],
             topics: Vec::new(),
             lacking: Sorter::new(),
-            doubts: Sorter::new(),
-            strangers,
+            rechecks: Sorter::new(),
+            unmatched_ids,
         }
     }
 
@@ -204,15 +204,15 @@ impl Tally {
     }
 
     /// Counts a ledger's message that the outbox never had.
-    pub fn unexpected(&mut self, stranger: &StrangerRow) {
-        let report = &mut self.sides[stranger.ledger as usize].report;
+    pub fn unexpected(&mut self, unmatched: &UnmatchedRow) {
+        let report = &mut self.sides[unmatched.ledger as usize].report;
         report.unexpected += 1;
         report.example(Example {
             finding: Finding::Unexpected,
-            id: stranger.id,
+            id: unmatched.id,
             seq: None,
             topic: None,
-            at: stranger
+            at: unmatched
                 .arrived_at
                 .and_then(DateTime::from_timestamp_micros),
         });
@@ -256,7 +256,7 @@ impl Findings for Tally {
     fn arrived(&mut self, ledger: usize, message: &CommittedRow, seen: &Seen) -> io::Result<()> {
         // An inbox records an erased message like one whose dead letter was forgotten.
         let is_erased = message.fate == Fate::Discarded && seen.dead && seen.arrived_at.is_none();
-        if message.fate == Fate::Elsewhere || is_erased && self.sides[ledger].is_witness {
+        if message.fate == Fate::Elsewhere || is_erased && self.sides[ledger].allows_lookups {
             return Ok(());
         }
         self.sides[ledger].start.arrived(message);
@@ -264,7 +264,7 @@ impl Findings for Tally {
         // An id that arrived much earlier was used before, and says nothing about clocks.
         if lag > -MARGIN.num_milliseconds() * 1_000 {
             let side = &mut self.sides[ledger];
-            side.behind = side.behind.max(-lag);
+            side.clock_skew = side.clock_skew.max(-lag);
         }
         let lag = lag.max(0);
         let slice = self.slice(message.created_at);
@@ -289,20 +289,20 @@ impl Findings for Tally {
     }
 
     fn absent(&mut self, ledger: usize, message: &CommittedRow) -> io::Result<()> {
-        let doubt = DoubtRow::new(ledger, *message);
+        let recheck = RecheckRow::new(ledger, *message);
         let side = &self.sides[ledger];
         if message.fate != Fate::Elsewhere && side.has_skipped(message.id)
             || message.fate == Fate::Sent && side.has_queue
         {
-            return self.doubts.push(doubt);
+            return self.rechecks.push(recheck);
         }
         if !self.is_overdue(ledger, message) {
             return Ok(());
         }
         let side = &self.sides[ledger];
         match side.held_since.get(message.topic as usize) {
-            Some(Some(held)) if message.created_at < *held && side.is_witness => {
-                self.doubts.push(doubt)
+            Some(Some(held)) if message.created_at < *held && side.allows_lookups => {
+                self.rechecks.push(recheck)
             }
             Some(Some(held)) if message.created_at < *held => self.undecided(ledger, message),
             _ => self.missing(ledger, message),
@@ -311,26 +311,26 @@ impl Findings for Tally {
 
     /// Within the window it may be a message that was committed late, or created long before it
     /// arrived, so the outbox is read again.
-    fn stranger(&mut self, ledger: usize, seen: &Seen) -> io::Result<()> {
+    fn unmatched(&mut self, ledger: usize, seen: &Seen) -> io::Result<()> {
         // An inbox keeps the id of an erased or forgotten letter without a time, and may keep it
         // longer than the outbox keeps the message.
-        if self.sides[ledger].is_witness && seen.dead && seen.arrived_at.is_none() {
+        if self.sides[ledger].allows_lookups && seen.dead && seen.arrived_at.is_none() {
             return Ok(());
         }
         let mut within = self.rules.since..self.rules.until;
         // It may have been on its way when the oldest retained message was created.
-        if self.rules.is_shortened && self.sides[ledger].is_witness {
+        if self.rules.is_shortened && self.sides[ledger].allows_lookups {
             within.start = within.start.saturating_add(self.rules.late);
         }
         if seen.arrived_at.is_some_and(|at| !within.contains(&at)) {
             return Ok(());
         }
-        let stranger = StrangerRow {
+        let unmatched = UnmatchedRow {
             id: seen.id,
             ledger: ledger as u32,
             arrived_at: seen.arrived_at,
         };
-        self.strangers.push(stranger)
+        self.unmatched_ids.push(unmatched)
     }
 }
 

@@ -6,19 +6,19 @@ use uuid::Uuid;
 
 use crate::ReconcileError;
 use crate::limits::{MARGIN, PAGE_ROWS};
-use crate::row::StrangerRow;
+use crate::row::UnmatchedRow;
 use crate::sorter::{Sorted, Sorter};
 
 /// The ids that the outbox has not been seen to have.
-pub(crate) struct Strangers {
-    rows: Sorter<StrangerRow>,
+pub(crate) struct UnmatchedIds {
+    rows: Sorter<UnmatchedRow>,
     count: u64,
     /// The earliest time in an id, or else the start of the window.
     oldest: DateTime<Utc>,
     retained_since: Option<DateTime<Utc>>,
 }
 
-impl Strangers {
+impl UnmatchedIds {
     pub fn new(since: DateTime<Utc>, retained_since: Option<DateTime<Utc>>) -> Self {
         Self {
             rows: Sorter::new(),
@@ -30,15 +30,15 @@ impl Strangers {
 
     /// Adds one, unless its id is older than the outbox's retention. An id without a time may be of
     /// any time.
-    pub fn push(&mut self, stranger: StrangerRow) -> std::io::Result<()> {
-        if let Some(created) = created(stranger.id) {
+    pub fn push(&mut self, unmatched: UnmatchedRow) -> std::io::Result<()> {
+        if let Some(created) = created(unmatched.id) {
             if self.retained_since.is_some_and(|since| created < since) {
                 return Ok(());
             }
             self.oldest = self.oldest.min(created);
         }
         self.count += 1;
-        self.rows.push(stranger)
+        self.rows.push(unmatched)
     }
 
     /// Returns those that are in none of the `unread` ranges of the outbox. Messages from before
@@ -48,7 +48,7 @@ impl Strangers {
         outbox: &dyn CommitLedger,
         destination: &str,
         unread: &[(Seq, Seq)],
-    ) -> Result<Sorted<StrangerRow>, ReconcileError> {
+    ) -> Result<Sorted<UnmatchedRow>, ReconcileError> {
         // The store's clock may be ahead of ours.
         let until = Utc::now() + TimeDelta::days(1);
         let recent = (self.oldest - MARGIN).max(DateTime::UNIX_EPOCH);
@@ -80,16 +80,16 @@ impl Strangers {
 
 /// Returns the rows that are not `known`, and their number.
 fn without(
-    mut strangers: Sorted<StrangerRow>,
+    mut unmatched_ids: Sorted<UnmatchedRow>,
     mut known: Sorted<Uuid>,
-) -> std::io::Result<(Sorted<StrangerRow>, u64)> {
+) -> std::io::Result<(Sorted<UnmatchedRow>, u64)> {
     let (mut left, mut count) = (Sorter::new(), 0);
-    while let Some(stranger) = strangers.next()? {
-        while known.peek().is_some_and(|id| *id < stranger.id) {
+    while let Some(unmatched) = unmatched_ids.next()? {
+        while known.peek().is_some_and(|id| *id < unmatched.id) {
             known.next()?;
         }
-        if known.peek() != Some(&stranger.id) {
-            left.push(stranger)?;
+        if known.peek() != Some(&unmatched.id) {
+            left.push(unmatched)?;
             count += 1;
         }
     }

@@ -2,7 +2,7 @@
 //! only three causes.
 
 /// A number after one of these words is an error code, and is kept.
-const TELLING: [&str; 7] = [
+const CODE_PREFIXES: [&str; 7] = [
     "http", "status", "code", "error", "errno", "sqlstate", "exit",
 ];
 
@@ -12,7 +12,7 @@ const CAUSE_MAX: usize = 200;
 /// `error` with everything that has a digit in it left out: ids, times, addresses, amounts.
 pub(crate) fn cause(error: &str) -> String {
     let (mut cause, mut word) = (String::new(), String::new());
-    let mut is_telling = false;
+    let mut expects_code = false;
     let mut rest = error.chars().peekable();
     while let Some(c) = rest.next() {
         let digits_around = word.ends_with(|c: char| c.is_ascii_digit())
@@ -22,23 +22,23 @@ pub(crate) fn cause(error: &str) -> String {
             word.push(c);
             continue;
         }
-        end(&mut word, &mut cause, &mut is_telling);
+        end(&mut word, &mut cause, &mut expects_code);
         cause.push(if c.is_whitespace() { ' ' } else { c });
     }
-    end(&mut word, &mut cause, &mut is_telling);
+    end(&mut word, &mut cause, &mut expects_code);
     cause.chars().take(CAUSE_MAX).collect()
 }
 
 /// Appends a finished word to `cause`.
-fn end(word: &mut String, cause: &mut String, is_telling: &mut bool) {
+fn end(word: &mut String, cause: &mut String, expects_code: &mut bool) {
     if word.is_empty() {
         return;
     }
-    match word.contains(|c: char| c.is_ascii_digit()) && !*is_telling {
+    match word.contains(|c: char| c.is_ascii_digit()) && !*expects_code {
         true => cause.push('…'),
         false => cause.push_str(word),
     }
-    *is_telling = TELLING.contains(&word.to_lowercase().as_str());
+    *expects_code = CODE_PREFIXES.contains(&word.to_lowercase().as_str());
     word.clear();
 }
 

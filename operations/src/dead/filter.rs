@@ -83,7 +83,7 @@ impl Filter {
 }
 
 /// A validated filter.
-pub(super) struct Wanted<'a> {
+pub(super) struct Matcher<'a> {
     filter: &'a Filter,
     failed: Option<Window>,
 }
@@ -108,7 +108,7 @@ pub(crate) fn window(failed_between: Option<Window>) -> Result<Option<Window>, E
     Ok(Some((from, to)))
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> Matcher<'a> {
     pub fn new(filter: &'a Filter) -> Result<Self, Error> {
         let failed = window(filter.failed_between)?;
         Ok(Self { filter, failed })
@@ -198,7 +198,7 @@ pub(super) async fn picked<T>(
         tally.count(&row.topic, row.last_error.as_deref());
         picked.push(of(&row));
     };
-    Wanted::new(filter)?.each(admin, destination, take).await?;
+    Matcher::new(filter)?.each(admin, destination, take).await?;
     Ok((picked, tally))
 }
 
@@ -284,7 +284,7 @@ pub async fn page(
     after: Seq,
     limit: usize,
 ) -> Result<Page<ExceptionRow>, Error> {
-    let (wanted, mut page) = (Wanted::new(filter)?, Page::after(after));
+    let (wanted, mut page) = (Matcher::new(filter)?, Page::after(after));
     while let Some((seq, rows)) = page.wants(limit) {
         let next = ExceptionFilter {
             destination: Some(destination.to_owned()),

@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::cause::{cause, group};
-use super::filter::{Filter, RETRYING_GROUP, Wanted};
+use super::filter::{Filter, Matcher, RETRYING_GROUP};
 use crate::Error;
 
 /// The most groups. An operator cannot work through more, so further causes are only counted.
@@ -97,7 +97,7 @@ pub async fn groups(
     destination: Option<&str>,
     filter: &Filter,
 ) -> Result<Grouped, Error> {
-    let wanted = Wanted::new(filter)?;
+    let wanted = Matcher::new(filter)?;
     let (mut counter, mut untried) = (Counter::default(), BTreeMap::new());
     let mut take = |row: ExceptionRow| {
         if row.is_untried() {

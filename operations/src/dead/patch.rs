@@ -132,7 +132,7 @@ fn nothing(path: &str) -> String {
 }
 
 /// Returns the parent of `path`, and the member's name or index in it.
-fn place<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, String), String> {
+fn parent_of<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, String), String> {
     let (parent, last) = path.rsplit_once('/').ok_or_else(|| {
         format!("{path:?} is not a JSON pointer: it must start with a slash, as in /payload/amount")
     })?;
@@ -143,7 +143,7 @@ fn place<'a>(document: &'a mut Value, path: &str) -> Result<(&'a mut Value, Stri
 }
 
 fn add(document: &mut Value, path: &str, value: Value) -> Result<(), String> {
-    match place(document, path)? {
+    match parent_of(document, path)? {
         (Value::Object(object), name) => drop(object.insert(name, value)),
         (Value::Array(array), at) => {
             let at = if at == "-" {
@@ -162,7 +162,7 @@ fn add(document: &mut Value, path: &str, value: Value) -> Result<(), String> {
 }
 
 fn remove(document: &mut Value, path: &str) -> Result<Value, String> {
-    let removed = match place(document, path)? {
+    let removed = match parent_of(document, path)? {
         (Value::Object(object), name) => object.remove(&name),
         (Value::Array(array), at) => {
             let at = index(&at, path)?;

@@ -15,7 +15,7 @@ use super::watch::{Change, Selected, changes, refreshed, seqs};
 use crate::{Error, OnProgress, Stage, visits};
 
 /// The interval between polls of the store.
-const LOOK: Duration = Duration::from_millis(500);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How a trial runs.
 #[derive(Clone)]
@@ -242,7 +242,7 @@ async fn arrived(
                 left: left as u64,
             });
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -258,7 +258,7 @@ async fn applied(
             let consumer = consumer.to_owned();
             return Err(Error::NotApplied { consumer, id });
         }
-        sleep(LOOK).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

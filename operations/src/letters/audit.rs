@@ -6,7 +6,7 @@ use std::ops::ControlFlow;
 use outbox_core::{Admin, DeadLetter, InboxAdmin, QueuedLetter};
 
 use super::ForgetPlan;
-use super::filter::{Filter, Wanted};
+use super::filter::{Filter, Matcher};
 use super::redrive::RedrivePlan;
 use crate::Error;
 use crate::dead::detail::Tally;
@@ -74,7 +74,7 @@ async fn by_consumer(
             false => ControlFlow::Break(()),
         }
     };
-    Wanted::new(&filter)?.each(inbox, first - 1, take).await?;
+    Matcher::new(&filter)?.each(inbox, first - 1, take).await?;
     Ok(found)
 }
 

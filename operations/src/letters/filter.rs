@@ -47,12 +47,12 @@ pub struct Filter {
 }
 
 /// A validated filter.
-pub(super) struct Wanted<'a> {
+pub(super) struct Matcher<'a> {
     filter: &'a Filter,
     failed: Option<Window>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> Matcher<'a> {
     pub fn new(filter: &'a Filter) -> Result<Self, Error> {
         let failed = window(filter.failed_between)?;
         Ok(Self { filter, failed })
@@ -123,7 +123,7 @@ pub(super) async fn selected(
                 let _ = take(content(inbox, id).await?.letter);
             }
         }
-        Letters::Matching(filter) => Wanted::new(filter)?.each(inbox, 0, take).await?,
+        Letters::Matching(filter) => Matcher::new(filter)?.each(inbox, 0, take).await?,
     }
     Ok((selected, tally))
 }
@@ -135,7 +135,7 @@ pub async fn page(
     after: i64,
     limit: usize,
 ) -> Result<Page<DeadLetter>, Error> {
-    let (wanted, mut page) = (Wanted::new(filter)?, Page::after(after));
+    let (wanted, mut page) = (Matcher::new(filter)?, Page::after(after));
     while let Some((after, rows)) = page.wants(limit) {
         let next = DeadLetterFilter {
             consumer: filter.consumer.clone(),

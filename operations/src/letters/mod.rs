@@ -16,7 +16,7 @@ use crate::Error;
 use crate::dead::groups::{Counter, Failure, Grouped, Place};
 use crate::text::payload;
 pub use filter::{Filter, Letters, page};
-use filter::{Wanted, selected};
+use filter::{Matcher, selected};
 
 /// One page of [`list`].
 #[derive(Debug, Serialize)]
@@ -85,7 +85,7 @@ pub async fn list(
             false => ControlFlow::Break(()),
         }
     };
-    Wanted::new(filter)?.each(inbox, after, take).await?;
+    Matcher::new(filter)?.each(inbox, after, take).await?;
     let full = letters.len() >= limit;
     let next = letters.last().filter(|_| full).map(|letter| letter.id);
     Ok(Listed { letters, next })
@@ -104,7 +104,7 @@ pub async fn groups(inbox: &dyn InboxAdmin, filter: &Filter) -> Result<Grouped, 
         });
         ControlFlow::Continue(())
     };
-    Wanted::new(filter)?.each(inbox, 0, take).await?;
+    Matcher::new(filter)?.each(inbox, 0, take).await?;
     Ok(counter.grouped())
 }
 

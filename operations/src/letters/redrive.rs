@@ -34,7 +34,7 @@ const REDRIVE_HEADER: &str = "outbox-redrive";
 const BLOCKS_KEY_HEADER: &str = "outbox-blocks-key";
 
 /// The time limit for starting the records of a batch. The others wait for the next try.
-const PATIENCE: Duration = Duration::from_secs(10);
+const BATCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The content type of a record that has none.
 const UNKNOWN_TYPE: &str = "application/octet-stream";
@@ -270,7 +270,7 @@ impl RedrivePlan {
                 }
             }
             for letters in letters.chunk_by(same_consumer) {
-                put_back(broker, inbox, letters, &mut done.redriven).await?;
+                republish(broker, inbox, letters, &mut done.redriven).await?;
             }
             let count = done.redriven.len() + done.left.len();
             progress(Stage::Redriving.at(count as u64, self.ids.len() as u64));
@@ -294,7 +294,7 @@ fn same_consumer(one: &Letter, other: &Letter) -> bool {
 }
 
 /// Republishes one consumer's records, and deletes the letters of those that are durable.
-async fn put_back(
+async fn republish(
     broker: &dyn Broker,
     inbox: &dyn InboxAdmin,
     letters: &[Letter],
@@ -314,7 +314,7 @@ async fn put_back(
             .map(|letter| letter.message.clone())
             .collect(),
         ordered: true,
-        patience: PATIENCE,
+        patience: BATCH_TIMEOUT,
         // These seqs are timestamps, so concurrent redrives may arrive out of order.
         last_seq: None,
     };

@@ -157,7 +157,7 @@ impl Applied {
 
     /// Finds out what was pruned. Called after ids are read, or what was pruned meanwhile would count
     /// as missing.
-    async fn look_back(&mut self) -> Result<(), Error> {
+    async fn read_prune_state(&mut self) -> Result<(), Error> {
         let reaches_back = self.inbox.reaches_back(&self.consumer, self.since).await?;
         let first = (!reaches_back).then(|| self.oldest.unwrap_or_else(Utc::now));
         let pruned = self.inbox.pruned_up_to(&self.consumer).await?;
@@ -279,7 +279,7 @@ impl Ledger for Applied {
         }
         let letters = self.dead().await.map_err(failed)?;
         if letters.is_empty() {
-            self.look_back().await.map_err(failed)?;
+            self.read_prune_state().await.map_err(failed)?;
         }
         Ok(letters)
     }
@@ -312,7 +312,7 @@ impl Ledger for Applied {
         let applied = applied.map_err(|error| failed(error.into()))?;
         self.saw(&applied);
         if applied.len() < ids.len() {
-            self.look_back().await.map_err(failed)?;
+            self.read_prune_state().await.map_err(failed)?;
         }
         found.retain(|dead| applied.iter().all(|seen| seen.id != dead.id));
         found.extend(applied);

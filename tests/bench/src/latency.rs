@@ -29,8 +29,6 @@ pub struct Load {
     pub rate: f64,
     /// Bytes of each payload.
     pub payload: usize,
-    /// Part of the transactions that roll back.
-    pub rollback: f64,
 }
 
 /// What one run saw, in milliseconds.
@@ -51,11 +49,15 @@ pub struct Latency {
 /// Runs the benchmark.
 pub async fn run(run: Run) -> anyhow::Result<Value> {
     let rig = Rig::start().await?;
-    let seconds = run.size(20) as f64;
+    let load = Load {
+        seconds: run.size(20) as f64,
+        rate: 2_000.0,
+        payload: 200,
+    };
     let mut runs = Vec::new();
     for n in 0..RUNS {
         let name = format!("latency{n}");
-        let latency = measure(&rig, &name, seconds, 0.0).await?;
+        let latency = measure(&rig, &name, rig.log()?, load).await?;
         run.say(format!("run {}: {latency:.3?}", n + 1));
         runs.push(latency);
     }
@@ -68,52 +70,22 @@ pub async fn run(run: Run) -> anyhow::Result<Value> {
     }))
 }
 
-/// One run of `seconds` into a fresh destination; `rollback` of the transactions roll back.
+/// Measures one run of `load`, through a new destination that sends to `broker`.
 pub async fn measure(
-    rig: &Rig,
-    destination: &str,
-    seconds: f64,
-    rollback: f64,
-) -> anyhow::Result<Latency> {
-    let (latency, ()) = measure_after(rig, destination, seconds, rollback, async || Ok(())).await?;
-    Ok(latency)
-}
-
-/// The same, with something that happens once the relay leads, before anything is measured.
-pub async fn measure_after<T>(
-    rig: &Rig,
-    destination: &str,
-    seconds: f64,
-    rollback: f64,
-    before: impl AsyncFnOnce() -> anyhow::Result<T>,
-) -> anyhow::Result<(Latency, T)> {
-    let load = Load {
-        seconds,
-        rate: 2_000.0,
-        payload: 200,
-        rollback,
-    };
-    measure_into(rig, destination, rig.log()?, load, before).await
-}
-
-/// The same with any broker and any load.
-pub async fn measure_into<T>(
     rig: &Rig,
     destination: &str,
     broker: Arc<dyn Broker>,
     load: Load,
-    before: impl AsyncFnOnce() -> anyhow::Result<T>,
-) -> anyhow::Result<(Latency, T)> {
+) -> anyhow::Result<Latency> {
     rig.declare(destination, Start::End).await?;
     let (acked, mut acks) = mpsc::unbounded_channel::<(Uuid, Instant)>();
-    let told = move |message: &Pending, now| {
+    let on_sent = move |message: &Pending, now| {
         // The receiver lives until the run ends; later messages are of no interest.
         let _ = acked.send((message.id, now));
     };
-    let broker = Metered::with(broker, Some(Box::new(told)));
+    let broker = Metered::with(broker, Some(Box::new(on_sent)));
     let relay = rig.relay_into(destination, broker.clone()).await?;
     warm_up(rig, &broker, load.payload).await?;
-    let happened = before().await?;
     let sent = broker.sent();
     let probe = FdatasyncProbe::start(rig.dir.path());
     let (committed, rate) = enqueue(rig, load).await?;
@@ -136,14 +108,13 @@ pub async fn measure_into<T>(
         waits.len() == committed.len(),
         "some messages were never acknowledged"
     );
-    let latency = Latency {
+    Ok(Latency {
         p50: percentile(&waits, 0.5),
         p99: percentile(&waits, 0.99),
         p999: percentile(&waits, 0.999),
         fdatasync_p50: median(&syncs),
         rate,
-    };
-    Ok((latency, happened))
+    })
 }
 
 const WARM_UP: u64 = 100;
@@ -175,10 +146,6 @@ async fn enqueue(rig: &Rig, load: Load) -> anyhow::Result<(Vec<(Uuid, Instant)>,
                 let message = message(&mut zipf, load.payload);
                 let mut tx = sqlx::Connection::begin(&mut *connection).await?;
                 let id = outbox.enqueue(&mut tx, message).await?;
-                if zipf.next_gap(1.0) < load.rollback {
-                    tx.rollback().await?;
-                    continue;
-                }
                 tx.commit().await?;
                 let now = Instant::now();
                 committed

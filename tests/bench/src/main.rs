@@ -11,17 +11,12 @@
 mod adapters;
 mod avro;
 mod backlog;
-mod broker;
 mod consume;
 mod debezium;
 mod delivery;
 mod destinations;
 mod drain;
 mod failing_keys;
-mod flights;
-mod gaps;
-mod held_xmin;
-mod idle;
 mod latency;
 mod link;
 mod load;
@@ -38,14 +33,12 @@ mod stores;
 mod timers;
 mod ui;
 mod warm;
-mod write_cost;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::Value;
 
-const NAMES: &str = "debezium delivery destinations drain latency write-cost held-xmin gaps idle \
-     flights reconcile consume adapters broker failing-keys backlog ui mysql stores avro timers \
-     maintenance reconcile-since status-cost";
+const NAMES: &str = "debezium delivery destinations drain latency reconcile consume adapters \
+     failing-keys backlog ui mysql stores avro timers maintenance reconcile-since status-cost";
 
 /// The allocator of `outbox`, for the relays and baselines that run in this process.
 #[global_allocator]
@@ -55,17 +48,15 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 const WITH_FLAGS: [&str; 3] = ["debezium", "delivery", "stores"];
 
 /// Benchmarks that take the names of rows.
-const WITH_ROWS: [&str; 14] = [
+const WITH_ROWS: [&str; 12] = [
     "adapters",
     "avro",
-    "broker",
     "consume",
     "debezium",
     "delivery",
     "destinations",
     "maintenance",
     "mysql",
-    "null-broker",
     "reconcile-since",
     "status-cost",
     "stores",
@@ -79,7 +70,7 @@ pub struct Run {
     pub json: bool,
     /// A tenth of the size.
     pub quick: bool,
-    /// So many messages, where they can be chosen.
+    /// The number of messages, for benchmarks that accept one.
     pub messages: Option<u64>,
 }
 
@@ -94,7 +85,7 @@ impl Run {
         self.messages.unwrap_or_else(|| self.size(full))
     }
 
-    /// Prints a line for a person.
+    /// Prints a line, unless the output is JSON only.
     pub fn say(&self, line: impl AsRef<str>) {
         if !self.json {
             println!("{}", line.as_ref());
@@ -159,9 +150,6 @@ async fn main() -> anyhow::Result<()> {
         "adapters" => adapters::run(run, rows).await?,
         "avro" => avro::run(run, rows).await?,
         "timers" => timers::run(run, rows).await?,
-        "broker" => broker::run(run, rows)?,
-        // What the row above compares with, as a process of its own.
-        "null-broker" => return broker::null_broker(rows.concat().parse()?),
         "debezium" => debezium::run(run, rows).await?,
         "delivery" => delivery::run(run, rows).await?,
         "destinations" => destinations::run(run, rows).await?,
@@ -172,14 +160,9 @@ async fn main() -> anyhow::Result<()> {
         "stores" => stores::run(run, rows).await?,
         "drain" => drain::run(run).await?,
         "latency" => latency::run(run).await?,
-        "write-cost" => write_cost::run(run).await?,
-        "held-xmin" => held_xmin::run(run).await?,
         "failing-keys" => failing_keys::run(run).await?,
         "backlog" => backlog::run(run).await?,
         "ui" => ui::run(run).await?,
-        "gaps" => gaps::run(run).await?,
-        "idle" => idle::run(run).await?,
-        "flights" => flights::run(run).await?,
         "reconcile" => reconcile::run(run).await?,
         "consume" => consume::run(run, rows).await?,
         other => bail!("no benchmark {other:?}: there are {NAMES}"),

@@ -10,7 +10,7 @@ use super::Reconciliation;
 use crate::broker_log::BrokerLog;
 use crate::error::{ReconcileError, unreadable};
 use crate::limits::NOTES_MAX;
-use crate::recheck::Witness;
+use crate::recheck::OpenLedger;
 use crate::report::LedgerReport;
 use crate::row::SightingRow;
 use crate::sorter::Sorter;
@@ -170,8 +170,10 @@ impl Reconciliation {
     ) -> Result<(), ReconcileError> {
         let (held_since, notes) = self.held_since(name, ledger);
         self.ledgers.push(sorter.sorted()?);
-        let witnesses = self.witnesses.get_mut();
-        witnesses.unwrap_or_else(PoisonError::into_inner).push(None);
+        let open_ledgers = self.open_ledgers.get_mut();
+        open_ledgers
+            .unwrap_or_else(PoisonError::into_inner)
+            .push(None);
         self.tally.sides.push(Side {
             at_once,
             held_since,
@@ -187,14 +189,15 @@ impl Reconciliation {
 
     /// Keeps the ledger that was added last.
     fn keep(&mut self, ledger: Box<dyn Ledger>, needs_keys: bool) {
-        let witnesses = self
-            .witnesses
+        let open_ledgers = self
+            .open_ledgers
             .get_mut()
             .unwrap_or_else(PoisonError::into_inner);
-        if let Some((side, witness)) = self.tally.sides.last_mut().zip(witnesses.last_mut()) {
-            (side.is_witness, side.skipped) = (true, ledger.skipped());
+        if let Some((side, open_ledger)) = self.tally.sides.last_mut().zip(open_ledgers.last_mut())
+        {
+            (side.allows_lookups, side.skipped) = (true, ledger.skipped());
             side.has_queue = ledger.has_queue();
-            *witness = Some(Witness { ledger, needs_keys });
+            *open_ledger = Some(OpenLedger { ledger, needs_keys });
         }
     }
 

@@ -18,7 +18,7 @@ use super::rows::{Place, Row};
 use super::textbook;
 use crate::Run;
 use crate::drain::drain_into;
-use crate::latency::{Load, measure_into};
+use crate::latency::{self, Load};
 use crate::load::TOPIC;
 use crate::rig::{Metered, Rig};
 
@@ -32,7 +32,6 @@ const LATENCY: Load = Load {
     seconds: 10.0,
     rate: 500.0,
     payload: PAYLOAD,
-    rollback: 0.0,
 };
 
 /// What a run measures.
@@ -139,9 +138,8 @@ impl<'a> Stand<'a> {
             seconds: LATENCY.seconds / if self.run.quick { 5.0 } else { 1.0 },
             ..LATENCY
         };
-        let (name, ready) = (destination(), async || Ok(()));
-        let watched = measure_into(self.rig, &name, self.broker().await?, load, ready);
-        let (latency, ()) = watched.await?;
+        let latency =
+            latency::measure(self.rig, &destination(), self.broker().await?, load).await?;
         Ok(vec![("p50_ms", latency.p50), ("p99_ms", latency.p99)])
     }
 
