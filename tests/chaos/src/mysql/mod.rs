@@ -1,7 +1,7 @@
 //! The random run on MySQL or MariaDB. The programs, their faults and the log reader are those of
 //! the PostgreSQL run. The servers and the writers are its own, and [`crate::ledger`] judges it.
 
-mod deeds;
+mod actions;
 mod judging;
 mod servers;
 mod writer;
@@ -24,7 +24,7 @@ use crate::limits::ROUND;
 use crate::options::Options;
 use crate::rig::{Programs, Rig};
 use crate::trial::Verdict;
-use deeds::Services;
+use actions::Services;
 use judging::Judge;
 use servers::Servers;
 

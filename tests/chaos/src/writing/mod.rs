@@ -1,11 +1,11 @@
 //! The services: what they commit, what they roll back, and what they leave open.
 
-mod deeds;
+mod actions;
 mod held;
 mod writer;
 
-pub use deeds::{Deed, Mix};
-pub(crate) use deeds::{hot_key, small};
+pub use actions::{Deed, Mix};
+pub(crate) use actions::{hot_key, small};
 pub use held::Held;
 pub use writer::{Batch, SCHEMA, Way, Writer};
 

@@ -9,7 +9,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use tokio_util::sync::CancellationToken;
 
-use super::books::{Audit, Book, Ledger};
+use super::acks::{Audit, Book, Ledger};
 use super::record::Record;
 use super::{Broker, Meter};
 use crate::siege::broker::{CONSUMER, GROUP, TOPIC};

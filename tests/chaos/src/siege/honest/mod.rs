@@ -1,7 +1,7 @@
 //! The well-behaved clients: two producers and a group of two consumers on librdkafka, a
 //! synchronous producer, and a client that logs in repeatedly.
 
-mod books;
+mod acks;
 mod caller;
 mod consumer;
 mod newcomer;
@@ -18,7 +18,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::broker::Broker;
 use super::limits::HONEST;
-pub use books::{Book, Ledger};
+pub use acks::{Book, Ledger};
 
 /// Longer latencies count as this one, in µs: ten minutes.
 const LATENCY_TOLD_MAX: u64 = 600_000_000;

@@ -10,7 +10,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, Prod
 use rdkafka::{ClientConfig, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::books::Book;
+use super::acks::Book;
 use super::record::Record;
 use super::{Broker, Meter};
 use crate::siege::broker::{PRODUCER, TOPIC};
