@@ -160,7 +160,7 @@ impl Place {
 
 impl Place {
     /// Starts the command on a terminal, so that it can prompt.
-    pub fn start_at_a_terminal(&self, arguments: &[&str]) -> Asked {
+    pub fn start_at_a_terminal(&self, arguments: &[&str]) -> Terminal {
         let wanted = self.command(arguments);
         let mut words = vec![wanted.get_program().to_string_lossy().into_owned()];
         words.extend(arguments.iter().map(|word| format!("'{word}'")));
@@ -176,14 +176,14 @@ impl Place {
             };
         }
         let terminal = terminal.stdin(Stdio::piped()).stdout(Stdio::piped());
-        Asked(Running(Some(terminal.spawn().expect("script is there"))))
+        Terminal(Running(Some(terminal.spawn().expect("script is there"))))
     }
 }
 
 /// A command at a terminal.
-pub struct Asked(Running);
+pub struct Terminal(Running);
 
-impl Asked {
+impl Terminal {
     /// Reads its output until `text` appears.
     #[track_caller]
     pub fn says(&mut self, text: &str) {

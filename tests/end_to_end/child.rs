@@ -49,13 +49,13 @@ impl Node {
         Ok(self.0.kill().await?)
     }
 
-    /// SIGSTOP: it is suspended, with its connections and locks, until [`Node::go_on`].
+    /// SIGSTOP: it is suspended, with its connections and locks, until [`Node::resume`].
     pub fn stop(&self) -> anyhow::Result<()> {
         self.signal(Signal::STOP)
     }
 
     /// SIGCONT.
-    pub fn go_on(&self) -> anyhow::Result<()> {
+    pub fn resume(&self) -> anyhow::Result<()> {
         self.signal(Signal::CONT)
     }
 

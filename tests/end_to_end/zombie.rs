@@ -117,7 +117,7 @@ async fn a_relay_stopped_past_its_lease_adds_nothing_anywhere_when_it_goes_on() 
     assert_ne!(first, second);
     // Whatever stale state the zombie has, messages 51 to 100 are new to it.
     let before = state(pool).await?;
-    zombie.go_on()?;
+    zombie.resume()?;
     awake(pool, &first).await?;
     assert_eq!(state(pool).await?, before, "it changed something");
     enqueue(pool, 101, 120).await?;

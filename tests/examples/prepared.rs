@@ -44,8 +44,8 @@ async fn sent_as_committed(mut command: Command) {
     let stop = CancellationToken::new();
     let running = tokio::spawn(relay_for(&db, relay, service).await.run(stop.clone()));
     listening(relay).await;
-    let way = Arc::new(Way::default());
-    let between = way.clone().serve(relay).await;
+    let proxy = Arc::new(Proxy::default());
+    let between = proxy.clone().serve(relay).await;
     command
         .env("SHOP_TOKEN", TOKEN)
         .env("RELAY", format!("http://{between}"))
@@ -64,7 +64,7 @@ async fn sent_as_committed(mut command: Command) {
     assert_eq!(status, 422, "its own data refuses that");
     assert_eq!(amounts(&db).await, [1]);
 
-    way.is_cut.store(true, Ordering::Relaxed);
+    proxy.is_cut.store(true, Ordering::Relaxed);
     let mut customer = TcpStream::connect(service).await.expect("it listens");
     let body = order(2).to_string();
     let head = format!(
@@ -73,7 +73,7 @@ async fn sent_as_committed(mut command: Command) {
     );
     let sent = customer.write_all((head + &body).as_bytes()).await;
     sent.expect("sent");
-    way.reached.notified().await;
+    proxy.reached.notified().await;
     first.kill().await.expect("killed");
     assert_eq!(amounts(&db).await, [1], "the relay was not told");
 
@@ -145,13 +145,13 @@ async fn relay_for(db: &TestDb, listen: SocketAddr, service: SocketAddr) -> Rela
 
 /// A proxy between the service and the relay, which can block commit and rollback calls.
 #[derive(Default)]
-struct Way {
+struct Proxy {
     is_cut: AtomicBool,
     /// Signals that the proxy has blocked such a call.
     reached: Notify,
 }
 
-impl Way {
+impl Proxy {
     async fn serve(self: Arc<Self>, relay: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound");

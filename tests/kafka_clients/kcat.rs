@@ -17,7 +17,7 @@ use crate::wire;
 struct Kcat(String);
 
 /// A record as kcat prints it: partition, offset, key and value.
-type Told = (i64, i64, Option<String>, String);
+type PrintedRecord = (i64, i64, Option<String>, String);
 
 impl Kcat {
     fn on(server: &Server) -> Self {
@@ -51,7 +51,7 @@ impl Kcat {
     }
 
     /// Reads a topic to its end.
-    fn read(&self, topic: &str, arguments: &[&str]) -> Vec<Told> {
+    fn read(&self, topic: &str, arguments: &[&str]) -> Vec<PrintedRecord> {
         let all = [&["-C", "-t", topic, "-e", "-q", "-J"], arguments].concat();
         let read = self.run(&all, "");
         read.lines()
@@ -60,14 +60,14 @@ impl Kcat {
     }
 }
 
-fn told(record: &Value) -> Told {
+fn told(record: &Value) -> PrintedRecord {
     let number = |name: &str| record[name].as_i64().expect("a number");
     let key = record["key"].as_str().map(str::to_owned);
     let value = record["payload"].as_str().unwrap_or_default().to_owned();
     (number("partition"), number("offset"), key, value)
 }
 
-fn values(read: Vec<Told>) -> Vec<String> {
+fn values(read: Vec<PrintedRecord>) -> Vec<String> {
     read.into_iter().map(|(_, _, _, value)| value).collect()
 }
 

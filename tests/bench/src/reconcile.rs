@@ -73,7 +73,7 @@ struct Stage {
     /// Holds the configuration and the log.
     folder: TempDir,
     count: u64,
-    harm: Harm,
+    harm: Discrepancies,
 }
 
 /// What one run of the command took.
@@ -90,7 +90,7 @@ impl Stage {
             rig: Rig::start().await?,
             folder: tempfile::tempdir()?,
             count,
-            harm: Harm::among(count)?,
+            harm: Discrepancies::among(count)?,
         };
         stage.send().await?;
         stage.apply().await?;
@@ -117,7 +117,7 @@ impl Stage {
         );
         self.rig.declare(DESTINATION, Start::Beginning).await?;
         let log = Log::open(LogOptions::new(self.folder.path().join("log")))?;
-        let broker = Forgetful {
+        let broker = LossyBroker {
             log: LogBroker::new(log),
             lost: self.harm.lost.clone(),
         };
@@ -229,13 +229,13 @@ fn watched(mut command: Command) -> anyhow::Result<(Option<i32>, Found)> {
 }
 
 /// The discrepancies that are planted.
-struct Harm {
+struct Discrepancies {
     lost: BTreeSet<Seq>,
     skipped: BTreeSet<Seq>,
     repeated: BTreeSet<Seq>,
 }
 
-impl Harm {
+impl Discrepancies {
     /// Spread over `count` messages.
     fn among(count: u64) -> anyhow::Result<Self> {
         let all = LOST + SKIPPED + REPEATED;
@@ -292,13 +292,13 @@ impl Harm {
 }
 
 /// A log that acknowledges messages which it does not store.
-struct Forgetful {
+struct LossyBroker {
     log: LogBroker,
     lost: BTreeSet<Seq>,
 }
 
 #[async_trait]
-impl Broker for Forgetful {
+impl Broker for LossyBroker {
     fn capabilities(&self) -> Capabilities {
         self.log.capabilities()
     }

@@ -24,7 +24,7 @@ pub const PATIENCE: Duration = Duration::from_secs(30);
 pub const SILENCE: Duration = Duration::from_secs(8);
 
 /// The interval between polls of the broker log's and the consumers' progress.
-pub const LOOK_EVERY: Duration = Duration::from_millis(100);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A program is killed this long after SIGTERM. The documented limit is 10 s.
 pub const STOPS_WITHIN: Duration = Duration::from_secs(15);

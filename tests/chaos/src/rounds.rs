@@ -14,7 +14,7 @@ use crate::limits::ROUND;
 use crate::options::Options;
 use crate::rig::Rig;
 use crate::trial::Trial;
-use crate::writing::{Deed, Held, Mix, Writer};
+use crate::writing::{Action, Held, Mix, Writer};
 
 /// Services at a time.
 const WRITERS: usize = 8;
@@ -102,8 +102,8 @@ async fn serve(url: String, mix: Arc<Mix>, mut seed: Seed, end: Instant) {
 async fn serve_connected(url: &str, mix: &Mix, seed: &mut Seed, end: Instant) -> sqlx::Result<()> {
     let mut writer = Writer::connect(url).await?;
     while Instant::now() < end {
-        let deed = Deed::draw(seed);
-        match mix.act(deed, writer, seed).await? {
+        let action = Action::draw(seed);
+        match mix.act(action, writer, seed).await? {
             Some(same) => writer = same,
             None => return Ok(()),
         }

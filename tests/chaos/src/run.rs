@@ -62,13 +62,16 @@ pub async fn run(options: &Options, seed: u64, folder: &Path) -> Result<Vec<Verd
         patience: options.patience(),
         destinations: options.destinations.into(),
     };
-    let mut deeds: Vec<Deed<'_>> = chosen(options).into_iter().map(Deed::Scenario).collect();
-    if options.random || deeds.is_empty() {
+    let mut kinds: Vec<TrialKind<'_>> = chosen(options)
+        .into_iter()
+        .map(TrialKind::Scenario)
+        .collect();
+    if options.random || kinds.is_empty() {
         // First, because it takes longest.
-        deeds.insert(0, Deed::Random(options, seed));
+        kinds.insert(0, TrialKind::Random(options, seed));
     }
-    let trials = deeds.iter().enumerate();
-    let trials = trials.map(async |(n, deed)| (n, bench.try_one(deed).await));
+    let trials = kinds.iter().enumerate();
+    let trials = trials.map(async |(n, kind)| (n, bench.try_one(kind).await));
     let trials = stream::iter(trials).buffer_unordered(options.jobs.max(1));
     let mut verdicts: Vec<_> = trials.collect().await;
     verdicts.sort_by_key(|(n, _)| *n);
@@ -93,12 +96,12 @@ fn chosen(options: &Options) -> Vec<Scenario> {
 }
 
 /// What is done in a trial.
-enum Deed<'a> {
+enum TrialKind<'a> {
     Scenario(Scenario),
     Random(&'a Options, u64),
 }
 
-impl Deed<'_> {
+impl TrialKind<'_> {
     fn name(&self) -> String {
         match self {
             Self::Scenario(scenario) => scenario.name(),
@@ -115,20 +118,20 @@ impl Deed<'_> {
 }
 
 impl Bench {
-    async fn try_one(&self, deed: &Deed<'_>) -> Verdict {
-        let name = deed.name();
+    async fn try_one(&self, kind: &TrialKind<'_>) -> Verdict {
+        let name = kind.name();
         info!("try {name}");
-        let ended = self.on_a_server(&name, deed).await;
+        let ended = self.on_a_server(&name, kind).await;
         ended.unwrap_or_else(|error| Verdict::broken_off(&name, &error))
     }
 
     /// Each trial has its own server, because some kill it or hold transactions open.
-    async fn on_a_server(&self, name: &str, deed: &Deed<'_>) -> Result<Verdict> {
+    async fn on_a_server(&self, name: &str, kind: &TrialKind<'_>) -> Result<Verdict> {
         let settings = SETTINGS.map(str::to_owned).to_vec();
         let server = Arc::new(Server::start(ServerOptions { settings }).await?);
-        let consumers = match deed {
-            Deed::Scenario(_) => 0,
-            Deed::Random(options, _) => options.consumers,
+        let consumers = match kind {
+            TrialKind::Scenario(_) => 0,
+            TrialKind::Random(options, _) => options.consumers,
         };
         let folder = self.folder.join(name);
         let programs = self.programs.clone();
@@ -141,7 +144,7 @@ impl Bench {
         )
         .await?;
         let mut trial = Trial::new(rig, self.patience);
-        if let Err(error) = deed.act(&mut trial).await {
+        if let Err(error) = kind.act(&mut trial).await {
             // What was found by then, and what the log holds, may explain the failure.
             let what = format!("broken off: {error:#}");
             trial.findings.push(Finding::of(what));

@@ -91,7 +91,7 @@ impl Trial {
     ///
     /// # Errors
     /// When relays cannot be started, or the ledger cannot be written.
-    pub async fn go_on_with(&mut self, server: Arc<Server>) -> Result<()> {
+    pub async fn switch_to(&mut self, server: Arc<Server>) -> Result<()> {
         self.one_history = false;
         self.witness = self.witness.of_copy(server.clone(), &self.rig).await?;
         if !Arc::ptr_eq(&server, &self.rig.server) {

@@ -9,7 +9,7 @@ use sqlx::AssertSqlSafe;
 use sqlx::postgres::PgConnection;
 
 use crate::judge::{self, Finding};
-use crate::limits::{LOOK_EVERY, SILENCE};
+use crate::limits::{POLL_INTERVAL, SILENCE};
 use crate::log::LogReader;
 use crate::rig::Rig;
 
@@ -144,7 +144,7 @@ impl Witness {
     pub async fn expect_silence(&mut self) -> Result<()> {
         let (began, records) = (Instant::now(), self.records().await?);
         while began.elapsed() < SILENCE && self.records().await? == records {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
@@ -206,7 +206,7 @@ impl<'a, S> Waiting<'a, S> {
                 _ => {}
             }
             self.findings.extend(self.rig.supervise().await?);
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(false)
     }

@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 use outbox_chaos::judge;
-use outbox_chaos::writing::{Batch, Way, Writer, create_books};
+use outbox_chaos::writing::{Batch, EnqueueMethod, Writer, create_books};
 use outbox_core::Admin;
 use outbox_postgres::{PostgresOptions, PostgresStore};
 use outbox_tests::postgres::TestDb;
@@ -31,7 +31,7 @@ async fn books(database: &TestDb) -> Result<PgConnection> {
     create_books(&mut books).await?;
     drop(turn);
     let mut writer = Writer::connect(database.url()).await?;
-    for way in Way::ALL {
+    for way in EnqueueMethod::ALL {
         writer
             .send(&Batch {
                 way,

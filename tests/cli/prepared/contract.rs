@@ -12,13 +12,13 @@ use super::world::{MAIL, SHOP, World, answer, order_of};
 type Seen = BTreeSet<(String, String, u16)>;
 
 /// Sends requests and records their statuses. An error's text must contain `expected`.
-struct Asker<'a> {
+struct RecordingClient<'a> {
     world: &'a World,
     document: &'a Value,
     seen: Seen,
 }
 
-impl Asker<'_> {
+impl RecordingClient<'_> {
     #[track_caller]
     fn ask(&mut self, token: &str, method: &str, path: &str, body: &str, expected: &str) {
         let answer = self.world.ask(token, method, path, body);
@@ -109,7 +109,7 @@ async fn the_openapi_document_is_what_the_server_does() {
         keys(&document["components"]["schemas"]["Prepare"]["properties"])
     );
 
-    let mut asker = Asker {
+    let mut asker = RecordingClient {
         world: &world,
         document: &document,
         seen: Seen::new(),

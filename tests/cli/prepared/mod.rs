@@ -14,7 +14,7 @@ use serde_json::json;
 use uuid::Uuid;
 
 use crate::harness::PATIENCE;
-use world::{COMMITTED, MAIL, ROLLED_BACK, SHOP, Says, World, begin, order_of};
+use world::{COMMITTED, CheckResponse, MAIL, ROLLED_BACK, SHOP, World, begin, order_of};
 
 #[tokio::test]
 async fn a_prepared_message_is_sent_once_and_only_when_it_is_committed() {
@@ -158,8 +158,8 @@ async fn one_client_whose_commits_are_blocked_shuts_out_no_other() {
 async fn a_service_that_says_nothing_is_asked() {
     let world = World::new(10).await;
     let (committed, rolled_back) = (world.prepare(1), world.prepare(2));
-    world.service.will_say(committed, COMMITTED);
-    world.service.will_say(rolled_back, ROLLED_BACK);
+    world.service.respond_with(committed, COMMITTED);
+    world.service.respond_with(rolled_back, ROLLED_BACK);
     world.says(&format!("id={rolled_back} answer="));
     assert_eq!(world.decide(rolled_back, "commit").0, 409);
     assert_eq!(world.arrived(1), [committed]);
@@ -170,7 +170,7 @@ async fn a_relay_that_is_killed_between_the_calls_forgets_nothing() {
     let mut world = World::new(10).await;
     let (told, silent) = (world.prepare(1), world.prepare(2));
     world.kill();
-    world.service.will_say(silent, COMMITTED);
+    world.service.respond_with(silent, COMMITTED);
     world.start();
     assert_eq!(world.decide(told, "commit").0, 200);
     let arrived: BTreeSet<Uuid> = world.arrived(2).into_iter().collect();
@@ -183,16 +183,16 @@ async fn a_relay_that_is_killed_between_the_calls_forgets_nothing() {
 async fn a_check_url_that_gives_no_verdict_decides_nothing_and_somebody_is_told() {
     let world = World::new(10).await;
     let answers = [
-        Says::This(500, "{\"state\": \"committed\"}"),
-        Says::This(404, "{\"state\": \"rolled_back\"}"),
-        Says::This(302, "{\"state\": \"committed\"}"),
-        Says::This(200, "{\"state\": \"COMMITTED\"}"),
-        Says::This(200, "committed"),
-        Says::Nothing,
+        CheckResponse::This(500, "{\"state\": \"committed\"}"),
+        CheckResponse::This(404, "{\"state\": \"rolled_back\"}"),
+        CheckResponse::This(302, "{\"state\": \"committed\"}"),
+        CheckResponse::This(200, "{\"state\": \"COMMITTED\"}"),
+        CheckResponse::This(200, "committed"),
+        CheckResponse::Nothing,
     ];
     let orders: Vec<Uuid> = (0..answers.len()).map(|n| world.prepare(n)).collect();
     for (id, says) in orders.iter().zip(answers) {
-        world.service.will_say(*id, says);
+        world.service.respond_with(*id, says);
     }
     world.says("are still undecided, the oldest for ");
     let undecided = "select count(*) from outbox.prepared where state = 'prepared'";
@@ -202,7 +202,7 @@ async fn a_check_url_that_gives_no_verdict_decides_nothing_and_somebody_is_told(
         .expect("read");
     assert_eq!(undecided, 6);
     for id in &orders {
-        world.service.will_say(*id, COMMITTED);
+        world.service.respond_with(*id, COMMITTED);
     }
     world.says("client \"shop\" no longer has overdue");
     let arrived: HashSet<Uuid> = world.arrived(orders.len()).into_iter().collect();
@@ -297,7 +297,7 @@ fn work(world: &World, plans: &[Plan]) -> Vec<Uuid> {
             false => (ROLLED_BACK, "rollback"),
         };
         // This stands for the service's own transaction, after which it knows the verdict.
-        world.service.will_say(id, says);
+        world.service.respond_with(id, says);
         if plan.committed {
             committed.push(id);
         }

@@ -21,22 +21,22 @@ const LOG: &str = "relay.log";
 
 /// A service's response to the check of one message.
 #[derive(Clone, Copy, Debug)]
-pub enum Says {
+pub enum CheckResponse {
     /// Status and body.
     This(u16, &'static str),
     /// Accepts the request, and never responds.
     Nothing,
 }
 
-pub const COMMITTED: Says = Says::This(200, "{\"state\": \"committed\"}");
-pub const ROLLED_BACK: Says = Says::This(200, "{\"state\": \"rolled_back\"}");
+pub const COMMITTED: CheckResponse = CheckResponse::This(200, "{\"state\": \"committed\"}");
+pub const ROLLED_BACK: CheckResponse = CheckResponse::This(200, "{\"state\": \"rolled_back\"}");
 
 /// What a service knows of its own transactions, served at its check URL. It knows nothing of the others.
 #[derive(Clone, Default)]
-pub struct Service(Arc<Mutex<HashMap<Uuid, Says>>>);
+pub struct Service(Arc<Mutex<HashMap<Uuid, CheckResponse>>>);
 
 impl Service {
-    pub fn will_say(&self, id: Uuid, says: Says) {
+    pub fn respond_with(&self, id: Uuid, says: CheckResponse) {
         self.0.lock().expect("whole").insert(id, says);
     }
 
@@ -60,8 +60,8 @@ impl Service {
         for _ in lines.take_while(|line| !line.is_empty()) {}
         let id = first.split(['/', ' ']).find_map(|part| part.parse().ok());
         let says = id.and_then(|id: Uuid| self.0.lock().expect("whole").get(&id).copied());
-        match says.unwrap_or(Says::This(200, "{\"state\": \"unknown\"}")) {
-            Says::This(status, body) => {
+        match says.unwrap_or(CheckResponse::This(200, "{\"state\": \"unknown\"}")) {
+            CheckResponse::This(status, body) => {
                 let length = body.len();
                 // The relay may have gone meanwhile.
                 let _ = write!(
@@ -69,7 +69,7 @@ impl Service {
                     "HTTP/1.1 {status} x\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
                 );
             }
-            Says::Nothing => std::thread::park(),
+            CheckResponse::Nothing => std::thread::park(),
         }
     }
 }

@@ -81,11 +81,11 @@ fn settings(job: &Value) -> ClientConfig {
 }
 
 /// Reports what became of each record.
-struct Tell;
+struct DeliveryReporter;
 
-impl ClientContext for Tell {}
+impl ClientContext for DeliveryReporter {}
 
-impl ProducerContext for Tell {
+impl ProducerContext for DeliveryReporter {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, id: usize) {
@@ -118,7 +118,8 @@ fn produce(job: &Value) -> Result<()> {
     if let Some(id) = transactional {
         settings.set("transactional.id", id);
     }
-    let producer = ThreadedProducer::<Tell>::from_config_and_context(&settings, Tell)?;
+    let producer =
+        ThreadedProducer::<DeliveryReporter>::from_config_and_context(&settings, DeliveryReporter)?;
     if transactional.is_some() {
         attempt("init", producer.init_transactions(PATIENCE));
     }
@@ -138,7 +139,7 @@ fn produce(job: &Value) -> Result<()> {
     Ok(())
 }
 
-fn send(producer: &ThreadedProducer<Tell>, given: &Value) -> Result<()> {
+fn send(producer: &ThreadedProducer<DeliveryReporter>, given: &Value) -> Result<()> {
     let id = usize::try_from(number(given, "id"))?;
     let mut record =
         BaseRecord::with_opaque_to(text(given, "topic"), id).payload(text(given, "value"));
@@ -169,7 +170,7 @@ fn send(producer: &ThreadedProducer<Tell>, given: &Value) -> Result<()> {
 
 fn send_offsets(
     job: &Value,
-    producer: &ThreadedProducer<Tell>,
+    producer: &ThreadedProducer<DeliveryReporter>,
     given: &Value,
 ) -> Result<(), KafkaError> {
     let mut settings = settings(job);

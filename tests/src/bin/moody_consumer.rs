@@ -57,23 +57,23 @@ async fn main() -> Result<()> {
     let [database, broker, topics, group, seed] = &arguments[..] else {
         bail!("usage: moody_consumer DATABASE_URL BROKER_URL TOPIC_PATTERN GROUP SEED");
     };
-    let moods = Moods::new(seed.parse().context("the seed is a number")?);
+    let faults = Faults::new(seed.parse().context("the seed is a number")?);
     let pool = prepare(database).await?;
     let source = outbox_broker_adapters::source(broker, group).await?;
-    let moods = Arc::new(Mutex::new(moods));
+    let faults = Arc::new(Mutex::new(faults));
     Consumer::new(source, PostgresInbox::new(pool))
         .name(group)
         .batch(256)
         .retry(stubborn())
         .on(topics, move |record, mut tx| {
-            let mut moods = moods.lock().unwrap_or_else(PoisonError::into_inner);
-            let mood = moods.of(&record);
+            let mut faults = faults.lock().unwrap_or_else(PoisonError::into_inner);
+            let fault = faults.of(&record);
             async move {
                 // Some fail before they wrote anything, most after.
-                if mood != Mood::Lazy {
+                if fault != Fault::FailingBeforeWrite {
                     insert(&record, &mut tx).await?;
                 }
-                mood.act().await
+                fault.act().await
             }
         })
         .run(until_terminated()?)
@@ -137,25 +137,25 @@ async fn insert(record: &Record, connection: &mut PgConnection) -> Result<(), Ha
 
 /// What happens to one call of the handler.
 #[derive(Clone, Copy, PartialEq)]
-enum Mood {
-    Well,
+enum Fault {
+    None,
     Slow(Duration),
     Failing,
-    Lazy,
-    Away,
+    FailingBeforeWrite,
+    Outage,
     Panicking,
 }
 
 /// From time to time a part of the keys fails for some seconds, so that one worker falls behind the
 /// others; single calls fail at any time.
-struct Moods {
+struct Faults {
     seed: Seed,
     part: u64,
     since: Instant,
     spell: Duration,
 }
 
-impl Moods {
+impl Faults {
     fn new(seed: u64) -> Self {
         Self {
             seed: Seed::new(seed),
@@ -165,7 +165,7 @@ impl Moods {
         }
     }
 
-    fn of(&mut self, record: &Record) -> Mood {
+    fn of(&mut self, record: &Record) -> Fault {
         if self.since.elapsed() >= self.spell {
             self.since = Instant::now();
             self.spell = SPELL_MAX.mul_f64(self.seed.random());
@@ -175,26 +175,26 @@ impl Moods {
         let key = record.key.as_deref().unwrap_or_default();
         let part = key.iter().map(|&byte| u64::from(byte)).sum::<u64>() % PARTS;
         if part == self.part {
-            return Mood::Failing;
+            return Fault::Failing;
         }
         match self.seed.random_range(0..10_000) {
-            0..20 => Mood::Failing,
-            20..25 => Mood::Lazy,
-            25..40 => Mood::Slow(Duration::from_millis(self.seed.random_range(1..500))),
-            40..43 => Mood::Away,
-            43..48 => Mood::Panicking,
-            _ => Mood::Well,
+            0..20 => Fault::Failing,
+            20..25 => Fault::FailingBeforeWrite,
+            25..40 => Fault::Slow(Duration::from_millis(self.seed.random_range(1..500))),
+            40..43 => Fault::Outage,
+            43..48 => Fault::Panicking,
+            _ => Fault::None,
         }
     }
 }
 
-impl Mood {
+impl Fault {
     async fn act(self) -> Result<(), HandlerError> {
         match self {
-            Self::Well => {}
+            Self::None => {}
             Self::Slow(time) => tokio::time::sleep(time).await,
-            Self::Failing | Self::Lazy => return Err("in a mood".into()),
-            Self::Away => return Err(HandlerError::outage("in a mood")),
+            Self::Failing | Self::FailingBeforeWrite => return Err("in a mood".into()),
+            Self::Outage => return Err(HandlerError::outage("in a mood")),
             Self::Panicking => panic!("in a mood"),
         }
         Ok(())

@@ -17,8 +17,8 @@ use tracing::info;
 use super::servers::Servers;
 use super::writer::Writer;
 use crate::ledger::Shared;
-use crate::limits::{LOOK_EVERY, PAYLOAD_MAX};
-use crate::writing::{Batch, Deed, Way, hot_key, small};
+use crate::limits::{PAYLOAD_MAX, POLL_INTERVAL};
+use crate::writing::{Action, Batch, EnqueueMethod, hot_key, small};
 
 /// Transactions that are left open or prepared in one round.
 const HELD_MAX: i64 = 15;
@@ -60,7 +60,7 @@ impl Services {
         while !stop.is_cancelled() {
             match self.serve_connected(&mut seed, &stop).await {
                 Ok(()) => {}
-                Err(error) if is_expected(&error) => sleep(LOOK_EVERY).await,
+                Err(error) if is_expected(&error) => sleep(POLL_INTERVAL).await,
                 Err(error) => return Err(error).context("a service failed"),
             }
         }
@@ -70,13 +70,13 @@ impl Services {
     /// Commits one small transaction.
     pub async fn send_one(&self, seed: &mut Seed) -> Result<()> {
         let writer = self.connect("shop").await?;
-        self.act(Deed::Send, writer, seed).await.map(drop)
+        self.act(Action::Send, writer, seed).await.map(drop)
     }
 
     /// Leaves an XA transaction prepared until [`Self::release`].
     pub async fn leave_prepared(&self, seed: &mut Seed) -> Result<()> {
         let writer = self.connect("shop").await?;
-        self.act(Deed::Prepare, writer, seed).await.map(drop)
+        self.act(Action::Prepare, writer, seed).await.map(drop)
     }
 
     /// Ends what was left open or prepared, every third one with a rollback.
@@ -112,7 +112,7 @@ impl Services {
                 self.send_directly(&mut writer, seed).await?;
                 continue;
             }
-            match self.act(Deed::draw(seed), writer, seed).await? {
+            match self.act(Action::draw(seed), writer, seed).await? {
                 Some(same) => writer = same,
                 None => break,
             }
@@ -142,25 +142,30 @@ impl Services {
     }
 
     /// Runs one transaction. Returns the writer, unless the transaction was left open or prepared.
-    async fn act(&self, deed: Deed, mut writer: Writer, seed: &mut Seed) -> Result<Option<Writer>> {
-        let holds = matches!(deed, Deed::Forget | Deed::Prepare);
+    async fn act(
+        &self,
+        action: Action,
+        mut writer: Writer,
+        seed: &mut Seed,
+    ) -> Result<Option<Writer>> {
+        let holds = matches!(action, Action::Forget | Action::Prepare);
         if holds && self.held.fetch_add(1, Ordering::Relaxed) >= HELD_MAX {
             return Ok(Some(writer));
         }
         // MySQL has no asynchronous commit for one transaction. That action commits in two phases
         // here.
-        let is_xa = matches!(deed, Deed::Prepare | Deed::SendLazily);
+        let is_xa = matches!(action, Action::Prepare | Action::SendLazily);
         writer.begin(seed.random(), is_xa).await?;
         let mut batch = small(seed);
-        match deed {
-            Deed::SendHot => {
+        match action {
+            Action::SendHot => {
                 (batch.name, batch.keys) = (hot_key(seed), 1);
                 writer.lock(&batch.name).await?;
             }
             // A JSON string has two quotes.
-            Deed::SendLarge => batch.size_max = seed.random_range(1_000..=PAYLOAD_MAX - 2),
-            Deed::SendBulk | Deed::RollBackBulk => batch = bulk(seed),
-            Deed::SendSlowly => {
+            Action::SendLarge => batch.size_max = seed.random_range(1_000..=PAYLOAD_MAX - 2),
+            Action::SendBulk | Action::RollBackBulk => batch = bulk(seed),
+            Action::SendSlowly => {
                 let pause = Duration::from_millis(seed.random_range(1..40));
                 for _ in 0..seed.random_range(10..100) {
                     self.enqueue(&mut writer, &batch).await?;
@@ -168,7 +173,7 @@ impl Services {
                 }
             }
             // At REPEATABLE READ, MySQL blocks other writers from here to the commit.
-            Deed::Savepoints => {
+            Action::Savepoints => {
                 self.enqueue(&mut writer, &small(seed)).await?;
                 writer.run("savepoint maybe").await?;
                 self.enqueue(&mut writer, &small(seed)).await?;
@@ -179,14 +184,14 @@ impl Services {
             _ => {}
         }
         self.enqueue(&mut writer, &batch).await?;
-        match deed {
-            Deed::RollBack | Deed::RollBackBulk => writer.run("rollback").await?,
-            Deed::SendLazily => {
+        match action {
+            Action::RollBack | Action::RollBackBulk => writer.run("rollback").await?,
+            Action::SendLazily => {
                 let name = writer.prepare().await?;
                 writer.commit_prepared(name).await?;
             }
-            Deed::Prepare => return writer.prepare().await.map(|_| None),
-            Deed::Forget => {
+            Action::Prepare => return writer.prepare().await.map(|_| None),
+            Action::Forget => {
                 self.open.lock().await.push(writer);
                 return Ok(None);
             }
@@ -200,7 +205,7 @@ fn bulk(seed: &mut Seed) -> Batch {
     Batch {
         count: seed.random_range(100..1_000),
         keys: [0, 1, 10, 100][seed.random_range(0..4)],
-        way: Way::ManyJson,
+        way: EnqueueMethod::ManyJson,
         ..small(seed)
     }
 }

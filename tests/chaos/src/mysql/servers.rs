@@ -15,7 +15,7 @@ use tokio::time::sleep;
 use tracing::info;
 
 use crate::faults::Crash;
-use crate::limits::{LOOK_EVERY, STARTS_WITHIN};
+use crate::limits::{POLL_INTERVAL, STARTS_WITHIN};
 
 /// The database of the outbox, the inbox and the ledger.
 pub const DATABASE: &str = "shop";
@@ -133,7 +133,7 @@ impl Servers {
                 let log = processes[1].log_tail();
                 bail!("the replica did not catch up within {STARTS_WITHIN:?}:\n{log}");
             }
-            sleep(LOOK_EVERY).await;
+            sleep(POLL_INTERVAL).await;
         }
         run(&mut replica, "stop replica; reset replica all").await?;
         processes[0].kill()

@@ -8,7 +8,7 @@ use sqlx::{Connection, Executor, MySqlConnection, Result};
 use super::servers::run;
 use crate::ledger::{Planned, Shared};
 use crate::witness::TOPIC;
-use crate::writing::{Batch, Way};
+use crate::writing::{Batch, EnqueueMethod};
 
 /// The sequencer relies on every row to exist this long after its `created_at`.
 const INSERT_WITHIN: Duration = Duration::from_secs(1);
@@ -64,7 +64,10 @@ impl Writer {
     /// Enqueues through one of the procedures.
     pub async fn enqueue(&mut self, batch: &Batch) -> Result<()> {
         let messages = self.book(batch, false).await?;
-        if matches!(batch.way, Way::ManyJson | Way::ManyBytes) {
+        if matches!(
+            batch.way,
+            EnqueueMethod::ManyJson | EnqueueMethod::ManyBytes
+        ) {
             let items = messages
                 .iter()
                 .map(|m| json!({"topic": TOPIC, "payload": m.body(), "key": m.key, "id": m.id}));

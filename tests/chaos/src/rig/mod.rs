@@ -50,7 +50,7 @@ pub struct Rig<S = Arc<Server>> {
     /// How the relays reach the server, if not directly.
     pub route: Route,
     /// For each relay: the port of its metrics, and the duplicates that it did not expect.
-    told: Vec<(u16, Mutex<Tally>)>,
+    metrics: Vec<(u16, Mutex<Tally>)>,
 }
 
 impl Rig {
@@ -101,7 +101,7 @@ impl Rig {
         for relay in std::mem::take(&mut self.relays) {
             relay.into_inner().kill().await?;
         }
-        self.told.clear();
+        self.metrics.clear();
         self.server = server;
         self.add_relays(&self.server.clone(), SCHEMA).await
     }
@@ -143,7 +143,7 @@ impl<S> Rig<S> {
             relays: Vec::new(),
             consumers: Vec::new(),
             route: Route::default(),
-            told: Vec::new(),
+            metrics: Vec::new(),
             server,
             database,
             folder,
@@ -206,20 +206,20 @@ impl<S> Rig<S> {
         let mut relay = self.programs.relay(folder, self.relays.len(), port);
         relay.start()?;
         self.relays.push(Mutex::new(relay));
-        self.told.push((port, Mutex::default()));
+        self.metrics.push((port, Mutex::default()));
         Ok(())
     }
 
     /// Sends relay `n` a wake-up notification for a store. A relay that is down misses it.
     pub(crate) async fn ring(&self, n: usize, store: &str) {
         let target = format!("POST /ring?store={store}");
-        let _ = timeout(RING_WITHIN, metrics::request(self.told[n].0, &target)).await;
+        let _ = timeout(RING_WITHIN, metrics::request(self.metrics[n].0, &target)).await;
     }
 
     /// Returns the sum of a counter over all relays.
     pub(crate) async fn counter(&self, name: &str) -> Result<u64> {
         let mut sum = 0;
-        for (port, _) in &self.told {
+        for (port, _) in &self.metrics {
             sum += metrics::counter(*port, name).await?;
         }
         Ok(sum)
@@ -251,7 +251,7 @@ impl<S> Rig<S> {
     /// respond.
     pub async fn count_duplicates(&self) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (n, (port, duplicates)) in self.told.iter().enumerate() {
+        for (n, (port, duplicates)) in self.metrics.iter().enumerate() {
             match metrics::counter(*port, UNEXPECTED).await {
                 Ok(now) => duplicates.lock().await.see(now),
                 Err(error) => {
@@ -266,7 +266,7 @@ impl<S> Rig<S> {
     /// Returns the findings from the relays' final metrics.
     pub async fn ask_relays(&self) -> Vec<Finding> {
         let mut findings = self.count_duplicates().await;
-        for (n, (_, duplicates)) in self.told.iter().enumerate() {
+        for (n, (_, duplicates)) in self.metrics.iter().enumerate() {
             let count = duplicates.lock().await.sum().cast_signed();
             if count > 0 {
                 let what = format!("answered as duplicates that relay-{n} did not expect");

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use tokio::net::TcpStream;
 
 use super::Program;
-use crate::limits::{LEASE_TTL, LOOK_EVERY, STARTS_WITHIN};
+use crate::limits::{LEASE_TTL, POLL_INTERVAL, STARTS_WITHIN};
 
 /// The programs under test.
 #[derive(Clone, Debug)]
@@ -111,7 +111,7 @@ pub async fn listens(port: u16) -> Result<()> {
         if began.elapsed() > STARTS_WITHIN {
             bail!("nobody listens on port {port} within {STARTS_WITHIN:?}: see the logs");
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use outbox_tests::postgres::switch::Switch;
 use outbox_tests::postgres::{PgBouncer, Server};
 
 use super::{Rig, listens, metrics};
-use crate::limits::{LOOK_EVERY, RELAYS, STARTS_WITHIN};
+use crate::limits::{POLL_INTERVAL, RELAYS, STARTS_WITHIN};
 use crate::witness::count;
 use crate::writing::SCHEMA;
 
@@ -63,12 +63,12 @@ impl Rig {
     pub async fn leader(&self) -> Result<usize> {
         let began = Instant::now();
         while began.elapsed() < STARTS_WITHIN {
-            for (index, (port, _)) in self.told.iter().enumerate() {
+            for (index, (port, _)) in self.metrics.iter().enumerate() {
                 if metrics::counter(*port, LEADING).await? > 0 {
                     return Ok(index);
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         bail!("no relay leads")
     }
@@ -79,14 +79,14 @@ impl Rig {
     /// If it does not start.
     pub async fn restart_relay(&self, index: usize) -> Result<()> {
         self.relays[index].lock().await.start()?;
-        listens(self.told[index].0).await
+        listens(self.metrics[index].0).await
     }
 
     async fn replace_relays(&mut self, urls: Vec<String>, settings: &str) -> Result<()> {
         for relay in std::mem::take(&mut self.relays) {
             relay.into_inner().stop().await?;
         }
-        self.told.clear();
+        self.metrics.clear();
         let mut connection = self.server.connect(&self.database).await?;
         let before = count(&mut connection, "select from outbox.relay").await?;
         for (index, url) in urls.iter().enumerate() {
@@ -99,7 +99,7 @@ impl Rig {
                 began.elapsed() < STARTS_WITHIN,
                 "a relay sends no heartbeat"
             );
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }

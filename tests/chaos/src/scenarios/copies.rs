@@ -48,7 +48,7 @@ pub async fn restored(trial: &mut Trial) -> Result<()> {
     std::fs::remove_dir_all(&data)?;
     std::fs::rename(&backup, &data)?;
     server.restart().await?;
-    trial.go_on_with(server).await?;
+    trial.switch_to(server).await?;
     go_on(trial, "after the backup was restored").await
 }
 
@@ -82,7 +82,7 @@ pub async fn dumped(trial: &mut Trial) -> Result<()> {
     {
         return Err(error);
     }
-    trial.go_on_with(trial.rig.server.clone()).await?;
+    trial.switch_to(trial.rig.server.clone()).await?;
     go_on(trial, "after the dump was restored").await
 }
 
@@ -129,7 +129,7 @@ pub async fn promoted(trial: &mut Trial) -> Result<()> {
     for standby in standbys.map(Arc::new) {
         trial.rig.server.kill9().await?;
         standby.promote().await?;
-        trial.go_on_with(standby).await?;
+        trial.switch_to(standby).await?;
         go_on(trial, "after a promotion").await?;
     }
     Ok(())

@@ -9,7 +9,7 @@ use outbox_tests::postgres::{PgBouncer, Server};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
 
-use crate::limits::{LOOK_EVERY, STARTS_WITHIN};
+use crate::limits::{POLL_INTERVAL, STARTS_WITHIN};
 use crate::trial::Trial;
 use crate::writing::{Batch, Writer};
 
@@ -108,7 +108,7 @@ async fn standby_of(primary: &Server) -> Result<Arc<Server>> {
             began.elapsed() < STARTS_WITHIN,
             "the standby does not stream"
         );
-        sleep(LOOK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
     Ok(Arc::new(standby))
 }

@@ -39,7 +39,7 @@ pub const CAUGHT_UP: Duration = Duration::from_secs(1);
 pub const PEACE: Duration = Duration::from_secs(30);
 
 /// The interval between progress reports.
-pub const TOLD_EVERY: Duration = Duration::from_secs(60);
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// A record counts as rejected unless it is acknowledged within this time after the siege.
 pub const ACKNOWLEDGED_WITHIN: Duration = Duration::from_secs(60);
@@ -55,7 +55,7 @@ pub const BACK_AFTER: Duration = Duration::from_millis(20);
 pub const NICE: i32 = 5;
 
 /// Concurrent attackers of each kind.
-pub const HANDS: u64 = 4;
+pub const ATTACKERS_PER_KIND: u64 = 4;
 
 /// The largest response that an attacker reads.
 pub const ANSWER_BYTES_MAX: u64 = 256 << 20;

@@ -28,7 +28,7 @@ use crate::rig::Reaper;
 use attackers::{Attacker, Siege};
 use broker::Broker;
 use honest::Honest;
-use limits::{CAUGHT_UP, PEACE, TOLD_EVERY, WARM_UP_MAX};
+use limits::{CAUGHT_UP, PEACE, REPORT_INTERVAL, WARM_UP_MAX};
 pub use options::Arguments;
 use verdict::{Outcome, Verdict};
 
@@ -53,13 +53,13 @@ pub async fn run(arguments: &Arguments, seed: u64, folder: &Path) -> Result<Verd
     let (strangers, users): (Vec<_>, Vec<_>) =
         chosen(arguments).into_iter().partition(|a| a.is_stranger());
     let mut siege = Siege::new(broker.address, seed)?;
-    siege.let_loose(&strangers);
+    siege.start(&strangers);
     let mut endured = broker.endure(prelude).await;
     let among_strangers = honest.measured();
 
     if endured.is_ok() {
         info!(seed, "siege, for {} s", arguments.seconds);
-        siege.let_loose(&users);
+        siege.start(&users);
         endured = endure(&mut broker, &mut honest, length).await;
     }
     let besieged = honest.measured();
@@ -103,7 +103,7 @@ async fn settle(broker: &mut Broker, honest: &mut Honest) -> Result<()> {
 async fn endure(broker: &mut Broker, honest: &mut Honest, length: Duration) -> Result<()> {
     let began = Instant::now();
     while let Some(left) = length.checked_sub(began.elapsed()) {
-        broker.endure(left.min(TOLD_EVERY)).await?;
+        broker.endure(left.min(REPORT_INTERVAL)).await?;
         let lately = honest.lately();
         info!(
             written_p99_ms = lately.written.p99.as_millis(),

@@ -13,7 +13,7 @@ use super::books::Shared;
 use super::services::send;
 use super::tenants::Tenants;
 use crate::judge::Finding;
-use crate::limits::LOOK_EVERY;
+use crate::limits::POLL_INTERVAL;
 use crate::log::LogReader;
 use crate::rig::Rig;
 use crate::witness::{TOPIC, Waiting};
@@ -41,7 +41,7 @@ impl Logs {
             loop {
                 // The broker may be down. The reader keeps its position.
                 let _ = read(reader, destination, books).await;
-                sleep(LOOK_EVERY).await;
+                sleep(POLL_INTERVAL).await;
             }
         }))
         .await;

@@ -6,7 +6,7 @@ use outbox_tests::seed::Seed;
 use rand::RngExt;
 use sqlx::Result;
 
-use super::{Batch, Held, Way, Writer};
+use super::{Batch, EnqueueMethod, Held, Writer};
 use crate::limits::PAYLOAD_MAX;
 
 /// Keys that all writers use without a lock.
@@ -16,7 +16,7 @@ const HOT_KEYS: i32 = 3;
 
 /// One transaction, or a few.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Deed {
+pub enum Action {
     /// A few small messages.
     Send,
     /// The same without waiting for the disk.
@@ -42,29 +42,29 @@ pub enum Deed {
 }
 
 /// The relative frequency of each action.
-const WEIGHTS: [(Deed, u32); 11] = [
-    (Deed::Send, 300),
-    (Deed::SendLazily, 60),
-    (Deed::SendHot, 200),
-    (Deed::SendLarge, 15),
-    (Deed::SendBulk, 2),
-    (Deed::SendSlowly, 6),
-    (Deed::Savepoints, 40),
-    (Deed::RollBack, 80),
-    (Deed::RollBackBulk, 2),
-    (Deed::Forget, 6),
-    (Deed::Prepare, 6),
+const WEIGHTS: [(Action, u32); 11] = [
+    (Action::Send, 300),
+    (Action::SendLazily, 60),
+    (Action::SendHot, 200),
+    (Action::SendLarge, 15),
+    (Action::SendBulk, 2),
+    (Action::SendSlowly, 6),
+    (Action::Savepoints, 40),
+    (Action::RollBack, 80),
+    (Action::RollBackBulk, 2),
+    (Action::Forget, 6),
+    (Action::Prepare, 6),
 ];
 
-impl Deed {
+impl Action {
     /// The next one.
     pub fn draw(seed: &mut Seed) -> Self {
         let all: u32 = WEIGHTS.iter().map(|(_, weight)| weight).sum();
         let mut at = seed.random_range(0..all);
-        for (deed, weight) in WEIGHTS {
+        for (action, weight) in WEIGHTS {
             match at.checked_sub(weight) {
                 Some(rest) => at = rest,
-                None => return deed,
+                None => return action,
             }
         }
         Self::Send
@@ -92,20 +92,20 @@ impl Mix {
     /// The server's error. The connection is then unusable.
     pub async fn act(
         &self,
-        deed: Deed,
+        action: Action,
         mut writer: Writer,
         seed: &mut Seed,
     ) -> Result<Option<Writer>> {
-        match deed {
-            Deed::Send => writer.send(&small(seed)).await?,
-            Deed::SendLazily => {
+        match action {
+            Action::Send => writer.send(&small(seed)).await?,
+            Action::SendLazily => {
                 writer.begin().await?;
                 writer.run("set local synchronous_commit = off").await?;
                 writer.enqueue(&small(seed)).await?;
                 writer.run("commit").await?;
             }
-            Deed::SendHot => send_hot(&mut writer, seed).await?,
-            Deed::SendLarge => {
+            Action::SendHot => send_hot(&mut writer, seed).await?,
+            Action::SendLarge => {
                 let size_max = seed.random_range(1_000..=PAYLOAD_MAX);
                 writer
                     .send(&Batch {
@@ -114,25 +114,25 @@ impl Mix {
                     })
                     .await?;
             }
-            Deed::SendBulk => writer.send(&self.bulk(seed)).await?,
-            Deed::SendSlowly => {
+            Action::SendBulk => writer.send(&self.bulk(seed)).await?,
+            Action::SendSlowly => {
                 writer.begin().await?;
                 let (batch, steps) = (small(seed), seed.random_range(10..100));
                 let pause = Duration::from_millis(seed.random_range(1..40));
                 writer.enqueue_slowly(&batch, steps, pause).await?;
                 writer.run("commit").await?;
             }
-            Deed::Savepoints => savepoints(&mut writer, seed).await?,
-            Deed::RollBack => writer.discard(&small(seed)).await?,
-            Deed::RollBackBulk => writer.discard(&self.bulk(seed)).await?,
-            Deed::Forget | Deed::Prepare if self.held.is_full() => {}
-            Deed::Forget => {
+            Action::Savepoints => savepoints(&mut writer, seed).await?,
+            Action::RollBack => writer.discard(&small(seed)).await?,
+            Action::RollBackBulk => writer.discard(&self.bulk(seed)).await?,
+            Action::Forget | Action::Prepare if self.held.is_full() => {}
+            Action::Forget => {
                 writer.begin().await?;
                 writer.enqueue(&small(seed)).await?;
                 self.held.leave_open(writer);
                 return Ok(None);
             }
-            Deed::Prepare => {
+            Action::Prepare => {
                 writer.begin().await?;
                 writer.enqueue(&small(seed)).await?;
                 self.held.leave_prepared(writer.prepare().await?);
@@ -164,7 +164,7 @@ pub(crate) fn small(seed: &mut Seed) -> Batch {
         keys: i32::from(seed.random_bool(0.9)),
         count: seed.random_range(1..6),
         size_max: 200,
-        way: Way::ALL[seed.random_range(0..Way::ALL.len())],
+        way: EnqueueMethod::ALL[seed.random_range(0..EnqueueMethod::ALL.len())],
     }
 }
 

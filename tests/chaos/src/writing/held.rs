@@ -9,14 +9,14 @@ const HELD_MAX: usize = 15;
 
 /// One abandoned transaction.
 #[derive(Debug)]
-enum Left {
+enum Abandoned {
     Open(Writer),
     Prepared(String),
 }
 
 /// All abandoned transactions.
 #[derive(Debug, Default)]
-pub struct Held(Mutex<Vec<Left>>);
+pub struct Held(Mutex<Vec<Abandoned>>);
 
 impl Held {
     /// Returns whether the limit is reached.
@@ -26,12 +26,12 @@ impl Held {
 
     /// Leaves a transaction open, and its connection with it.
     pub fn leave_open(&self, writer: Writer) {
-        self.lock().push(Left::Open(writer));
+        self.lock().push(Abandoned::Open(writer));
     }
 
     /// Leaves a prepared transaction of this name.
     pub fn leave_prepared(&self, name: String) {
-        self.lock().push(Left::Prepared(name));
+        self.lock().push(Abandoned::Prepared(name));
     }
 
     /// Ends them all, every third one by a rollback. One whose server died meanwhile is gone, unless
@@ -44,14 +44,14 @@ impl Held {
         for (n, left) in all.into_iter().enumerate() {
             let end = if n % 3 == 2 { "rollback" } else { "commit" };
             match left {
-                Left::Open(mut writer) => drop(writer.run(end).await),
-                Left::Prepared(name) => by.run(format!("{end} prepared '{name}'")).await?,
+                Abandoned::Open(mut writer) => drop(writer.run(end).await),
+                Abandoned::Prepared(name) => by.run(format!("{end} prepared '{name}'")).await?,
             }
         }
         Ok(())
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Left>> {
+    fn lock(&self) -> std::sync::MutexGuard<'_, Vec<Abandoned>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

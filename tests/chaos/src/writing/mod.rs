@@ -4,10 +4,10 @@ mod actions;
 mod held;
 mod writer;
 
-pub use actions::{Deed, Mix};
+pub use actions::{Action, Mix};
 pub(crate) use actions::{hot_key, small};
 pub use held::Held;
-pub use writer::{Batch, SCHEMA, Way, Writer};
+pub use writer::{Batch, EnqueueMethod, SCHEMA, Writer};
 
 /// The ledger's tables, which need an installed outbox.
 const BOOKS: &str = include_str!("../sql/ledger.sql");

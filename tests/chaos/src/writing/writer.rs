@@ -18,7 +18,7 @@ pub struct Batch {
     /// Largest size of a payload in bytes; sizes are spread evenly from 0 on.
     pub size_max: i32,
     /// The SQL function or view to use.
-    pub way: Way,
+    pub way: EnqueueMethod,
 }
 
 impl Batch {
@@ -29,7 +29,7 @@ impl Batch {
             keys: 1,
             count,
             size_max: 100,
-            way: Way::Bytes,
+            way: EnqueueMethod::Bytes,
         }
     }
 
@@ -41,7 +41,7 @@ impl Batch {
 
 /// The ways into the outbox.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Way {
+pub enum EnqueueMethod {
     /// `outbox.enqueue`, once for each message.
     Json,
     /// `outbox.enqueue_bytes`, once for each message.
@@ -54,7 +54,7 @@ pub enum Way {
     View,
 }
 
-impl Way {
+impl EnqueueMethod {
     /// Each of them.
     pub const ALL: [Self; 5] = [
         Self::Json,

@@ -23,7 +23,7 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
 use super::broker::{GREEDY, PASSWORD};
-use super::limits::{ATTACK_MAX, BACK_AFTER, HANDS, NICE};
+use super::limits::{ATTACK_MAX, ATTACKERS_PER_KIND, BACK_AFTER, NICE};
 use super::wire::Wire;
 
 /// One way to be a nuisance.
@@ -228,7 +228,7 @@ impl Siege {
     }
 
     /// Starts these attackers, in addition to the running ones.
-    pub fn let_loose(&mut self, attackers: &[Attacker]) {
+    pub fn start(&mut self, attackers: &[Attacker]) {
         let Some(runtime) = &self.runtime else {
             return;
         };
@@ -236,7 +236,7 @@ impl Siege {
             let count = Arc::new(AtomicU64::new(0));
             // An attacker's choices do not depend on which others run.
             let mut seed = Seed::new(self.seed.wrapping_add(attacker as u64));
-            for _ in 0..HANDS {
+            for _ in 0..ATTACKERS_PER_KIND {
                 let tools = Tools {
                     broker: self.broker,
                     from: Ipv4Addr::new(127, 0, 1, 1 + attacker as u8),

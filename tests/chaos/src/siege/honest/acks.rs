@@ -8,7 +8,7 @@ use super::record::Record;
 
 /// Of one producer: what became of each of its records, by number.
 #[derive(Debug, Default)]
-pub struct Book {
+pub struct Acks {
     /// Number of the producer.
     pub producer: u32,
     fates: Vec<Fate>,
@@ -43,7 +43,7 @@ pub struct Ledger {
     pub refusal: Option<String>,
 }
 
-impl Book {
+impl Acks {
     /// Returns an empty account for `producer`.
     pub fn new(producer: u32) -> Self {
         Self {
@@ -69,7 +69,7 @@ impl Book {
 /// Checks the broker log against the acknowledgements.
 #[derive(Debug)]
 pub struct Audit {
-    books: HashMap<u32, Book>,
+    books: HashMap<u32, Acks>,
     /// The last number found, by producer and partition.
     last: HashMap<(u32, i32), u64>,
     ledger: Ledger,
@@ -77,7 +77,7 @@ pub struct Audit {
 
 impl Audit {
     /// Nothing is read yet.
-    pub fn new(books: Vec<Book>) -> Self {
+    pub fn new(books: Vec<Acks>) -> Self {
         Self {
             books: books.into_iter().map(|b| (b.producer, b)).collect(),
             last: HashMap::new(),
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn what_is_lost_doubled_changed_or_out_of_order_is_found() {
-        let mut book = Book::new(3);
+        let mut book = Acks::new(3);
         for number in [0, 1, 2, 4] {
             book.acknowledge(number);
         }

@@ -9,7 +9,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::{ClientConfig, Message, Offset, TopicPartitionList};
 use tokio_util::sync::CancellationToken;
 
-use super::acks::{Audit, Book, Ledger};
+use super::acks::{Acks, Audit, Ledger};
 use super::record::Record;
 use super::{Broker, Meter};
 use crate::siege::broker::{CONSUMER, GROUP, TOPIC};
@@ -59,7 +59,7 @@ pub fn auditor(broker: &Broker) -> ClientConfig {
 ///
 /// # Errors
 /// When the broker has more and does not send it.
-pub fn audit(client: &ClientConfig, books: Vec<Book>) -> Result<Ledger> {
+pub fn audit(client: &ClientConfig, books: Vec<Acks>) -> Result<Ledger> {
     let consumer: BaseConsumer = client.create()?;
     let mut all = TopicPartitionList::new();
     for partition in 0..PARTITIONS {

@@ -18,10 +18,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::broker::Broker;
 use super::limits::HONEST;
-pub use acks::{Book, Ledger};
+pub use acks::{Acks, Ledger};
 
 /// Longer latencies count as this one, in µs: ten minutes.
-const LATENCY_TOLD_MAX: u64 = 600_000_000;
+const LATENCY_RECORDED_MAX: u64 = 600_000_000;
 
 /// The honest users, at work until this is dropped.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub struct Honest {
     meter: Arc<Meter>,
     /// The samples that [`Honest::lately`] has returned, and [`Honest::measured`] has not.
     earlier: Seen,
-    producers: Vec<Receiver<Result<Book>>>,
+    producers: Vec<Receiver<Result<Acks>>>,
     consumers: Vec<Receiver<Result<()>>>,
     stop: DropGuard,
 }
@@ -122,7 +122,7 @@ impl Honest {
     ///
     /// # Errors
     /// A client has failed.
-    pub async fn stop(self) -> Result<Vec<Book>> {
+    pub async fn stop(self) -> Result<Vec<Acks>> {
         drop(self.stop);
         let mut books = Vec::new();
         for producer in self.producers {
@@ -150,7 +150,7 @@ fn aside<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Receiv
 ///
 /// # Errors
 /// When the log cannot be read.
-pub async fn audit(broker: &Broker, books: Vec<Book>) -> Result<Ledger> {
+pub async fn audit(broker: &Broker, books: Vec<Acks>) -> Result<Ledger> {
     let client = consumer::auditor(broker);
     aside(move || consumer::audit(&client, books)).await?
 }
@@ -192,7 +192,7 @@ impl Meter {
 impl Seen {
     fn new() -> Self {
         let latencies = || {
-            let latencies = Histogram::new_with_max(LATENCY_TOLD_MAX, 3);
+            let latencies = Histogram::new_with_max(LATENCY_RECORDED_MAX, 3);
             latencies.expect("three digits of a long time can be told apart")
         };
         Self {

@@ -10,7 +10,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, Prod
 use rdkafka::{ClientConfig, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::acks::Book;
+use super::acks::Acks;
 use super::record::Record;
 use super::{Broker, Meter};
 use crate::siege::broker::{PRODUCER, TOPIC};
@@ -20,20 +20,20 @@ use crate::siege::limits::{ACKNOWLEDGED_WITHIN, AHEAD_MAX, PARTITIONS};
 const TICK: Duration = Duration::from_millis(1);
 
 /// Writes down what becomes of each record.
-struct Keeper {
-    book: Mutex<Book>,
+struct AckRecorder {
+    book: Mutex<Acks>,
     meter: Arc<Meter>,
 }
 
-impl Keeper {
-    fn book(&self) -> MutexGuard<'_, Book> {
+impl AckRecorder {
+    fn book(&self) -> MutexGuard<'_, Acks> {
         self.book.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl ClientContext for Keeper {}
+impl ClientContext for AckRecorder {}
 
-impl ProducerContext for Keeper {
+impl ProducerContext for AckRecorder {
     type DeliveryOpaque = ();
 
     fn delivery(&self, result: &DeliveryResult<'_>, (): ()) {
@@ -73,12 +73,13 @@ pub fn produce(
     rate: u32,
     meter: &Arc<Meter>,
     stop: &CancellationToken,
-) -> Result<Book> {
-    let keeper = Keeper {
-        book: Mutex::new(Book::new(producer)),
+) -> Result<Acks> {
+    let recorder = AckRecorder {
+        book: Mutex::new(Acks::new(producer)),
         meter: meter.clone(),
     };
-    let client: BaseProducer<Keeper> = BaseProducer::from_config_and_context(client, keeper)?;
+    let client: BaseProducer<AckRecorder> =
+        BaseProducer::from_config_and_context(client, recorder)?;
     let (began, mut written) = (Instant::now(), 0);
     while !stop.is_cancelled() {
         let due = (began.elapsed().as_secs_f64() * f64::from(rate)) as u64;
@@ -100,7 +101,7 @@ pub fn produce(
     }
     // What is not acknowledged by then counts as rejected.
     let _ = client.flush(ACKNOWLEDGED_WITHIN);
-    let keeper = client.context().clone();
+    let recorder = client.context().clone();
     drop(client);
-    Ok(std::mem::take(&mut *keeper.book()))
+    Ok(std::mem::take(&mut *recorder.book()))
 }

@@ -16,22 +16,22 @@ use crate::siege::wire::frame;
 /// Longest time that a transaction may stay open by the broker's default, in ms.
 const OPEN_MS: i32 = 900_000;
 /// Some producer: honest ones have the first ids.
-const SOMEBODY: (ProducerId, i16) = (ProducerId(1), 0);
+const OTHER_PRODUCER: (ProducerId, i16) = (ProducerId(1), 0);
 
 pub(super) const KINDS: [Make; 7] = [
     |name| frame(4, &init_producer(name)),
-    |name| add_partition(name, SOMEBODY, TOPIC, 0),
+    |name| add_partition(name, OTHER_PRODUCER, TOPIC, 0),
     |name| {
         let request = AddOffsetsToTxnRequest::default()
             .with_transactional_id(transactional_id(name))
-            .with_producer_id(SOMEBODY.0);
+            .with_producer_id(OTHER_PRODUCER.0);
         frame(3, &request.with_group_id(group_id(GROUP)))
     },
     commit_offsets,
     |name| {
         let request = EndTxnRequest::default()
             .with_transactional_id(transactional_id(name))
-            .with_producer_id(SOMEBODY.0);
+            .with_producer_id(OTHER_PRODUCER.0);
         frame(3, &request)
     },
     |name| {
@@ -76,7 +76,7 @@ fn commit_offsets(id: &str) -> Vec<u8> {
     let request = TxnOffsetCommitRequest::default()
         .with_transactional_id(transactional_id(id))
         .with_group_id(group_id(GROUP))
-        .with_producer_id(SOMEBODY.0)
+        .with_producer_id(OTHER_PRODUCER.0)
         .with_generation_id(-1)
         .with_topics(vec![topic]);
     frame(3, &request)
