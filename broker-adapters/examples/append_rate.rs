@@ -1,6 +1,6 @@
 //! How fast one relay can publish to the bundled log, and where the time goes.
 //!
-//! `cargo run --release -p outbox-broker-adapters --example append_rate [folder] [batches]`
+//! `cargo run --release -p outbox-broker-adapters --example append_rate [directory] [batches]`
 #![allow(clippy::print_stdout, reason = "an example talks to a person")]
 
 use std::io::IoSlice;

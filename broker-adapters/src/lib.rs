@@ -1,7 +1,8 @@
-//! Brokers behind the outbox's `Broker` and `Source` ports, and the way from an address to one of them.
+//! Brokers behind the outbox's `Broker` and `Source` ports, and the mapping from addresses to them.
 //!
 //! - [`ADAPTERS`] and [`endpoint`]: the table, and what an address can be used as.
-//! - [`connect`] and [`source`]: straight from the text of an address to a broker, and to what consumers read.
+//! - [`connect`] and [`source`]: straight from the text of an address to a broker, and to what
+//!   consumers read.
 //! - [`unused`]: the parts of an address that have no effect on a publisher.
 //! - [`names_stores`]: whether an address uses `{store}`.
 //! - [`inbox`]: a consumer's queue in a database, which needs no broker and no feature.

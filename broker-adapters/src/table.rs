@@ -144,22 +144,22 @@ fn unknown(scheme: &str) -> String {
     )
 }
 
-/// Somewhere to publish, by the text of its address.
+/// Returns a publisher for `address`.
 ///
-/// A server is not tried before something is published: one that is away is an outage.
+/// It does not connect before the first publish, when an unavailable server is an outage.
 ///
 /// # Errors
-/// When the address cannot be used, or its folder cannot be opened.
+/// When the address cannot be used, or its directory cannot be opened.
 pub async fn connect(address: &str) -> Result<Arc<dyn Broker>, ConnectError> {
     let address: Address = address.parse()?;
     let broker = Reopening::open(endpoint, address.clone(), move || Ok(address.clone())).await?;
     Ok(Arc::new(broker))
 }
 
-/// Somewhere to consume from as a member of `group`: the consumer must have the same name.
+/// Returns a source that consumes as a member of `group`: the consumer must have the same name.
 ///
-/// Of a log in a folder one process reads all partitions; from a server all members of a group share them.
-/// With `inbox:`, the consumer reads only its queue in the database.
+/// One process reads all partitions of a log in a directory. With a server, the group's members
+/// share them. With `inbox:`, the consumer reads only its queue in the database.
 ///
 /// # Errors
 /// As [`connect`], and when this kind of broker cannot be read.

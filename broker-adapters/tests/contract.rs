@@ -18,7 +18,8 @@ use uuid::Uuid;
 
 const TOPIC: &str = "orders.placed";
 const PARTITIONS: u32 = 6;
-/// Two of them are more than one answer holds for a partition, and all of them more than one answer.
+/// Two of them are more than one response holds for a partition, and all of them more than one
+/// response.
 const LARGE: usize = 800_000;
 
 async fn served() -> (tempfile::TempDir, Server) {
@@ -140,8 +141,8 @@ fn sealed(mut batch: Vec<u8>, attributes: i16) -> Vec<u8> {
     batch
 }
 
-/// Reads everything in turns, as a consumer does, and checks each answer. Where each partition ended,
-/// and how many records it had.
+/// Reads everything in turns, as a consumer does, and checks each response. Where each partition
+/// ended, and how many records it had.
 async fn read(source: &dyn Source) -> BTreeMap<TopicPartition, (i64, usize)> {
     let all = ["*".parse().expect("a pattern")];
     let partitions = source.partitions(&all).await.expect("partitions");

@@ -204,7 +204,7 @@ async fn what_is_stored_is_not_stored_again_even_after_a_reopen() {
         .into_result()
         .expect("published");
     for round in 0..2 {
-        // Cut otherwise, as a new leader would: five known ones, five new.
+        // Batched differently, as by a new leader: five duplicates and five new messages.
         let mixed: Vec<_> = (6..=15).map(|n| message(n, Some("k"), "x")).collect();
         let outcomes = rig
             .broker

@@ -1,4 +1,4 @@
-//! What the server says in the port's terms.
+//! Maps the server's responses to the port's outcomes.
 
 use fe2o3_amqp::connection::ConnectionStopReason;
 use fe2o3_amqp::link::{LinkStateError, SendError, SenderAttachError, SessionStopReason};
@@ -12,17 +12,18 @@ use outbox_core::Class;
 pub enum Verdict {
     /// The server has it.
     Taken,
-    /// The server does not take it: what that means, and why. With [`Class::Outage`] its address takes none.
+    /// The server rejected it, with the failure's class and reason. [`Class::Outage`] applies to
+    /// the whole address.
     Refused(Class, String),
-    /// The server has ended the link to its address, and said nothing of it.
+    /// The server detached the link without an outcome for the message.
     Unlinked(String),
-    /// The server lives, but does not answer for its address.
+    /// The server is up, but this address does not respond.
     Silent,
-    /// Nothing passes on this connection any more.
+    /// The connection is unusable.
     Disconnected(String),
 }
 
-/// What the server has answered to a message.
+/// Classifies the server's outcome for a message.
 pub fn verdict(outcome: Outcome) -> Verdict {
     let (class, text) = match outcome {
         Outcome::Accepted(_) => return Verdict::Taken,
@@ -30,7 +31,7 @@ pub fn verdict(outcome: Outcome) -> Verdict {
             Some(error) => (class(&error.condition), said(&error)),
             None => (Class::Transient, "rejected without a reason".to_owned()),
         },
-        // RabbitMQ says so when no queue takes it.
+        // RabbitMQ returns this for an unroutable message.
         Outcome::Released(_) => (
             Class::Outage,
             "released: the server did not accept the message".to_owned(),
@@ -38,13 +39,13 @@ pub fn verdict(outcome: Outcome) -> Verdict {
         Outcome::Modified(modified) if modified.undeliverable_here == Some(true) => {
             (Class::Transient, "modified: undeliverable here".to_owned())
         }
-        // Artemis can be told to say so when an address is full.
+        // Artemis can be configured to return this for a full address.
         Outcome::Modified(_) => (Class::Outage, "modified: not delivered".to_owned()),
     };
     Verdict::Refused(class, text)
 }
 
-/// Whether a message that was refused for this reason may pass one day.
+/// Classifies a rejection by whether a retry may succeed.
 fn class(condition: &ErrorCondition) -> Class {
     use AmqpError::{
         DecodeError, InvalidField, NotFound, ResourceDeleted, ResourceLimitExceeded,
@@ -73,7 +74,7 @@ fn class(condition: &ErrorCondition) -> Class {
     }
 }
 
-/// Why a message could not be handed over, or was not answered for.
+/// Classifies a failure to send a message or to get its outcome.
 pub fn unsent(error: &SendError) -> Verdict {
     let class = match error {
         SendError::LinkStateError(error) => return unlinked(error),
@@ -131,7 +132,7 @@ pub fn stopped(reason: &SessionStopReason) -> String {
     }
 }
 
-/// An error in the server's own words.
+/// The server's error text.
 pub fn said(error: &Error) -> String {
     let name = match &error.condition {
         ErrorCondition::AmqpError(error) => Symbol::from(error),

@@ -20,13 +20,12 @@ use uuid::Uuid;
 use crate::classify::{said, stopped};
 use crate::options::Options;
 
-/// How long all servers together may take until one of them has let us in.
+/// The total timeout for connecting and authenticating, across all servers.
 pub const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
-/// How long the server may take to say goodbye. It notices by itself when we are gone.
+/// The timeout of a graceful close. The server also detects a dropped connection.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
-/// Milliseconds without a sign of life after which an idle connection is given up: what Microsoft's own clients ask
-/// for, since Service Bus refuses a time that it finds too short. A publication that meets a silent server does not
-/// wait for that.
+/// The idle timeout in ms. It matches Microsoft's clients, because Service Bus rejects one that is
+/// too short. A publish detects a silent server sooner.
 const IDLE: u32 = 60_000;
 
 /// A connection that a server has accepted.
@@ -37,7 +36,7 @@ pub struct Line {
 }
 
 impl Line {
-    /// Says goodbye.
+    /// Closes the connection gracefully.
     pub async fn close(mut self) {
         if let Ok(Err(error)) = timeout(CLOSED_WITHIN, self.amqp.close()).await {
             tracing::debug!(%error, "the server did not confirm the close");
@@ -46,7 +45,7 @@ impl Line {
 }
 
 impl Drop for Line {
-    /// Left to itself, the client would first send all that it still has, whatever was said of it meanwhile.
+    /// Otherwise the client would still flush buffered messages whose outcome was already reported.
     fn drop(&mut self) {
         if let Err(error) = self.socket.shutdown(Shutdown::Both) {
             tracing::debug!(%error, "the connection was already closed");
@@ -54,10 +53,10 @@ impl Drop for Line {
     }
 }
 
-/// Connects to the first of the servers that lets us in.
+/// Connects to the first server that accepts the login.
 ///
 /// # Errors
-/// What each of them said, without secrets.
+/// Each server's error, without secrets.
 pub async fn connect(options: &Options, tls: Option<&Arc<ClientConfig>>) -> Result<Line, String> {
     let servers = u32::try_from(options.servers.len()).unwrap_or(u32::MAX);
     let each = CONNECTED_WITHIN / servers.max(1);
@@ -97,7 +96,7 @@ async fn connect_to(
         },
     };
     let opening = Connection::builder()
-        // Its own name for each connection: ActiveMQ Classic lets nobody in whose name is there already.
+        // A unique container id, because ActiveMQ Classic rejects one that is already connected.
         .container_id(format!("outbox-{}", Uuid::now_v7().simple()))
         .hostname(host.as_str())
         .sasl_hostname(host.as_str())
@@ -116,7 +115,7 @@ async fn connect_to(
     Ok(Line { amqp, socket })
 }
 
-/// A connection, and another handle by which it is cut.
+/// Returns a connection, and a second handle for shutting it down.
 async fn dial(host: &str, port: u16) -> std::io::Result<(TcpStream, std::net::TcpStream)> {
     let stream = TcpStream::connect((host, port)).await?;
     stream.set_nodelay(true)?;
@@ -125,10 +124,10 @@ async fn dial(host: &str, port: u16) -> std::io::Result<(TcpStream, std::net::Tc
     Ok((TcpStream::from_std(stream)?, socket))
 }
 
-/// Begins a session, which only a server that lives can answer.
+/// Begins a session, which proves that the server is responsive.
 ///
 /// # Errors
-/// Why it does not.
+/// If the server does not begin it.
 pub async fn begin(
     line: &mut ConnectionHandle<()>,
     within: Duration,

@@ -12,18 +12,18 @@ use uuid::Uuid;
 
 use crate::options::{Options, check_name};
 
-/// What CloudEvents' binding for AMQP puts before the names of attributes, where clients of JMS read them too: no
-/// name of theirs has a colon.
+/// The JMS-compatible attribute prefix of CloudEvents' AMQP binding. JMS names cannot contain a
+/// colon.
 pub const PREFIX: &str = "cloudEvents_";
 /// What other producers may put there.
 const OTHER_PREFIX: &str = "cloudEvents:";
 
-/// Namespace of ids that are made of others. It must never change: inboxes would not know old messages again.
+/// The namespace of derived ids. It must never change, or inboxes would not recognise old messages.
 const NAMESPACE: Uuid = Uuid::from_u128(0x8f0c_6b1e_52d7_5a39_b4c8_1e97_03da_f652);
 
-/// How names of addresses begin that belong to ActiveMQ itself: whoever writes there gives it orders.
+/// Prefixes of ActiveMQ's internal addresses, where a message is a management command.
 const RESERVED: [&str; 2] = ["activemq.", "$"];
-/// How properties begin by which ActiveMQ delays, drops or obeys a message.
+/// Prefixes of the properties that make ActiveMQ delay, drop or execute a message.
 const ORDERS: [&str; 2] = ["_AMQ_", "AMQ_"];
 
 /// Longest session id that Service Bus accepts, in UTF-16 code units.
@@ -31,19 +31,19 @@ const SESSION_ID_MAX: usize = 128;
 /// Longest `reply-to` that RabbitMQ can pass on to AMQP 0-9-1 consumers.
 const REPLY_TO_BYTES_MAX: usize = 255;
 
-/// A message with its place.
+/// An encoded message and its target.
 pub struct Letter {
     /// The server's address that it goes to.
     pub address: String,
-    /// It, ready to be sent as often as it takes.
+    /// The message, which can be sent repeatedly.
     pub message: Sendable<Data>,
 }
 
 impl Letter {
-    /// `message` as `options` want it.
+    /// Encodes `message` according to `options`.
     ///
     /// # Errors
-    /// What AMQP has no room for.
+    /// If AMQP cannot represent the message.
     pub fn of(message: &Pending, options: &Options) -> Result<Self, String> {
         let address = options.address.of(message).into_owned();
         check_name(&address)?;
@@ -77,7 +77,7 @@ impl Letter {
         let subject = kind.map_or_else(|| message.topic.to_string(), Clone::clone);
         let (native, is_event) = (AmqpProperties::of(message), !options.format.is_raw());
         let properties = Properties {
-            // As text: so it is what Service Bus compares in search of duplicates.
+            // A string, which is what Service Bus's duplicate detection compares.
             message_id: Some(message_id(message).into()),
             subject: is_event.then_some(subject),
             reply_to: native.reply_to.filter(|address| is_reply_address(address)),
@@ -134,7 +134,8 @@ fn group_id(key: &str, options: &Options) -> String {
     }
 }
 
-/// What came out of `queue`. A message of another producer is known by its message id, if it has one.
+/// What came out of `queue`. A message of another producer is known by its message id, if it has
+/// one.
 pub fn opened(message: Message<Body<Value>>, queue: &str) -> Opened {
     let properties = message.properties.unwrap_or_default();
     let headers = message.application_properties.unwrap_or_default().0;
@@ -203,8 +204,8 @@ fn text(value: SimpleValue) -> Option<String> {
     })
 }
 
-/// Bytes as they are, and a text as its bytes. Of other values, such as the maps of JMS, somebody who looks at
-/// the message sees what is in them.
+/// Returns a binary or text body unchanged. Other values, such as JMS maps, get a readable
+/// rendering.
 fn bytes(body: Body<Value>) -> Vec<u8> {
     match body {
         Body::Data(parts) => parts.into_iter().flat_map(|part| part.0).collect(),

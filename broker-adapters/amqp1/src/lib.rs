@@ -1,15 +1,15 @@
-//! Brokers that speak AMQP 1.0 behind the outbox's `Broker` port: ActiveMQ Artemis, ActiveMQ Classic, Azure
-//! Service Bus. RabbitMQ's AMQP 0-9-1 is another protocol with another adapter.
+//! Brokers that speak AMQP 1.0 behind the outbox's `Broker` port: ActiveMQ Artemis, ActiveMQ
+//! Classic, Azure Service Bus. RabbitMQ's AMQP 0-9-1 is another protocol with another adapter.
 //!
-//! - [`ADAPTER`]: the line of the table that leads from `amqp1://…` to here.
+//! - [`ADAPTER`]: the entry for `amqp1://…` in the table of adapters.
 //! - `options`: from an address to checked options.
-//! - `publish`: the `Broker`: what becomes of a batch.
+//! - `publish`: the `Broker` implementation.
 //! - `source`: one queue, for consumers.
 //! - `connect`: from options to an open connection.
 //! - `session`: that connection, with a link for each address of the server.
 //! - `link`: the link to one address.
 //! - `letter`: a message in AMQP's terms.
-//! - `classify`: what the server says in the port's terms.
+//! - `classify`: maps the server's responses to the port's outcomes.
 
 mod classify;
 mod connect;
@@ -108,7 +108,7 @@ impl Endpoint for Amqp1 {
         None
     }
 
-    /// Groups are the server's affair: whoever is to have all messages has a queue of its own.
+    /// The group is ignored. Each consumer that needs all messages must have its own queue.
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let Some(name) = &self.options.queue else {
             let problem = "a consumer requires a queue. Hint: set the `queue` option";

@@ -20,7 +20,7 @@ use crate::connect::{Line, begin};
 use crate::letter::Letter;
 use crate::options::{Kind, Options};
 
-/// A message that the server has not answered for yet.
+/// A message that awaits the server's outcome.
 type UnderWay = DeliveryFut<Result<Outcome, SendError>>;
 
 /// An AMQP session. It ends when its last holder drops it.
@@ -32,7 +32,7 @@ pub struct Attached {
     _session: SharedSession,
 }
 
-/// Where links are made: one at a time.
+/// Attaches links, one at a time.
 pub struct Door {
     pub line: Mutex<Line>,
     /// Takes new links until the server rejects one. The client detaches a rejected link late, by a
@@ -43,7 +43,7 @@ pub struct Door {
 }
 
 impl Door {
-    /// Links on `line`, as `options` want them. The first ones are in `session`.
+    /// Attaches links on a connection according to `options`, at first in `session`.
     pub fn new(line: Line, session: SessionHandle<()>, options: &Options) -> Self {
         Self {
             line: Mutex::new(line),
@@ -97,7 +97,7 @@ struct Slot {
 }
 
 impl Slot {
-    /// Asks for a link, unless somebody has been answered since `when`.
+    /// Attaches the link, unless another attempt has finished since `when`.
     async fn ask(&mut self, when: Instant, address: &str, door: &Door) -> Result<(), Verdict> {
         let known = self.asked.as_ref().is_some_and(|(at, refusal)| {
             *at >= when && (refusal.is_some() || self.sender.is_some())
@@ -120,11 +120,12 @@ impl Slot {
 }
 
 impl Link {
-    /// Sends a message, and waits for what the server says.
+    /// Sends a message, and waits for its outcome.
     pub async fn send(&self, letter: &Letter, door: &Door) -> Verdict {
         match self.try_send(letter, door).await {
             Verdict::Unlinked(_) => self.try_send(letter, door).await,
-            // An address that is gone by now is just another failure to ActiveMQ. Asked for a link, it says so.
+            // ActiveMQ returns a generic failure for a deleted address. Attaching a link reveals
+            // the cause.
             Verdict::Refused(Class::Transient, text) => {
                 let refused = Instant::now();
                 let mut slot = self.0.lock().await;

@@ -10,25 +10,25 @@ const TLS_PORT: u16 = 5671;
 pub struct Options {
     /// The servers' names and ports.
     pub servers: Vec<(String, u16)>,
-    /// Who connects; nobody in particular without one.
+    /// The credentials; anonymous without them.
     pub login: Option<Login>,
     /// Which address at the server.
     pub address: Naming,
-    /// Addresses that are certain before there is a message.
+    /// Addresses that are known without a message.
     pub known: Vec<String>,
     /// What an address is.
     pub kind: Kind,
-    /// The largest message in bytes, if the server has a limit that it does not tell.
+    /// The largest message in bytes, if the server has a limit that it does not announce.
     pub max_message_size: Option<u64>,
     /// Whether the server is Azure Service Bus, judged by its name.
     pub is_service_bus: bool,
-    /// How an event travels.
+    /// The message format.
     pub format: MessageFormat,
     /// What a consumer reads.
     pub queue: Option<String>,
 }
 
-/// What stands behind an address of the server.
+/// The kind of an address on the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// One consumer gets each message.
@@ -58,7 +58,7 @@ impl Kind {
 }
 
 impl Options {
-    /// What `address` says.
+    /// Parses the options of `address`.
     ///
     /// # Errors
     /// When something in it cannot be used.
@@ -100,8 +100,8 @@ fn is_service_bus(host: &Host) -> bool {
     host.name.to_ascii_lowercase().contains(".servicebus.")
 }
 
-/// Whether a message can go there. Without an address the server would look for one in the message, where there is
-/// none.
+/// Whether a message can go there. Without an address the server would look for one in the message,
+/// where there is none.
 pub fn check_name(name: &str) -> Result<(), String> {
     match name.is_empty() {
         true => Err("an AMQP address must not be empty".to_owned()),

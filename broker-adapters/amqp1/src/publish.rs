@@ -1,4 +1,4 @@
-//! What becomes of a batch.
+//! Publishes batches.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -17,7 +17,7 @@ use crate::letter::Letter;
 use crate::options::Options;
 use crate::session::{Call, LINKS_MAX, Session};
 
-/// Messages under way at a time. The server may want fewer for each address, and says so.
+/// Most messages in flight. The server's link credit may allow fewer per address.
 const WIDTH: usize = 1_000;
 /// The error of an address that does not respond.
 const SILENT: &str =

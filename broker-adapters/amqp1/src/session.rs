@@ -1,4 +1,4 @@
-//! One connection, and what is under way on it.
+//! One connection, and what is in flight on it.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -42,10 +42,10 @@ pub struct Call<'s> {
 }
 
 impl Session {
-    /// Connects to the first server that lets us in.
+    /// Connects to the first server that accepts the login.
     ///
     /// # Errors
-    /// What each of them said, without secrets.
+    /// Each server's error, without secrets.
     pub async fn open(options: &Options, tls: Option<&Arc<ClientConfig>>) -> Result<Self, String> {
         let mut line = connect(options, tls).await?;
         let session = begin(&mut line.amqp, CONNECTED_WITHIN).await?;
@@ -77,7 +77,7 @@ impl Session {
         self.door.attach(address).await.map(drop)
     }
 
-    /// Says goodbye.
+    /// Closes the connection gracefully.
     pub async fn close(self) {
         self.door.line.into_inner().close().await;
     }

@@ -1,7 +1,6 @@
 //! One queue, for consumers.
 //!
-//! The server keeps for each link what it has handed out, and gives it to another one when the link ends before
-//! it was accepted.
+//! The server tracks deliveries per link, and redelivers the unaccepted ones when the link ends.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +25,7 @@ use crate::connect::{CONNECTED_WITHIN, Line, begin, connect};
 use crate::letter::opened;
 use crate::options::{Kind, Options};
 
-/// How long a server may take to work off what was accepted. What it does not, comes again.
+/// How long the server may take to process acknowledgements. The rest is redelivered.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
 
 /// What a queue holds, through a connection of its own.
@@ -45,7 +44,7 @@ struct Reading {
     line: Line,
 }
 
-/// By what a delivery is accepted.
+/// Identifies a delivery when it is accepted.
 #[derive(Clone)]
 pub struct Tag {
     delivery: DeliveryInfo,
@@ -53,7 +52,7 @@ pub struct Tag {
 }
 
 impl Amqp1Queue {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub fn new(options: Options, tls: Option<Arc<ClientConfig>>, name: &str) -> Self {
         Self {
             options,
@@ -68,7 +67,7 @@ impl Amqp1Queue {
         let mut line = line.map_err(SourceError::Outage)?;
         let session = begin(&mut line.amqp, CONNECTED_WITHIN).await;
         let mut session = session.map_err(SourceError::Outage)?;
-        // A subscription has a queue too. Asked for a topic, the server would make one that ends with us.
+        // A subscription has a queue too. For a topic, the server would create a temporary one.
         let kind = Symbol::from(Kind::Queue.capability());
         let source = Source::builder()
             .address(&*self.name)
@@ -119,7 +118,7 @@ impl Amqp1Queue {
                         message: opened(message, &self.name),
                     });
                 }
-                // It would come again and again, and hold up all others.
+                // It would be redelivered forever, and block all others.
                 Err(RecvError::MessageDecode(broken)) => {
                     let (queue, error) = (&*self.name, &broken.source);
                     tracing::error!(queue, %error, "rejected a message that cannot be decoded");
@@ -145,12 +144,13 @@ impl Queue for Amqp1Queue {
         let mut reading = self.reading.lock().await;
         let Some(open) = &mut *reading else {
             *reading = Some(self.open().await?);
-            // There may be no message for long, and whoever was told of an outage learns that it is over.
+            // Return at once, so that the consumer learns that an outage has ended even if no
+            // message arrives.
             return Ok(Vec::new());
         };
         let received = self.next(open, most).await;
         if received.is_err() {
-            // What was received with the error comes again.
+            // The deliveries that arrived with the error are redelivered.
             *reading = None;
         }
         received
@@ -170,7 +170,8 @@ impl Queue for Amqp1Queue {
 
     async fn close(&self) {
         if let Some(reading) = self.reading.lock().await.take() {
-            // The server answers behind all that was accepted; the end of the connection would overtake it.
+            // The server confirms the link's close after all acknowledgements. Closing the
+            // connection could overtake them.
             let closed = timeout(SETTLED_WITHIN, reading.receiver.close()).await;
             if !matches!(closed, Ok(Ok(()))) {
                 let queue = &*self.name;

@@ -1,4 +1,4 @@
-//! The adapter in front of a real ActiveMQ Classic.
+//! The adapter against a real ActiveMQ Classic.
 
 use crate::stand::Running;
 use async_trait::async_trait;

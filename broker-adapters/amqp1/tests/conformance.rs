@@ -1,4 +1,4 @@
-//! The adapter in front of a real ActiveMQ Artemis.
+//! The adapter against a real ActiveMQ Artemis.
 
 use crate::stand::Running;
 use async_trait::async_trait;
@@ -57,7 +57,7 @@ fn the_manual_has_every_option() {
     outbox_broker_kit::testing::expect_manual(&ADAPTER, page);
 }
 
-/// The link to it is there, and each message fails for a reason that has no name.
+/// The link stays attached, and each message fails with a generic error.
 #[test]
 fn an_address_that_is_deleted_under_way_holds_its_messages() {
     GROUND.run_among_others(async |stand: &ArtemisStand| {
@@ -120,7 +120,7 @@ impl ArtemisStand {
         self.manage("broker", "createQueue", &arguments).await;
     }
 
-    /// Has the server do something. `arguments` is a list in JSON.
+    /// Runs a management operation. `arguments` is a JSON list.
     async fn manage(&self, resource: &str, operation: &str, arguments: &str) {
         let properties = [
             ("_AMQ_ResourceName", resource),

@@ -7,26 +7,26 @@ use std::time::Duration;
 use aws_sdk_sqs::error::{BuildError, ProvideErrorMetadata, SdkError};
 use outbox_core::Class;
 
-/// Something that was not done.
+/// A failed request or message.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refusal {
     pub blame: Blame,
     pub text: String,
 }
 
-/// Whom a refusal concerns.
+/// The scope of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
     /// One message.
     Message(Class),
     /// Every message for this queue or topic.
     Place,
-    /// All messages: nobody gets through, or we are not let in.
+    /// All messages: the service is unreachable, or rejects the login.
     Everybody,
 }
 
 impl Refusal {
-    /// By an error of one of the two clients.
+    /// Classifies an error of the SQS or SNS client.
     pub fn of<E, R>(error: &SdkError<E, R>) -> Self
     where
         E: ProvideErrorMetadata + Error + 'static,
@@ -67,7 +67,7 @@ impl Refusal {
         }
     }
 
-    /// The client could not even make a request of it.
+    /// The client could not build the request.
     pub fn unbuilt(error: &BuildError) -> Self {
         Self {
             blame: Blame::Message(Class::Permanent),
@@ -75,7 +75,7 @@ impl Refusal {
         }
     }
 
-    /// By the code of an error, which requests and single messages have alike.
+    /// Classifies the error code of a request or of one message.
     pub fn by_code(code: &str, message: &str) -> Self {
         let colon = if message.is_empty() { "" } else { ": " };
         Self {
@@ -85,8 +85,8 @@ impl Refusal {
     }
 }
 
-/// Codes have several spellings: those of older protocols begin with `AWS.SimpleQueueService.`, some end with
-/// `Exception`.
+/// Codes have several spellings: those of older protocols begin with `AWS.SimpleQueueService.`,
+/// some end with `Exception`.
 fn blame(code: &str, message: &str) -> Blame {
     let name = code.rsplit('.').next().unwrap_or(code);
     match name.strip_suffix("Exception").unwrap_or(name) {
@@ -96,7 +96,7 @@ fn blame(code: &str, message: &str) -> Blame {
         | "InvalidParameter"
         | "ParameterValueInvalid"
         | "ValidationError" => parameter(message),
-        // It is not there, we have no right to it or to its key, or it has enough for now.
+        // The target is missing or throttled, or access to it or its KMS key is denied.
         "QueueDoesNotExist"
         | "NonExistentQueue"
         | "NotFound"
@@ -109,7 +109,7 @@ fn blame(code: &str, message: &str) -> Blame {
         | "Throttled"
         | "OverLimit" => Blame::Place,
         _ if code.to_ascii_lowercase().starts_with("kms") => Blame::Place,
-        // It does not know us, or is not well itself.
+        // Authentication failed, or the service has an internal error.
         "InvalidClientTokenId"
         | "UnrecognizedClient"
         | "SignatureDoesNotMatch"

@@ -1,7 +1,8 @@
 //! A message as SQS and SNS carry it: a text with at most ten attributes.
 //!
-//! Attributes are CloudEvents', with `ce_` before their names, then the message's own headers. Those that are
-//! too many, or that Amazon does not take as they are, are one JSON object in the attribute `headers`.
+//! Attributes are CloudEvents', with `ce_` before their names, then the message's own headers.
+//! Those that are too many, or that Amazon does not take as they are, are one JSON object in the
+//! attribute `headers`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -18,13 +19,13 @@ const PREFIX: &str = "ce_";
 const ATTRIBUTES_MAX: usize = 10;
 /// Longest `MessageGroupId`.
 const GROUP_BYTES_MAX: usize = 128;
-/// Where the headers are that are no attributes of their own.
+/// The attribute for the headers that cannot be attributes themselves.
 const REST: &str = "headers";
-/// Says that the body is encoded, by the name that mails have for it.
+/// Marks an encoded body, with MIME's header name.
 const ENCODING: &str = "content-transfer-encoding";
 /// The payload's media type.
 const CONTENT_TYPE: &str = "content-type";
-/// What stands for no payload at all, since a body cannot be empty: decoded it is nothing.
+/// Represents an empty payload, because a body cannot be empty. It decodes to no bytes.
 const NOTHING: &str = "\n";
 
 /// One message of a request.
@@ -33,7 +34,7 @@ pub struct Entry {
     pub body: String,
     /// Names and values.
     pub attributes: Vec<(String, String)>,
-    /// What FIFO queues and topics want to know.
+    /// The fields that FIFO queues and topics require.
     pub fifo: Option<Fifo>,
 }
 
@@ -73,8 +74,8 @@ impl Entry {
 }
 
 impl Fifo {
-    /// The key is the group, and a message without one is a group of its own: it waits for nobody. One that
-    /// an operator sends again is no duplicate.
+    /// The key is the message group. A message without a key gets its own group, so nothing blocks
+    /// it. An operator's resend gets a new deduplication id.
     fn of(message: &Pending) -> Self {
         let group = match message.key.as_deref() {
             None => message.id.to_string(),
@@ -166,7 +167,7 @@ fn is_attribute((name, value): &Header<'_>) -> bool {
     name.len() <= 256 && name.bytes().all(legal) && !reserved && !dots && !ours && is_carried(value)
 }
 
-/// Some text, of characters that XML has.
+/// Whether the text is non-empty and has only characters that XML allows.
 fn is_carried(text: &str) -> bool {
     let legal = |c| !matches!(c, '\0'..='\x08' | '\x0b' | '\x0c' | '\x0e'..='\x1f' | '\u{fffe}' | '\u{ffff}');
     !text.is_empty() && text.chars().all(legal)

@@ -1,10 +1,10 @@
 //! Amazon SQS and SNS, by Amazon's own clients.
 //!
-//! - [`ADAPTER`]: the line of the table that leads here.
+//! - [`ADAPTER`]: the entry in the table of adapters.
 //! - `options`: from an address to checked options, and the names of queues and topics.
 //! - `entry`: a message within Amazon's limits.
-//! - `service`: what the two have in common, then `queues` and `topics`. `classify` says what their errors
-//!   mean.
+//! - `service`: what the two have in common, then `queues` and `topics`. `classify` says what their
+//!   errors mean.
 //! - `publish`: the broker.
 //! - `source`: a queue, for consumers.
 
@@ -60,7 +60,7 @@ impl Endpoint for Options {
         name.is_ok_and(|name| is_fifo(&name))
     }
 
-    /// Groups are the queue's affair: whoever is to have all messages has a queue of its own.
+    /// The group is ignored. Each consumer that needs all messages must have its own queue.
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let local = |problem: &str| ConnectError::Local(problem.into());
         if self.kind == Kind::Topic {

@@ -18,14 +18,14 @@ pub const OPTIONS: &[OptionHelp] = &[
         text: "A custom service URL, such as a VPC endpoint: `https://…`.",
     },
     MessageFormat::OPTION,
-    // Our own certificate is of no use to Amazon: it asks for none.
+    // Amazon does not use client certificates.
     Tls::OPTIONS[0],
 ];
 
 /// What FIFO queues and topics have at the end of their names.
 const FIFO: &str = ".fifo";
 
-/// Which of the two is spoken to.
+/// The service: SQS or SNS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Queue,
@@ -33,7 +33,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    /// Longest name, its end included.
+    /// The longest name, including its suffix.
     fn name_bytes_max(self) -> usize {
         match self {
             Self::Queue => 80,
@@ -47,7 +47,7 @@ impl Kind {
 pub struct Options {
     pub kind: Kind,
     pub region: String,
-    /// Whose queues or topics they are; for queues, ours unless it says so.
+    /// The owning account. For queues it defaults to the caller's.
     pub account: Option<String>,
     /// An access key and its secret, instead of what the environment has.
     pub keys: Option<Login>,

@@ -17,8 +17,8 @@ use crate::service::{ANSWERED_WITHIN, Results, Service, service};
 
 /// Messages of a request, by both services' own limit.
 const ENTRIES_MAX: usize = 10;
-/// Bytes of a request with more than one message. Amazon takes 1 MiB by now, but not everywhere, nor for
-/// queues that are older; a single message may have what its queue takes.
+/// Bytes of a request with more than one message. Amazon takes 1 MiB by now, but not everywhere,
+/// nor for queues that are older; a single message may have what its queue takes.
 const REQUEST_BYTES_MAX: usize = 256 * 1024;
 /// Requests to one queue or topic at a time.
 const REQUESTS: usize = 16;
@@ -32,7 +32,7 @@ pub struct Amazon {
 }
 
 impl Amazon {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub async fn new(options: Options) -> Result<Self, ConnectError> {
         Ok(Self {
             service: service(&options).await?,
@@ -44,7 +44,7 @@ impl Amazon {
 
 #[async_trait]
 impl Broker for Amazon {
-    /// FIFO queues know a message for five minutes only: an outage may last longer.
+    /// FIFO queues deduplicate for only five minutes, and an outage may last longer.
     fn capabilities(&self) -> Capabilities {
         Capabilities::default()
     }
@@ -53,7 +53,8 @@ impl Broker for Amazon {
         self.options.naming.independent_targets()
     }
 
-    /// Looks for the queue or topic. Where topics have their own, any answer will do that lets us in.
+    /// Checks that the queue or topic exists. If each topic has its own target, any authenticated
+    /// response is enough.
     async fn check(&self) -> Result<(), CheckError> {
         let name = self.options.example_name("topic");
         let name = name.map_err(CheckError::Unfit)?;
@@ -115,7 +116,8 @@ impl Amazon {
         self.answer(results)
     }
 
-    /// One request. When it is refused as a whole for what may be the fault of one message, each goes alone.
+    /// One request. When it is rejected as a whole for what may be the fault of one message, each
+    /// goes alone.
     async fn request(&self, name: &str, entries: &[Entry], places: usize) -> Results {
         let bytes = entries.iter().map(Entry::size).sum::<usize>() * places;
         let refusal = match within(bytes, self.service.send(name, entries)).await {

@@ -17,7 +17,7 @@ use crate::service::{Results, Service, results};
 pub struct Queues {
     pub client: Client,
     account: Option<String>,
-    /// URLs by name. A queue that is made anew has the old one.
+    /// URLs by name. A recreated queue keeps its URL.
     urls: Mutex<HashMap<String, String>>,
 }
 

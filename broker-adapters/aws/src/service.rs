@@ -1,5 +1,5 @@
-//! What SQS and SNS have in common: how they are reached, and that they take up to ten messages with one
-//! request.
+//! What SQS and SNS have in common: how they are reached, and that they take up to ten messages
+//! with one request.
 
 use std::path::Path;
 use std::time::Duration;
@@ -34,14 +34,14 @@ pub trait Service: Send + Sync {
     /// Whether there is one called `name`.
     async fn find(&self, name: &str) -> Result<(), Refusal>;
 
-    /// Sends up to ten messages to `name`, and answers for each.
+    /// Sends up to ten messages to `name`, and returns a result for each.
     async fn send(&self, name: &str, entries: &[Entry]) -> Result<Results, Refusal>;
 }
 
 /// What became of each message of a request.
 pub type Results = Vec<Result<(), Refusal>>;
 
-/// The service that `options` speak of. Connects to nothing yet.
+/// The service that `options` select. Does not connect yet.
 pub async fn service(options: &Options) -> Result<Box<dyn Service>, ConnectError> {
     // The caller sets each request's deadline from its size.
     let timeouts = TimeoutConfig::builder().connect_timeout(ANSWERED_WITHIN);
@@ -57,8 +57,8 @@ pub async fn service(options: &Options) -> Result<Box<dyn Service>, ConnectError
     })
 }
 
-/// Credentials come from the address or, as everywhere at Amazon, from the environment, a profile, a web
-/// identity, or the role of the container or machine.
+/// Credentials come from the address or, as everywhere at Amazon, from the environment, a profile,
+/// a web identity, or the role of the container or machine.
 pub async fn config(options: &Options) -> Result<SdkConfig, ConnectError> {
     let client = http_client(options)?;
     let region = Region::new(options.region.clone());
@@ -68,7 +68,7 @@ pub async fn config(options: &Options) -> Result<SdkConfig, ConnectError> {
     let mut config = aws_config::defaults(BehaviorVersion::latest())
         .http_client(client.clone())
         .region(region.clone())
-        // The relay tries again, and knows what may go before what.
+        // The relay retries, because it knows the ordering constraints.
         .retry_config(RetryConfig::disabled())
         .timeout_config(timeouts.build());
     if let Some(profile) = &options.profile {
@@ -127,7 +127,7 @@ fn unusable(path: &Path, error: &Unusable) -> ConnectError {
     }
 }
 
-/// Puts the answers for `count` messages, which have their numbers as ids, in order. `refused`: id, code,
+/// Orders the results of `count` messages, whose ids are their indexes. `refused` has id, code and
 /// text.
 pub fn results<'a>(
     count: usize,

@@ -1,8 +1,8 @@
 //! One queue of SQS, for consumers.
 //!
-//! Amazon hides a message from others for a while when it hands it out. Whoever still works on it says so in
-//! time; what a process that died had received appears again by itself. In a FIFO queue the next messages of a
-//! group come when those before them are deleted, whichever process asks.
+//! SQS hides a received message for a visibility timeout, which the consumer extends while it
+//! works. A dead process's messages reappear. A FIFO queue delivers a group's next messages, to any
+//! process, once the earlier ones are deleted.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -27,18 +27,18 @@ use crate::queues::Queues;
 
 /// Messages of a request, by Amazon's own limit.
 const BATCH: usize = 10;
-/// A process that says nothing of its messages for so long is gone.
+/// The visibility timeout.
 const HIDDEN_SECONDS: i32 = 30;
 const SAID_EVERY: Duration = Duration::from_secs(10);
 /// Longest wait for new messages, by Amazon's own limit: each request costs.
 const WAIT_SECONDS: i32 = 20;
-/// An answer that waits for messages comes by then, or not at all.
+/// The timeout of a long poll.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(25);
 
 /// What one queue hands out.
 pub struct SqsQueue {
     held: Arc<Held>,
-    /// Says of what is held that somebody works on it; begun with the first request.
+    /// The task that extends the held messages' visibility timeout. The first request starts it.
     keeping: OnceLock<AbortOnDropHandle<()>>,
 }
 
@@ -98,7 +98,7 @@ impl Held {
         Ok(())
     }
 
-    /// Hides what is held for so long, from now on.
+    /// Sets the visibility timeout of the held messages.
     async fn hide(&self, seconds: i32) -> Result<(), SourceError> {
         let handles: Vec<_> = self.handles().iter().cloned().collect();
         for handles in handles.chunks(BATCH) {
@@ -117,7 +117,7 @@ impl Held {
         Ok(())
     }
 
-    /// A message that is no longer ours comes again, to us or to others, and the inbox knows it.
+    /// A message with an expired receipt is redelivered, and the inbox deduplicates it.
     fn pass_over(&self, failed: &[BatchResultErrorEntry]) {
         for BatchResultErrorEntry { code, message, .. } in failed {
             tracing::debug!(
@@ -200,7 +200,8 @@ fn known(message: Message) -> Opened {
         let id = message.message_id.unwrap_or_default();
         opened.id = Uuid::parse_str(&id).ok();
     }
-    // The raw format has no key attribute either. There, a message without a key has its id as group.
+    // The raw format has no key attribute either. There, a message without a key has its id as
+    // group.
     if opened.topic.is_none() {
         let mut attributes = message.attributes.unwrap_or_default();
         let group = attributes.remove(&MessageSystemAttributeName::MessageGroupId);

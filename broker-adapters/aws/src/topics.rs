@@ -13,7 +13,7 @@ use crate::service::{Results, Service, results};
 /// The topics of one account.
 pub struct Topics {
     client: Client,
-    /// What stands before a name in an ARN.
+    /// The part of an ARN before the topic's name.
     prefix: String,
 }
 

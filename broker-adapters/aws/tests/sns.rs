@@ -1,4 +1,4 @@
-//! The conformance suite in front of moto: FIFO topics, each with a FIFO queue behind it.
+//! The conformance suite against moto: FIFO topics, each with a FIFO queue behind it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
-/// Whose topics and queues moto's are.
+/// moto's account id.
 const ACCOUNT: &str = "123456789012";
 
 struct Moto {
@@ -75,7 +75,7 @@ impl Stand for Moto {
         address.parse().expect("an address")
     }
 
-    /// moto has no TLS, so it gets some before it.
+    /// moto has no TLS, so a proxy terminates it.
     async fn tls_address(&self, host: &str) -> Address {
         let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
         let ca = self.folder.join(format!("{host}.pem"));
@@ -94,7 +94,7 @@ impl Stand for Moto {
         let moto = self.proxy.address();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                // Whoever does not trust us goes away.
+                // A client that distrusts the certificate disconnects.
                 if let Ok(mut client) = acceptor.accept(client).await {
                     let mut server = TcpStream::connect(moto).await.expect("moto is there");
                     tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
@@ -186,13 +186,13 @@ fn a_missing_topic_holds_up_its_own_messages_and_others_keep_their_order() {
         let (failed, ()) = tokio::join!(relay.send(all), mending);
         assert!(failed.is_empty(), "an attempt was burnt: {:?}", failed[0].1);
         judge(&there, &stand.read("there", there.len()).await, true);
-        // What a topic takes before its queue has subscribed is gone, so those are not read: that all were taken is
-        // why nothing failed.
+        // A topic drops messages until its queue subscribes, so these are not read back. The
+        // absence of failures shows that all were accepted.
     });
 }
 
-/// What the first one has not deleted comes again, in its old order. They do not read at the same time: moto would
-/// give both of them messages of one group, as Amazon does not.
+/// What the first one has not deleted comes again, in its old order. They do not read at the same
+/// time: moto would give both of them messages of one group, as Amazon does not.
 #[test]
 fn a_consumer_that_replaces_another_keeps_the_order_of_each_key() {
     const COUNT: usize = 150;

@@ -1,4 +1,4 @@
-//! The conformance suite in front of ElasticMQ, with FIFO queues.
+//! The conformance suite against ElasticMQ, with FIFO queues.
 
 use crate::stand::Reader;
 use outbox_broker_kit::conformance::{PASSWORD, Process, Proxy, Refusal, Server, Stand};
@@ -14,9 +14,9 @@ struct ElasticMq {
 
 #[async_trait::async_trait]
 impl Stand for ElasticMq {
-    /// It has Amazon's limit of old, in which the body is encoded and the attributes count.
+    /// It has Amazon's old size limit, which counts the encoded body and the attributes.
     const LARGEST: usize = 190_000;
-    /// ElasticMQ mixes them up: the suite of SNS looks at the order.
+    /// ElasticMQ reorders redeliveries, so the SNS suite checks the order.
     const CONSUMED_IN_ORDER: bool = false;
 
     async fn start() -> Self {

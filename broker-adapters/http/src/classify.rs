@@ -8,7 +8,7 @@ use outbox_core::Class;
 use reqwest::header::{HeaderMap, RETRY_AFTER};
 use reqwest::{Response, StatusCode};
 
-/// Longest patience that a receiver can ask for. Whoever mends it does not want to wait for days.
+/// The longest `Retry-After` that is honoured, so that a repaired receiver does not wait for days.
 const PATIENCE_MAX: Duration = Duration::from_secs(3_600);
 
 /// A request that was not answered with 2xx.
@@ -49,7 +49,7 @@ impl Cause {
     }
 }
 
-/// An answer other than 2xx. `words` are what the receiver wrote, or nothing.
+/// Classifies a non-2xx response. `words` is an excerpt of its body, or empty.
 pub fn refused(answer: &Response, words: &str) -> Refusal {
     let status = answer.status();
     let words = match status.is_redirection() {
@@ -94,7 +94,7 @@ fn patience(status: StatusCode, headers: &HeaderMap) -> Option<Duration> {
     Some(patience.min(PATIENCE_MAX))
 }
 
-/// No answer at all. The URL is no part of the text.
+/// Classifies a request without a response. The text omits the URL.
 pub fn unanswered(error: &reqwest::Error, timeout: Duration) -> Refusal {
     let mut cause: &dyn Error = error;
     while let Some(source) = cause.source() {

@@ -1,4 +1,4 @@
-//! Requests and answers: where a request may go, and what an error may repeat of an answer.
+//! The HTTP client: where a request may go, and what an error may quote from a response.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,14 +11,15 @@ use crate::classify::{Refusal, refused, unanswered};
 use crate::options::Options;
 use crate::private::PublicOnly;
 
-/// What is read of an answer, so that its connection can be used again. A longer one costs a new connection.
+/// What is read of a response, so that its connection can be used again. A longer one costs a new
+/// connection.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
-/// What is shown of an answer.
+/// What is shown of a response.
 const WORDS_MAX: usize = 200;
 /// Shorter parts of a URL are no secrets.
 const SECRET_BYTES_MIN: usize = 8;
-/// How long a connection is kept for the next request. Many servers close theirs after five seconds, and a
-/// request that meets the end of its connection looks like an outage.
+/// How long a connection is kept for the next request. Many servers close theirs after five
+/// seconds, and a request that meets the end of its connection looks like an outage.
 pub const IDLE_MAX: Duration = Duration::from_secs(4);
 /// Redirects of one request.
 const REDIRECTS_MAX: usize = 3;
@@ -34,7 +35,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub fn new(options: &Options) -> Result<Self, ConnectError> {
         Ok(Self {
             pool: Mutex::new((pool(options)?, Instant::now())),
@@ -56,13 +57,13 @@ impl Client {
         current.0.clone()
     }
 
-    /// Sends a request. Only a 2xx answer is a success.
+    /// Sends a request. Only a 2xx response is a success.
     pub async fn send(&self, request: Request) -> Result<(), Refusal> {
         let url = request.url().clone();
         let timeout = request.timeout().copied().unwrap_or(self.timeout);
         let answer = self.pool().execute(request).await;
         let mut answer = answer.map_err(|error| unanswered(&error, timeout))?;
-        // Also after a success: a connection whose answer was not read is not used again.
+        // Also after a success: a connection whose response was not read is not used again.
         let text = beginning(&mut answer).await;
         match answer.status().is_success() {
             true => Ok(()),
@@ -70,7 +71,7 @@ impl Client {
         }
     }
 
-    /// What a receiver wrote, unless it is a page, or repeats what may be a secret.
+    /// An excerpt of the response body, unless it is a web page or may contain a secret.
     fn words(&self, text: &[u8], url: &Url) -> String {
         let text = String::from_utf8_lossy(text);
         let known = self.secrets.iter().map(String::as_str);
@@ -105,8 +106,8 @@ fn pool(options: &Options) -> Result<reqwest::Client, ConnectError> {
         .map_err(|error| ConnectError::Local(Box::new(error.without_url())))
 }
 
-/// A redirect that turns POST into GET would lose the message, and one to another server would show it our
-/// signature and login.
+/// A redirect that turns POST into GET would lose the message, and one to another server would show
+/// it our signature and login.
 fn redirects(are_followed: bool) -> Policy {
     if !are_followed {
         return Policy::none();

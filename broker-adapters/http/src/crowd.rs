@@ -1,8 +1,8 @@
 //! Bounds the connections of all webhook destinations of a process together.
 //!
 //! Each concurrent request needs a connection, with a file descriptor and about 25 KiB. It stays
-//! open for [`IDLE_MAX`] after the call, so recent calls count as well as those in progress. No call
-//! waits for another one here, so a slow receiver cannot stop the others.
+//! open for [`IDLE_MAX`] after the call, so recent calls count as well as those in progress. No
+//! call waits for another one here, so a slow receiver cannot stop the others.
 //!
 //! Calls that share their slots, such as those to one server, form a pool and count as one call.
 

@@ -1,11 +1,12 @@
-//! Webhooks: each message is a POST, and a 2xx answer means that it was taken.
+//! Webhooks: each message is a POST, and a 2xx response means that it was taken.
 //!
-//! - [`ADAPTER`]: the line of the table that leads here.
+//! - [`ADAPTER`]: the entry in the table of adapters.
 //! - `options`: from an address to checked options.
 //! - `urls`: where messages of a topic go, and `private`: where none may go.
-//! - `request`: a message as headers and body, with `signature` for who wants to know whether it is ours.
+//! - `request`: a message as headers and body, with `signature` for receivers that verify the
+//!   sender.
 //! - `publish`: the broker, with `client` for a single request and `classify` for its failure.
-//! - `slots`: the concurrency of each URL and server, and `crowd`: that of the process.
+//! - `slots`: the concurrency of each URL and server, and `budget`: that of the process.
 
 mod classify;
 mod client;

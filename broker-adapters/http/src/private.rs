@@ -1,8 +1,8 @@
 //! Keeps requests out of private networks.
 //!
-//! Whoever may choose the URL of a webhook could otherwise have the relay talk to this machine, to its
-//! neighbours, or to the service that hands out a cloud's credentials (169.254.169.254). Names are looked at
-//! when they are resolved, for each connection, so that a name cannot lead elsewhere later.
+//! Otherwise a user who can set a webhook's URL could make the relay call this machine, its
+//! network, or the cloud's metadata service (169.254.169.254). Addresses are checked at each
+//! connection's DNS lookup, which prevents DNS rebinding.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -33,8 +33,8 @@ impl Resolve for PublicOnly {
     }
 }
 
-/// Whether an address belongs to somebody on the internet, by IANA's registries of special purposes and by what
-/// clouds keep for themselves.
+/// Whether an address is public, according to IANA's special-purpose registries and the ranges that
+/// clouds reserve.
 pub fn is_public(ip: IpAddr) -> bool {
     match ip {
         IpAddr::V4(ip) => is_public_v4(ip),
@@ -49,7 +49,8 @@ fn is_public_v4(ip: Ipv4Addr) -> bool {
         [169, 254, ..] | [192, 168, ..] | [198, 18 | 19, ..] => true,
         [172, second, ..] => (16..32).contains(&second),
         [192, 0, 0 | 2, _] | [192, 88, 99, _] | [198, 51, 100, _] | [203, 0, 113, _] => true,
-        // Public by their number only. Azure's platform hands out settings and certificates to its machines here,
+        // Public by their number only. Azure's platform hands out settings and certificates to its
+        // machines here,
         [168, 63, 129, 16] => true,
         // and the services of IBM's cloud are at these, for its own machines.
         [161, 26, ..] | [166, 8..=11, ..] => true,
@@ -60,7 +61,7 @@ fn is_public_v4(ip: Ipv4Addr) -> bool {
 
 fn is_public_v6(ip: Ipv6Addr) -> bool {
     match ip.segments() {
-        // Networks without IPv4 write the addresses of others so (NAT64).
+        // NAT64 embeds an IPv4 address.
         [0x64, 0xff9b, 0, 0, 0, 0, high, low] => {
             let [a, b] = high.to_be_bytes();
             let [c, d] = low.to_be_bytes();
@@ -68,7 +69,8 @@ fn is_public_v6(ip: Ipv6Addr) -> bool {
         }
         // Tunnels to IPv4 (Teredo, 6to4), tests and examples.
         [0x2001, 0..0x200 | 0xdb8, ..] | [0x2002, ..] | [0x3fff, 0..0x1000, ..] => false,
-        // Everything in use on the internet. Loopback, mapped IPv4, link-local and private are outside of it.
+        // Everything in use on the internet. Loopback, mapped IPv4, link-local and private are
+        // outside of it.
         [0x2000..0x4000, ..] => true,
         _ => false,
     }

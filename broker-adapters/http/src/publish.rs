@@ -37,7 +37,7 @@ struct Details {
 }
 
 impl Webhooks {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub fn new(options: Options) -> Result<Self, ConnectError> {
         Ok(Self {
             client: Client::new(&options)?,
@@ -55,8 +55,8 @@ impl Broker for Webhooks {
         Capabilities::default()
     }
 
-    /// Asks with HEAD, which nobody takes for a message. Whatever the answer is, the receiver is there,
-    /// unless it does not accept our login. Where topics have servers of their own there is nobody to ask.
+    /// Sends HEAD, which no receiver treats as a message. Any response but a rejected login is a
+    /// success. If the server depends on the topic, nothing is checked.
     async fn check(&self) -> Result<(), CheckError> {
         if !self.options.urls.share_server {
             return Ok(());

@@ -1,8 +1,9 @@
-//! A message as headers and body: CloudEvents' binding for HTTP, and what receivers of webhooks look for.
+//! A message as headers and body: CloudEvents' binding for HTTP, and what receivers of webhooks
+//! look for.
 //!
 //! HTTP carries names and values of headers less freely than an outbox. What it cannot carry is
-//! percent-encoded, as CloudEvents says for its attributes: a receiver that decodes every value gets what was
-//! enqueued.
+//! percent-encoded, as CloudEvents says for its attributes: a receiver that decodes every value
+//! gets what was enqueued.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -24,7 +25,7 @@ const PREFIX: &str = "ce-";
 const OURS: usize = 6;
 /// What CloudEvents encodes in values, beside everything that is no ASCII.
 const IN_VALUES: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
-/// What stands in no name of a header.
+/// The characters that a header name cannot contain.
 const IN_NAMES: &AsciiSet = &CONTROLS
     .add(b'"')
     .add(b'(')
@@ -44,8 +45,8 @@ const IN_NAMES: &AsciiSet = &CONTROLS
     .add(b'{')
     .add(b'}');
 
-/// Headers by which HTTP tells where a request ends and whom it concerns, and the signature. One of a message's
-/// own would break that, or have an unsigned request pass for a signed one.
+/// HTTP's framing and routing headers, and the signature. A message that set one could corrupt the
+/// request, or make it look signed.
 const NEVER_OWN: [&str; 10] = [
     "connection",
     "expect",
@@ -59,8 +60,9 @@ const NEVER_OWN: [&str; 10] = [
     "webhook-signature",
 ];
 
-/// Headers and body for `message`, or why there can be none. The destination's headers come before those of
-/// the message: one of the message's own by such a name, or in [`NEVER_OWN`], arrives with `outbox-` before it.
+/// Headers and body for `message`, or why there can be none. The destination's headers come before
+/// those of the message: one of the message's own by such a name, or in [`NEVER_OWN`], arrives with
+/// `outbox-` before it.
 pub fn request_of(message: &Pending, options: &Options) -> Result<(HeaderMap, Bytes), String> {
     let envelope = Envelope::with_native_id(message, options.format, PREFIX);
     let mut headers = ours(message, &envelope, options).map_err(|e| e.to_string())?;
@@ -94,7 +96,7 @@ fn ours(
         HeaderMap::with_capacity(options.headers.len() + envelope.headers.len() + OURS);
     headers.extend(options.headers.clone());
     headers.insert(CONTENT_TYPE, readable(envelope.content_type)?);
-    // The client leaves it out for an empty body, and many a server then answers 411.
+    // The client omits it for an empty body, and many servers then return 411.
     headers.insert(CONTENT_LENGTH, envelope.payload.len().into());
     headers.insert("idempotency-key", HeaderValue::try_from(&id)?);
     headers.insert("webhook-id", HeaderValue::try_from(&id)?);
@@ -113,7 +115,8 @@ fn is_printable(value: &str) -> bool {
     value.bytes().all(|b| matches!(b, b' '..=b'~'))
 }
 
-/// As it is, where HTTP carries it and decoding would not change it: people read these, and few decode them.
+/// Leaves a value unencoded if HTTP allows it and decoding would not change it, because few
+/// receivers decode these headers.
 fn readable(value: &str) -> Result<HeaderValue, InvalidHeaderValue> {
     let is_carried = is_printable(value) && value.trim() == value;
     match is_carried && percent_decode_str(value).eq(value.bytes()) {

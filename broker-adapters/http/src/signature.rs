@@ -7,7 +7,8 @@ use ring::hmac;
 /// Fewest bytes of a secret, by the standard.
 const KEY_BYTES_MIN: usize = 24;
 
-/// Signs with every secret that there is, so that one can be replaced while receivers still know the other.
+/// Signs with every secret that there is, so that one can be replaced while receivers still know
+/// the other.
 #[derive(Clone)]
 pub struct Signer {
     keys: Vec<hmac::Key>,

@@ -1,8 +1,8 @@
 //! Divides `concurrency` between the URLs of a server.
 //!
 //! A request needs a slot of its URL and one of its server. It returns the server's slot after
-//! [`SLOW`] without a response. A URL whose last request took that long takes no slot of its server,
-//! so it cannot delay the healthy URLs there.
+//! [`SLOW`] without a response. A URL whose last request took that long takes no slot of its
+//! server, so it cannot delay the healthy URLs there.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::pin;
@@ -152,7 +152,7 @@ impl Slot<'_> {
     }
 }
 
-/// A semaphore whose size each request names, because `crowd` changes it from call to call.
+/// A semaphore whose size each request names, because `budget` changes it from call to call.
 struct Limit(Semaphore);
 
 impl Limit {

@@ -59,7 +59,7 @@ impl Urls {
         if self.query.is_some() {
             url.set_query(self.query.as_deref());
         }
-        // A name is looked at when it is resolved.
+        // A host name is checked when it is resolved.
         let host = url.host_str().unwrap_or_default();
         match host.trim_matches(['[', ']']).parse::<IpAddr>() {
             Ok(ip) if !self.allow_private && !is_public(ip) => Err(Private.to_string()),

@@ -1,4 +1,4 @@
-//! The conformance suite, in front of a receiver of its own in Python.
+//! The conformance suite, against a receiver of its own in Python.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -26,7 +26,7 @@ const OF_THE_REQUEST: [&str; 9] = [
     "webhook-timestamp",
 ];
 
-/// The receiver takes every message that lies in `taken`, and refuses as `places` says.
+/// The receiver stores accepted messages in `taken`, and rejects those that `places` selects.
 struct Receiver {
     process: Process,
     folder: PathBuf,
@@ -113,7 +113,7 @@ impl Stand for Receiver {
 
     fn address(&self, password: &str) -> Address {
         let place = self.proxy.address();
-        // The usual patience with receivers is longer than that of the suite with brokers.
+        // The adapter's default timeout is longer than the suite's.
         let options = "allow_private=true&timeout=5s";
         let address = format!("http://shop:{password}@{place}/in/{{topic}}?{options}");
         address.parse().expect("an address")
@@ -159,7 +159,7 @@ impl Stand for Receiver {
     }
 }
 
-/// As a receiver is told to read it: every value decoded.
+/// Decodes every value, as the manual describes.
 fn opened(line: &str) -> Opened {
     let line: serde_json::Value = serde_json::from_str(line).expect("a line is JSON");
     let body = BASE64.decode(line["body"].as_str().expect("a body"));

@@ -1,5 +1,5 @@
-//! What is particular to webhooks: secrets in URLs, redirects, private networks, receivers that are in a bad
-//! way.
+//! What is particular to webhooks: secrets in URLs, redirects, private networks, unhealthy
+//! receivers.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use tokio::io::AsyncReadExt;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::Instant;
 
-/// As it stands in an address.
+/// Percent-encoded, as in an address.
 const SECRET: &str = "whsec_C2FVsBQIhrscChlQIMV%2Bb5sSYspob7oD";
 const SENT: Outcome = Outcome::Sent { duplicate: false };
 

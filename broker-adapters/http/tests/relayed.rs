@@ -1,4 +1,4 @@
-//! A relay with its store in front of a receiver: what one message does to the others, and an outage to all of them.
+//! A real relay and store with a receiver: how one bad message, or an outage, affects the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -25,7 +25,7 @@ const POISON: &str = "poison";
 const SLOW: &str = "slow";
 /// The URL of this topic returns 429.
 const THROTTLED: &str = "throttled";
-/// Nothing takes a third of it.
+/// Over three times the longest expected wait.
 const ENOUGH: Duration = Duration::from_secs(60);
 
 /// What a receiver was asked.

@@ -1,4 +1,4 @@
-//! What an adapter says of itself, and what an address can be used as.
+//! The description of an adapter, and the uses of an address.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -9,38 +9,39 @@ use outbox_core::{Broker, Source};
 
 use crate::{Address, AddressError, CONNECTION_LIFETIME};
 
-/// One kind of broker: a line of the table that leads from an address to an adapter.
+/// One kind of broker: a row of the table that maps addresses to adapters.
 #[derive(Debug)]
 pub struct Adapter {
     /// Its name, and that of the feature that builds it.
     pub name: &'static str,
     /// The schemes of its addresses.
     pub schemes: &'static [&'static str],
-    /// An address as people write it.
+    /// An example address.
     pub example: &'static str,
     /// Its options, in the order of the manual.
     pub options: &'static [OptionHelp],
     /// What it promises, for the manual.
     pub promises: Promises,
-    /// Looks at an address with its options, and connects to nothing.
+    /// Validates an address and its options, without connecting.
     pub configure: fn(&Address) -> Result<Box<dyn Endpoint>, AddressError>,
 }
 
 /// One option of an adapter.
 #[derive(Clone, Copy, Debug)]
 pub struct OptionHelp {
-    /// Its name. One that holds a secret has `password`, `secret` or `token` in it, and is never shown.
+    /// Its name. One that holds a secret has `password`, `secret` or `token` in it, and is never
+    /// shown.
     pub name: &'static str,
-    /// What it is when it is left out, as it would be written.
+    /// Its default, as a user would write it.
     pub default: &'static str,
     /// What it does, in one sentence.
     pub text: &'static str,
 }
 
-/// What the manual says of an adapter, a few words each.
+/// An adapter's guarantees for the manual, in a few words each.
 #[derive(Clone, Copy, Debug)]
 pub struct Promises {
-    /// What "sent" means: who has stored the message by then.
+    /// What "sent" means: where the message is stored by then.
     pub sent: &'static str,
     /// How messages of one key keep their order.
     pub order: &'static str,
@@ -51,11 +52,11 @@ pub struct Promises {
 /// What one address can be used as.
 #[async_trait]
 pub trait Endpoint: Send + Sync {
-    /// Somewhere to publish. A server that is away is no error here: it is an outage when something is
-    /// published.
+    /// Returns a publisher. An unavailable server is not an error here, but an outage at publish
+    /// time.
     async fn broker(&self) -> Result<Arc<dyn Broker>, ConnectError>;
 
-    /// Whether messages of one key keep their order there, as far as the address tells.
+    /// Whether messages of one key keep their order there, as far as the address shows.
     fn keeps_order(&self) -> bool {
         true
     }
@@ -66,14 +67,14 @@ pub trait Endpoint: Send + Sync {
         Some(CONNECTION_LIFETIME)
     }
 
-    /// Somewhere to consume from, as a member of `group`.
+    /// Returns a source that consumes as a member of `group`.
     async fn source(&self, group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let _ = group;
         Err(ConnectError::PublishesOnly)
     }
 
-    /// Everything that is held now, to be looked at from the first record on: nothing is taken from any consumer. It is
-    /// asked for topics by their names, and not by patterns.
+    /// Returns a source that reads all retained records from the start, without affecting
+    /// consumers. It takes topic names, not patterns.
     async fn held(&self) -> Result<Arc<dyn Source>, ConnectError> {
         Err(ConnectError::KeepsNothing)
     }
@@ -99,7 +100,7 @@ pub enum ConnectError {
     /// Its messages can only be read with its own clients.
     #[error("consuming from this broker type is not supported. Hint: use the broker's own client")]
     PublishesOnly,
-    /// A queue: whoever reads a message takes it from its consumer.
+    /// The broker is a queue, so reading a message would take it from its consumer.
     #[error(
         "cannot inspect this broker type without taking messages from its consumers. Hint: compare \
          with their inbox instead (--inbox)"
@@ -119,7 +120,7 @@ pub enum ConnectError {
     /// The kind of broker at the address cannot be determined now.
     #[error("{0}")]
     Unknown(String),
-    /// Something on this machine is in the way.
+    /// A local error.
     #[error("{0}")]
     Local(#[source] Box<dyn std::error::Error + Send + Sync>),
 }

@@ -1,4 +1,4 @@
-//! An address from the configuration: taken apart once, and never shown with its secrets.
+//! An address from the configuration: parsed once, and never shown with its secrets.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,14 +12,14 @@ use crate::naming::STORE;
 use crate::reopening::FILE_OPTIONS;
 use crate::span::parse_span;
 
-/// What stands in the place of a secret.
+/// The text that replaces a secret.
 const MASK: &str = "***";
 
-/// Schemes of addresses in which anything but the servers may be a secret, as in those of most webhooks. An
-/// adapter says so here, and not in its table: its addresses are masked by programs built without it too.
+/// Schemes in which everything but the hosts may be secret, as in most webhook URLs. They are
+/// listed here and not in the adapter, so that builds without it mask them too.
 const SHOWN_WITHOUT_PATH: [&str; 2] = ["http", "https"];
 
-/// Schemes where a user alone is one, and no token that lets in by itself.
+/// Schemes in which a user without a password is a name and not a token.
 const LONE_USER_IS_SHOWN: [&str; 2] = ["postgres", "postgresql"];
 
 /// Parts of the names of options that hold a secret. Other clients' names count too, because an
@@ -36,10 +36,11 @@ const SECRET_WORDS: [&str; 9] = [
     "jwt",
 ];
 
-/// `scheme://user:password@host:port,host:port/path?option=value`, with the options that stand beside it.
+/// `scheme://user:password@host:port,host:port/path?option=value`, with any separately configured
+/// options.
 ///
-/// `%40` and the like stand for characters that mean something in an address. `Display` and `Debug` mask
-/// passwords and every option that holds a secret; of a web address they show scheme and servers only.
+/// Special characters are percent-encoded, as in `%40`. `Display` and `Debug` mask passwords and
+/// secret options. For an HTTP URL they show only the scheme and hosts.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Address {
     scheme: String,
@@ -53,12 +54,12 @@ pub struct Address {
     is_shared: bool,
 }
 
-/// Who connects.
+/// The credentials in an address.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Login {
-    /// The user's name; empty where a password alone lets in, as in `redis://:password@host`.
+    /// The user's name; empty where a password alone authenticates, as in `redis://:password@host`.
     pub user: String,
-    /// What proves it.
+    /// The password.
     pub password: Option<String>,
 }
 
@@ -73,12 +74,12 @@ impl fmt::Debug for Login {
 pub struct Host {
     /// Its name or address; an IPv6 address in brackets.
     pub name: String,
-    /// Its port, when the address says one.
+    /// Its port, when the address has one.
     pub port: Option<u16>,
 }
 
 impl Host {
-    /// `name:port`, with the port that this kind of server usually has.
+    /// Returns `name:port`, with `usual` as the default port.
     pub fn with_port(&self, usual: u16) -> String {
         format!("{}:{}", self.name, self.port.unwrap_or(usual))
     }
@@ -100,19 +101,19 @@ impl Address {
         &self.scheme
     }
 
-    /// Who connects, if the address says so.
+    /// The credentials, if the address has any.
     pub fn login(&self) -> Option<&Login> {
         self.login.as_ref()
     }
 
-    /// The same place for somebody who has forgotten to say who he is.
+    /// The same address without its credentials.
     #[cfg(feature = "testing")]
     pub(crate) fn without_login(mut self) -> Self {
         self.login = None;
         self
     }
 
-    /// The servers; none where the address names a folder.
+    /// The servers; none where the address names a directory.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
     }
@@ -132,10 +133,10 @@ impl Address {
         self.exactly_once
     }
 
-    /// Adds the options that stand beside the address.
+    /// Adds options that are configured separately from the URL.
     ///
     /// # Errors
-    /// When one of them stands in the address too.
+    /// If the URL has one of them too.
     pub fn with_options(
         mut self,
         options: impl IntoIterator<Item = (String, String)>,
@@ -191,7 +192,7 @@ impl Address {
         self.options.get(name).map(String::as_str)
     }
 
-    /// An option that is a number or another value that reads itself.
+    /// Parses an option with [`FromStr`].
     ///
     /// # Errors
     /// When it is not `expected`, which completes "it must be …".
@@ -202,13 +203,13 @@ impl Address {
     /// An option that is a length of time: `250ms`, `10s`, `5m`.
     ///
     /// # Errors
-    /// When it is none.
+    /// If it is not a duration.
     pub fn span(&self, name: &str) -> Result<Option<Duration>, AddressError> {
         let expected = "a duration such as 250ms, 10s or 5m";
         self.parsed(name, expected, |text| parse_span(text).ok())
     }
 
-    /// An option that is `true` or `false`, which is what it is when it is left out.
+    /// Parses a boolean option, which defaults to `false`.
     ///
     /// # Errors
     /// When it is something else.
@@ -231,10 +232,10 @@ impl Address {
         })
     }
 
-    /// Refuses options that are not in `known`.
+    /// Rejects options that are not in `known`.
     ///
     /// # Errors
-    /// Names the option and those that there are.
+    /// Names the unknown option, and lists the valid ones.
     pub fn expect_options(&self, known: &[OptionHelp]) -> Result<(), AddressError> {
         let is_known = |name: &str| known.iter().any(|option| option.name == name);
         let unknown = || self.options.iter().filter(|(name, _)| !is_known(name));
@@ -253,7 +254,7 @@ impl Address {
                 ),
             });
         }
-        // Nothing says whether the value of an unknown option is a secret.
+        // The value of an unknown option may be a secret.
         let mut masked = self.clone();
         masked
             .options
@@ -283,7 +284,7 @@ impl FromStr for Address {
     }
 }
 
-/// What can be shown of an address that could not be taken apart: anything in it may be a secret.
+/// What can be shown of an address that could not be parsed: anything in it may be a secret.
 fn scheme_only(text: &str) -> String {
     let scheme = text.split_once(':').map(|(scheme, _)| scheme);
     let scheme = scheme.filter(|s| !s.is_empty() && s.bytes().all(is_scheme_byte));

@@ -33,7 +33,8 @@ impl<C> Default for SharedConnection<C> {
 }
 
 impl<C> SharedConnection<C> {
-    /// Returns the connection if it `is_usable`. Otherwise `open` replaces it, and gets the old one.
+    /// Returns the connection if it `is_usable`. Otherwise `open` replaces it, and gets the old
+    /// one.
     ///
     /// # Errors
     /// Why `open` failed. Calls that waited meanwhile get the same error, without trying again.

@@ -12,8 +12,8 @@
 //! | `partitionkey` | the key, if it has one |
 //! | others | the message's own headers that begin with `ce_`, such as `ce_subject` |
 //!
-//! Each has the prefix that CloudEvents gives it in that transport (`ce_` in Kafka, `ce-` in HTTP). Headers
-//! that are no attributes, `traceparent` among them, keep their names.
+//! Each has the prefix that CloudEvents gives it in that transport (`ce_` in Kafka, `ce-` in HTTP).
+//! Headers that are no attributes, `traceparent` among them, keep their names.
 
 use std::borrow::Cow;
 
@@ -79,7 +79,7 @@ pub struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    /// `message` for a transport in which names of attributes begin with `prefix`.
+    /// Wraps `message` for a transport whose attribute names start with `prefix`.
     pub fn of(message: &'a Pending, format: Format, prefix: &str) -> Self {
         let own = message.headers.iter().flat_map(|headers| headers.iter());
         let plain = own.filter(|(name, _)| {
@@ -90,7 +90,7 @@ impl<'a> Envelope<'a> {
             Format::Binary => {
                 let mut headers = attributes(message, prefix);
                 if message.headers.is_some() {
-                    // An own header with the name of an attribute gives way to that attribute.
+                    // An attribute overrides a message's own header with the same name.
                     let is_free = |(own, _): &Header<'_>| {
                         !headers
                             .iter()
@@ -121,7 +121,7 @@ pub fn is_trace_header(header: &str) -> bool {
     names.iter().any(|name| header.eq_ignore_ascii_case(name))
 }
 
-/// The event as JSON. A payload that is JSON already stands in it as it is.
+/// The event as JSON. A JSON payload is embedded unchanged.
 fn document(message: &Pending) -> Bytes {
     let text = |text: &str| serde_json::Value::from(text).to_string();
     let mut json = format!("{{\"datacontenttype\":{}", text(&message.content_type));
@@ -153,22 +153,22 @@ fn is_json_type(content_type: &str) -> bool {
 pub struct Opened {
     /// The outbox message's id; `None` for what did not come from an outbox.
     pub id: Option<Uuid>,
-    /// Its topic, if it says.
+    /// Its topic, if present.
     pub topic: Option<String>,
-    /// Its key, if it says.
+    /// Its key, if present.
     pub key: Option<String>,
     /// Its body.
     pub payload: Bytes,
-    /// Media type, if it says.
+    /// Its media type, if present.
     pub content_type: Option<String>,
     /// The headers that it was enqueued with.
     pub headers: Headers,
-    /// When it was enqueued, if it says.
+    /// When it was enqueued, if present.
     pub time: Option<DateTime<Utc>>,
 }
 
 impl Opened {
-    /// Takes apart what [`Envelope::of`] has made, or another producer.
+    /// Parses a message from [`Envelope::of`] or from another producer.
     pub fn of(
         headers: impl IntoIterator<Item = (String, String)>,
         content_type: Option<String>,
@@ -219,7 +219,7 @@ impl Opened {
         }
     }
 
-    /// A document that cannot be read stays as it is: somebody will want to see it.
+    /// An invalid document stays the payload, so that it can be inspected.
     fn take_document(&mut self) {
         let Ok(Document {
             data,
@@ -246,7 +246,7 @@ impl Opened {
         }
     }
 
-    /// What a message did not have as headers, so that they come out as they went in.
+    /// Removes default attributes, so that the headers match those that were enqueued.
     fn leave_out_defaults(&mut self) {
         if self.headers.get("ce_type") == self.topic.as_ref() {
             self.headers.remove("ce_type");

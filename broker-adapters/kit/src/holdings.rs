@@ -1,5 +1,5 @@
-//! What a reconciliation learns while it reads a partitioned topic: where to begin, and which absent
-//! messages the broker has pruned. `docs/operations/reconcile.md` lists the rules.
+//! What a reconciliation learns while it reads a partitioned topic: where to begin, and which
+//! absent messages the broker has pruned. `docs/operations/reconcile.md` lists the rules.
 
 use std::collections::{BTreeMap, HashMap};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -11,8 +11,8 @@ use crate::shelf::{CLOCKS_APART, is_enqueued_since};
 
 /// How many offsets before the result of a seek are read, to see whether it can be trusted.
 const PROBED_OFFSETS: i64 = 16;
-/// Records are only roughly in the order of their times. A message that is newer than this many at a
-/// partition's beginning was not stored before them.
+/// Records are only roughly in the order of their times. A message that is newer than this many at
+/// a partition's beginning was not stored before them.
 const LEADING_RECORDS: u32 = 32;
 /// How many keys of a compacted topic are remembered, at about 35 bytes each.
 const KEYS_MAX: usize = 900_000;
@@ -99,8 +99,9 @@ impl Holdings {
         }
     }
 
-    /// Returns the offset from which to read a partition that begins at `first`. `found` is the result
-    /// of a seek: the first offset from [`crate::seek_time`] on, or else the partition's end.
+    /// Returns the offset from which to read a partition that begins at `first`. `found` is the
+    /// result of a seek: the first offset from [`crate::seek_time`] on, or else the partition's
+    /// end.
     pub fn begin(&mut self, partition: i32, first: i64, found: Option<i64>) -> i64 {
         let found = found.unwrap_or(first);
         let next = first.max(found - PROBED_OFFSETS);
@@ -115,8 +116,9 @@ impl Holdings {
         next
     }
 
-    /// Returns whether `record` shows that the seek has skipped a part of the window from `since` on.
-    /// That happens if the clock that stamped the records was slow. Read from the beginning then.
+    /// Returns whether `record` shows that the seek has skipped a part of the window from `since`
+    /// on. That happens if the clock that stamped the records was slow. Read from the beginning
+    /// then.
     pub fn refutes_seek(&self, record: &Record, since: DateTime<Utc>) -> bool {
         let partition = self.partitions.get(&record.partition.partition);
         partition.is_some_and(|partition| partition.has_skipped && record.offset < partition.found)
@@ -234,7 +236,8 @@ impl Holdings {
                 sent_by: passed.map_or(before, |at| at.max(before)),
             },
             (None, Some(sent_by)) if is_automatic => Absence::Pruned { sent_by },
-            // An emptied partition that loses its next records looks the same once it gets new ones.
+            // An emptied partition that loses its next records looks the same once it gets new
+            // ones.
             (None, Some(_)) => Absence::Undecided,
             (None, None) => match partition.leading {
                 (LEADING_RECORDS, Some(newest)) if created > newest => Absence::Missing,

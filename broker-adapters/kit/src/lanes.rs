@@ -1,4 +1,4 @@
-//! Many messages side by side, those of one key one after the other.
+//! Sends messages concurrently, but those of one key in sequence.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashMap};
@@ -18,9 +18,9 @@ const WINDOW_START: usize = 4 * SLOWEST_LINK;
 
 /// Sends the messages of `batch` one by one, up to `width` at a time.
 ///
-/// A key's messages go one after the other, and none behind one that was not sent; the keys do not wait for
-/// each other. `send` answers for its message, or says that the broker takes none at all: then nothing new
-/// is begun, as after the batch's patience, and what is under way is waited for.
+/// A key's messages go in sequence, and stop at the first that is not sent. Keys do not wait for
+/// each other. `send` returns its message's outcome, or reports that the whole broker has stopped.
+/// After that, or after the batch's timeout, no new send starts, and those in flight are awaited.
 ///
 /// The bytes in flight start at 128 KiB and grow to what the link carries in two seconds. A larger
 /// message is sent alone.
@@ -44,8 +44,8 @@ where
     grouped_lanes(batch, width, 1, send_one).await
 }
 
-/// As [`lanes()`], for a broker that takes up to `most` messages with one request, and may refuse some of
-/// them: no two of one key are in the same. `send` answers for its messages, in their order.
+/// As [`lanes()`], for a broker that takes up to `most` messages per request and may reject some. A
+/// request never has two messages with the same key. `send` returns their outcomes in order.
 pub async fn grouped_lanes<'a, F>(
     batch: &'a Batch,
     width: usize,
@@ -105,7 +105,7 @@ where
             }
             answer.outcomes[message] = outcome;
         }
-        // That somebody else leads outweighs an outage.
+        // Being fenced takes precedence over an outage.
         match (&answer.stopped, part.stopped) {
             (Some(_), Some(Stopped::Outage(_))) | (_, None) => {}
             (_, stopped) => answer.stopped = stopped,
@@ -115,7 +115,7 @@ where
 
 /// Which message may go next. Keys with most messages left come first: they take longest.
 struct Keys {
-    /// Messages of the same key from each one on, and the next of them.
+    /// For each message, how many of its key remain, and the index of the next.
     chain: Vec<(usize, Option<usize>)>,
     ready: BinaryHeap<(usize, Reverse<usize>)>,
 }

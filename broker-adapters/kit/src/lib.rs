@@ -1,7 +1,7 @@
 //! What adapters of brokers have in common.
 //!
-//! - [`Adapter`] and [`Endpoint`]: a line of the table that leads from an address to a broker.
-//! - [`Address`]: an address taken apart, which never shows its secrets.
+//! - [`Adapter`] and [`Endpoint`]: a row of the table that maps addresses to brokers.
+//! - [`Address`]: a parsed address, which never shows its secrets.
 //! - [`Naming`]: where messages of a topic go, and which targets the relay sees.
 //! - [`SharedConnection`]: one connection for concurrent calls.
 //! - [`Places`]: a pause for parts of a target that reject messages.
@@ -9,18 +9,20 @@
 //! - [`MessageFormat`]: the `format` option.
 //! - [`AmqpProperties`]: headers that are native properties in AMQP.
 //! - [`Queue`] and [`QueueSource`]: consuming from brokers that keep no offsets.
-//! - [`Shelf`] and [`ShelfSource`]: looking at all that a broker keeps, without its consumers noticing.
+//! - [`Shelf`] and [`ShelfSource`]: reading a broker's retained messages without affecting its
+//!   consumers.
 //! - [`Holdings`]: which absent messages a partitioned topic has pruned.
 //! - [`Watermarks`]: losses that a broker reveals by its offsets.
-//! - [`lanes()`]: for a broker that takes messages one by one, the promises that the port makes for a batch;
-//!   [`grouped_lanes`] where it takes a few with one request, and [`side_by_side`] where it is many servers.
+//! - [`lanes()`]: the port's batch guarantees, for a broker that takes single messages.
+//!   [`grouped_lanes`] sends several per request, and [`side_by_side`] publishes to several
+//!   servers.
 //! - [`partition`]: Kafka's partition of a key.
 //! - [`deadline`]: timeouts that grow with the bytes to send.
 //! - [`Reopening`]: a broker that follows rotated secrets and moved server names.
-//! - [`stranger()`]: who else answers where a server does not.
-//! - [`Tls`]: whom to trust, and what to show.
+//! - [`stranger()`]: detects a server of another protocol at the address.
+//! - [`Tls`]: trusted CAs and the client certificate.
 //! - [`WeakInbox`]: which messages were applied, for consumers whose effects are in no database.
-//! - `conformance`: what every adapter must do in front of its real server (feature `testing`).
+//! - `conformance`: the suite that every adapter runs against its real server (feature `testing`).
 
 mod adapter;
 mod address;

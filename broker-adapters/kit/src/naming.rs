@@ -18,9 +18,9 @@ pub fn store_of(message: &Pending) -> Option<&str> {
 
 /// A template such as `shop.{topic}`, with names of their own for some topics.
 ///
-/// `{topic}` stands for the message's topic, or for the name that `rename` gives it, and `{key}` for its key,
-/// which is empty where it has none. `{store}` stands for [its store](store_of), and stays as it is
-/// where that is unknown.
+/// `{topic}` stands for the message's topic, or for the name that `rename` gives it, and `{key}`
+/// for its key, which is empty where it has none. `{store}` stands for [its store](store_of), and
+/// stays as it is where that is unknown.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Naming {
     parts: Vec<Part>,
@@ -38,8 +38,7 @@ enum Part {
 impl Naming {
     /// The template that `address` has in `option`, or `usual`.
     ///
-    /// `check` says what is wrong with a name; it sees what the template makes of an ordinary topic and of
-    /// each renamed one.
+    /// `check` validates the names that the template gives an ordinary topic and each renamed one.
     ///
     /// # Errors
     /// When the template cannot be read, or gives a name that no broker of this kind takes.
@@ -64,7 +63,7 @@ impl Naming {
         Ok(naming)
     }
 
-    /// Names that are certain before there is a message: those of renamed topics, and the only one of a
+    /// Names that are known without a message: those of renamed topics, and the only one of a
     /// template that has no placeholder.
     pub fn known(&self) -> Vec<String> {
         let has = |part| self.parts.contains(&part);
@@ -80,7 +79,7 @@ impl Naming {
         }
     }
 
-    /// How all names begin.
+    /// The common prefix of all names.
     pub fn beginning(&self) -> &str {
         match self.parts.first() {
             Some(Part::Text(text)) => text,
@@ -88,7 +87,8 @@ impl Naming {
         }
     }
 
-    /// A template that is no option of its own: whoever takes it from an address looks at the names himself.
+    /// Parses a template that is not an option of its own. The caller must validate the resulting
+    /// names.
     ///
     /// # Errors
     /// When it cannot be read. The text names an unknown placeholder, and nothing else of it.
@@ -104,7 +104,7 @@ impl Naming {
         self.name(topic, None).into_owned()
     }
 
-    /// Whether messages of one topic go to places of their own by their keys.
+    /// Whether the name depends on the message's key.
     pub fn parts_keys(&self) -> bool {
         self.parts.contains(&Part::Key)
     }
@@ -135,7 +135,7 @@ impl Naming {
         }
     }
 
-    /// Which topic has this name, for consumers; `None` where names do not tell.
+    /// The topic with this name, for consumers; `None` if the name does not identify one.
     pub fn topic_of<'a>(&'a self, name: &'a str) -> Option<&'a str> {
         let (before, after) = match &*self.parts {
             [Part::Topic] => ("", ""),
@@ -157,11 +157,12 @@ impl Naming {
         self.name_in(store, &message.topic, message.key.as_deref())
     }
 
-    /// Keeps `message` out of names that begin with `reserved`, where servers have what is theirs, unless the template
-    /// or `rename` begins so itself: whoever may enqueue must not act there with the rights of the relay.
+    /// Rejects a name that starts with the server's `reserved` prefix, unless the template or
+    /// `rename` itself does. A role that may enqueue must not write there with the relay's
+    /// permissions.
     ///
     /// # Errors
-    /// Says where it would go.
+    /// The error names the rejected target.
     pub fn keep_out(&self, message: &Pending, reserved: &str) -> Result<(), String> {
         let begins = |name: &str| {
             let start = name.get(..reserved.len());

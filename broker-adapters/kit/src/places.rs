@@ -1,4 +1,4 @@
-//! Places that take nothing for now: asked again after a moment, and not for each message.
+//! Backoff for targets that reject messages, so that they are not retried for each message.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -7,15 +7,15 @@ use std::time::Duration;
 use outbox_core::{Class, Failure};
 use tokio::time::Instant;
 
-/// A place that refuses at once is asked again after so long.
+/// The pause for a target that rejects immediately.
 const PAUSE: Duration = Duration::from_secs(1);
-/// One that lets us wait is left alone for as long as it has cost in a row, and no longer than this.
+/// A slow target is paused for as long as its consecutive failures took, up to this limit.
 const PAUSE_MAX: Duration = Duration::from_secs(60);
-/// Most places that are remembered: with a key in their names there may be any number. The others are asked
-/// for each message.
+/// Most targets that are remembered. Names that contain the key are unbounded. Further targets get
+/// no backoff.
 const PLACES_MAX: usize = 10_000;
 
-/// What queues, subjects or topics said when they last took no message.
+/// The last error of each queue, subject or topic that rejects messages.
 #[derive(Debug, Default)]
 pub struct Places {
     refusing: Mutex<HashMap<String, Refusing>>,
@@ -29,19 +29,19 @@ struct Refusing {
 }
 
 impl Places {
-    /// What `place` said, when that was a moment ago: an outage of this place.
+    /// Returns the last error of `place` as an outage, while it is paused.
     pub fn refusal(&self, place: &str) -> Option<Failure> {
         let refusing = self.refusing();
         let refusal = refusing.get(place)?;
         (Instant::now() < refusal.until).then(|| outage(refusal.text.clone()))
     }
 
-    /// Remembers that `place` takes nothing, which it took `cost` to learn.
+    /// Pauses `place` after a rejection that took `cost`.
     pub fn refuses(&self, place: &str, text: String, cost: Duration) -> Failure {
         let (now, mut refusing) = (Instant::now(), self.refusing());
         let before = refusing.get(place);
         let cost = match before {
-            // Messages that were under way side by side waited for the same thing.
+            // Concurrent messages waited for the same failure, so count it once.
             Some(before) if now < before.until => before.cost,
             before => before.map_or(Duration::ZERO, |before| before.cost) + cost,
         };
@@ -59,7 +59,7 @@ impl Places {
         outage(text)
     }
 
-    /// Forgets what `place` said: it has taken a message.
+    /// Clears the error of `place`, which has accepted a message.
     pub fn takes(&self, place: &str) {
         let mut refusing = self.refusing();
         if !refusing.is_empty() {

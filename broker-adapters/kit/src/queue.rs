@@ -1,9 +1,10 @@
-//! Consuming from brokers that keep no offsets: each delivery is settled by itself, or comes again.
+//! Consuming from brokers that keep no offsets: each delivery is acknowledged individually, or
+//! redelivered.
 //!
-//! The consumer reads offsets. So what was received gets a number here, for as long as it is held, and is
-//! settled at the broker once the consumer is done with it: after its effect is in the consumer's
-//! database. What was not settled when a process ends is delivered again, under another number, and the
-//! inbox knows its id.
+//! The consumer reads offsets. So what was received gets a number here, for as long as it is held,
+//! and is settled at the broker once the consumer is done with it: after its effect is in the
+//! consumer's database. What was not settled when a process ends is delivered again, under another
+//! number, and the inbox knows its id.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -23,24 +24,24 @@ use uuid::Uuid;
 
 use crate::Opened;
 
-/// Deliveries that are held at a time: received, and not settled yet. Each costs its size in memory, and is
-/// delivered again when this process dies.
+/// Deliveries that are held at a time: received, and not settled yet. Each costs its size in
+/// memory, and is delivered again when this process dies.
 pub const HELD_MAX: usize = 1_000;
-/// Between two tries while the broker is away.
+/// Between two tries while the broker is unavailable.
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// One queue, of which each delivery is settled by itself.
 #[async_trait]
 pub trait Queue: Send + Sync + 'static {
-    /// By what a delivery is settled.
+    /// Identifies a delivery when it is settled.
     type Tag: Clone + Send + Sync;
 
-    /// Waits for deliveries, and gives at most `most`. What it has given is kept from others until it is
-    /// settled, however long that takes, or the connection is lost.
+    /// Waits for deliveries, and returns at most `most`. They stay hidden from other consumers
+    /// until they are settled, however long that takes, or the connection is lost.
     async fn receive(&self, most: usize) -> Result<Vec<Delivery<Self::Tag>>, SourceError>;
 
-    /// These are done with, and must not come again. A tag of a connection that was lost is passed over: its
-    /// delivery comes again in any case.
+    /// Acknowledges deliveries. A tag from a lost connection is ignored, because its message is
+    /// redelivered anyway.
     async fn settle(&self, tags: Vec<Self::Tag>) -> Result<(), SourceError>;
 
     /// Returns whether [`Queue::receive`] returns as soon as it has subscribed, even without a
@@ -54,26 +55,26 @@ pub trait Queue: Send + Sync + 'static {
         let _ = most;
     }
 
-    /// Gives back what is not settled. Called once, when nothing more is received.
+    /// Requeues the unsettled deliveries. Called once, when nothing more is received.
     async fn close(&self) {}
 }
 
 /// A message as it was received.
 #[derive(Clone, Debug)]
 pub struct Delivery<T> {
-    /// By what it is settled.
+    /// Identifies it when it is settled.
     pub tag: T,
-    /// The message. One without an id gets a new one with each delivery, so that nothing recognises it: use
-    /// the broker's own id for it where there is one.
+    /// The message. One without an id gets a new one with each delivery, so that nothing recognises
+    /// it: use the broker's own id for it where there is one.
     pub message: Opened,
 }
 
 /// A [`Queue`] as the source of a consumer.
 pub struct QueueSource<Q: Queue> {
     shared: Arc<Shared<Q>>,
-    /// Receives; begun by the first call, and ended with this.
+    /// The receiving task. The first call starts it, and dropping the source ends it.
     receiving: OnceLock<AbortOnDropHandle<()>>,
-    /// How much of what was received [`Source::changed`] has told of.
+    /// The receive count that [`Source::changed`] last reported.
     seen: AtomicU64,
 }
 
@@ -82,7 +83,7 @@ struct Shared<Q: Queue> {
     /// The topic of messages that name none.
     name: Arc<str>,
     held: Mutex<Held<Q::Tag>>,
-    /// Told when something was settled.
+    /// Notified when a delivery is settled.
     room: Notify,
     /// Counts what was received.
     received: watch::Sender<u64>,
@@ -99,7 +100,7 @@ struct Held<T> {
     problem: Option<SourceError>,
 }
 
-/// What came of one topic, by offset, but for what is settled.
+/// The unsettled deliveries of one topic, by offset.
 struct Topic<T> {
     /// Everything before is settled.
     first: i64,
@@ -108,7 +109,8 @@ struct Topic<T> {
 }
 
 impl<Q: Queue> QueueSource<Q> {
-    /// A source of what comes out of `queue`. `name` is its name, and the topic of messages that name none.
+    /// A source of what comes out of `queue`. `name` is its name, and the topic of messages that
+    /// name none.
     pub fn new(queue: Q, name: &str) -> Self {
         let held = Held {
             topics: BTreeMap::new(),
@@ -245,7 +247,7 @@ impl<Q: Queue> Source for QueueSource<Q> {
             return Err(problem.clone());
         }
         let is_read = |topic: &str| topics.iter().any(|pattern| pattern.matches(topic));
-        // A message that nobody here handles is neither lost nor passed over: it stays the queue's.
+        // A message without a handler is neither lost nor skipped: it stays in the queue.
         for (topic, kept) in held.topics.iter().filter(|(topic, _)| !is_read(topic)) {
             let (queue, held) = (&*self.shared.name, kept.deliveries.len());
             tracing::error!(

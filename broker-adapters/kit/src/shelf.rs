@@ -1,7 +1,7 @@
-//! Looking at what a broker keeps, without its consumers noticing.
+//! Reads a broker's retained messages without affecting its consumers.
 //!
-//! Topics are those of the outbox: where their messages lie is told by the destination's [`Naming`]. Each place is read
-//! to where it ended when somebody asked for it, one after the other, so that only one is open at a time.
+//! The destination's [`Naming`] maps the outbox's topics to targets. Each target is read up to the
+//! end that it had when it was requested. Only one is read at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex as StdMutex, MutexGuard, OnceLock, PoisonError};
@@ -15,8 +15,8 @@ use tokio::sync::Mutex;
 
 use crate::{ConnectError, Naming};
 
-/// How far the clocks of a store and of a broker may be apart: what was removed may have been enqueued so much later than
-/// the broker's own time says.
+/// The allowed clock skew between store and broker. A removed message may have been enqueued this
+/// much later than the broker's timestamp.
 pub(crate) const CLOCKS_APART: TimeDelta = TimeDelta::seconds(10);
 
 /// A seek aims this long before the window, because it goes by another clock than the store's.
@@ -40,13 +40,13 @@ pub fn is_enqueued_since(record: &Record, since: DateTime<Utc>) -> bool {
         || made.is_some_and(|made| made.to_unix().0 >= since.timestamp().max(0).unsigned_abs())
 }
 
-/// A broker that keeps messages whoever reads them.
+/// A broker that retains messages after they are read.
 #[async_trait]
 pub trait Shelf: Send + Sync {
-    /// Looks for the place `name`: a topic, a subject, a stream. It is read later, to where it ends now.
+    /// Finds the topic, subject or stream `name`. It is read later, up to its current end.
     ///
     /// # Errors
-    /// Also when there is none: it is asked only for places that should have messages.
+    /// Also if it does not exist, because only targets that should have messages are requested.
     async fn look(&self, name: &str) -> Result<Box<dyn Look>, SourceError>;
 
     /// Like [`Shelf::look`], but may leave out the messages that were enqueued before `since`.
@@ -63,11 +63,11 @@ pub trait Shelf: Send + Sync {
     }
 }
 
-/// One place while it is being read.
+/// A scan of one target.
 #[async_trait]
 pub trait Look: Send {
-    /// What comes next: at most about `max_bytes`. Waits a moment where nothing is there yet, and an error says why that
-    /// would take too long. Whatever the server keeps for this look is gone with the last page.
+    /// Returns the next page, of at most about `max_bytes`. Waits briefly for data, and fails if
+    /// that would take too long. The last page releases the scan's state on the server.
     async fn next(&mut self, max_bytes: usize) -> Result<Page, SourceError>;
 
     /// Like [`outbox_core::Ledger::explain`], after the last page.
@@ -77,29 +77,29 @@ pub trait Look: Send {
     }
 }
 
-/// Messages that follow each other in one place.
+/// Consecutive messages of one target.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// Their offsets say nothing.
+    /// The messages. Their offsets have no meaning.
     pub records: Vec<Record>,
-    /// What was stored before this time may have been on this page or an earlier one, and have been removed since. `None`:
-    /// nothing was removed.
+    /// What was stored before this time may have been on this page or an earlier one, and have been
+    /// removed since. `None`: nothing was removed.
     pub whole_since: Option<DateTime<Utc>>,
-    /// Whether the place ended here.
+    /// Whether this is the last page.
     pub ended: bool,
 }
 
-/// The [`Source`] of those who only look.
+/// A read-only [`Source`] over a [`Shelf`].
 pub struct ShelfSource<S> {
     shelf: S,
     naming: Naming,
-    /// Places that have not ended, by name.
+    /// The unfinished scans, by target.
     open: Mutex<BTreeMap<String, Box<dyn Look>>>,
-    /// Places that have ended, and of which something was removed.
+    /// The finished scans of targets that have pruned messages.
     pruned: StdMutex<BTreeMap<String, Box<dyn Look>>>,
     /// Older messages need not be read.
     since: OnceLock<DateTime<Utc>>,
-    /// Since when the places are whole of which something was removed.
+    /// For each pruned target, the time from which it is complete.
     whole_since: StdMutex<BTreeMap<String, DateTime<Utc>>>,
 }
 
@@ -141,7 +141,7 @@ impl<S: Shelf> ShelfSource<S> {
 
 #[async_trait]
 impl<S: Shelf> Source for ShelfSource<S> {
-    /// Each place is a partition, also one that several topics share.
+    /// Each target is one partition, even if several topics share it.
     async fn partitions(
         &self,
         topics: &[TopicPattern],
@@ -188,7 +188,7 @@ impl<S: Shelf> Source for ShelfSource<S> {
             .first_entry()
             .filter(|first| **first.key() == *from.topic)
         else {
-            // Not yet: it is another one's turn.
+            // Another target is being read.
             return Ok(Stretch::new(offset, Vec::new()));
         };
         let page = first.get_mut().next(max_bytes).await?;
@@ -215,7 +215,7 @@ impl<S: Shelf> Source for ShelfSource<S> {
         Ok(stretch)
     }
 
-    /// There is always something, until everything has ended.
+    /// Data is always available until all scans have ended.
     async fn changed(&self) {}
 
     async fn commit(

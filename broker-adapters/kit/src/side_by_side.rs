@@ -1,4 +1,4 @@
-//! Many places at once, each at its own pace.
+//! Publishes to several targets concurrently.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -6,8 +6,8 @@ use std::hash::Hash;
 use futures_util::future::join_all;
 use outbox_core::{Answer, Batch, Outcome, Pending};
 
-/// Divides `batch` by where its messages go, and has `publish` send the parts side by side: a place that is
-/// slow takes nothing from the others. All messages of a key must go to one place.
+/// Splits `batch` by target, and runs `publish` on the parts concurrently, so a slow target does
+/// not delay the others. All messages of a key must have the same target.
 pub async fn side_by_side<P, F>(
     batch: &Batch,
     place_of: impl Fn(&Pending) -> P,

@@ -1,5 +1,5 @@
-//! Somebody else at the address: another protocol's port, or one without TLS. Most servers say nothing to a
-//! greeting that they do not understand, and would be taken for dead.
+//! Detects the wrong server at an address: another protocol's port, or one without TLS. Most
+//! servers ignore a handshake that they do not understand, and would look dead.
 
 use std::future::pending;
 use std::io;
@@ -9,11 +9,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::sleep;
 
-/// The right server has usually answered by then, and is not asked.
+/// The probe starts after this delay, by which the right server has usually responded.
 const ASKED_AFTER: Duration = Duration::from_millis(700);
 
-/// Runs beside a connection's opening, and ends when somebody else is recognised at `address` (`host:port`): with
-/// what is to be said. It never ends otherwise.
+/// Run this while a connection opens. Returns an error text if it recognises another protocol at
+/// `address` (`host:port`), and otherwise never completes.
 pub async fn stranger(address: &str) -> String {
     sleep(ASKED_AFTER).await;
     let answer = first_byte(address).await.ok();
@@ -23,7 +23,7 @@ pub async fn stranger(address: &str) -> String {
     format!("this port speaks {who}. Hint: check that the address's scheme matches its port")
 }
 
-/// Whose answers begin so.
+/// The kind of server whose response starts with this byte.
 fn known(first: u8) -> Option<&'static str> {
     match first {
         b'H' => Some("HTTP"),
@@ -32,7 +32,8 @@ fn known(first: u8) -> Option<&'static str> {
     }
 }
 
-/// Of the answer to what Redis takes for a command and a web server for a bad request. It reveals nothing.
+/// The first byte of the response to a probe, which is a command to Redis and a bad request to a
+/// web server. The probe contains no secrets.
 async fn first_byte(address: &str) -> io::Result<u8> {
     let mut stream = TcpStream::connect(address).await?;
     stream.write_all(b"PING\r\n\r\n").await?;

@@ -1,4 +1,4 @@
-//! Messages and batches for tests, and a look at an adapter's page of the manual.
+//! Messages and batches for tests, and a check of an adapter's page of the manual.
 
 use std::time::Duration;
 

@@ -12,7 +12,7 @@ use crate::{Address, AddressError, ConnectError, OptionHelp};
 /// A new client sees a change of the system's trust store after at most this long.
 const SYSTEM_ROOTS_AGE_MAX: Duration = Duration::from_secs(5);
 
-/// Whom to trust, and what to show: PEM files.
+/// The PEM files of the trusted CAs and the client certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tls {
     /// Authorities instead of those of the system.
@@ -43,7 +43,7 @@ impl Tls {
         },
     ];
 
-    /// What `address` says of it.
+    /// Reads the TLS options of `address`.
     ///
     /// # Errors
     /// When one of certificate and key is missing.

@@ -6,21 +6,21 @@ use std::ops::Range;
 use chrono::{DateTime, TimeDelta, Utc};
 use outbox_core::Loss;
 
-/// With more places than this, all are forgotten. Names with a key can be countless.
+/// With more partitions than this, all are dropped. Names that contain the key are unbounded.
 const PLACES_MAX: usize = 20_000;
-/// With more spans than this, the older ones of a place are merged.
+/// With more spans than this, the older ones of a partition are merged.
 const SPANS_MAX: usize = 32;
 /// A span is extended while its messages are this close in time.
 const SPAN_TIME: TimeDelta = TimeDelta::seconds(10);
 /// Further losses are merged into the last one until they are taken.
 const LOSSES_MAX: usize = 100;
 
-/// The offsets that a broker has acknowledged in each place, such as a partition. A place's name
-/// appears in alerts.
+/// The offsets that a broker has acknowledged in each partition or stream, whose name appears in
+/// alerts.
 #[derive(Debug, Default)]
 pub struct Watermarks {
     places: HashMap<String, Place>,
-    /// The places at which the broker has rejected a batch for a gap, with its reason.
+    /// The partitions in which the broker has rejected a batch for a gap, with its reason.
     suspects: HashMap<String, String>,
     losses: Vec<Loss>,
 }
@@ -79,7 +79,8 @@ impl Watermarks {
             return self.add(loss);
         }
         place.is_shared |= first != end;
-        // Without other writers, an unbroken offset shows that only the producer's state had expired.
+        // Without other writers, an unbroken offset shows that only the producer's state had
+        // expired.
         let reason = reason.filter(|_| place.is_shared);
         let loss = reason.map(|reason| place.loss(format!("{name}: {reason}"), end - 1));
         place.extend(offsets.end.max(end), oldest);
@@ -126,7 +127,7 @@ impl Watermarks {
 
 impl Place {
     /// Returns the loss of everything from offset `first` on. It begins at the last span that is
-    /// left, because a restore takes from other places what they got after that.
+    /// left, because a restore takes from other partitions what they got after that.
     fn loss(&self, text: String, first: i64) -> Loss {
         let left = self.spans.iter().rposition(|(end, _)| *end <= first);
         let lost = self.spans[left.unwrap_or(0)..].iter();

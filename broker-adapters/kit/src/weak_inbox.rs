@@ -1,9 +1,10 @@
-//! Weak inboxes: a server remembers which messages were applied, beside effects that it has no hold on.
+//! Weak inboxes: a server records which messages were applied, but not atomically with their
+//! effects.
 //!
-//! The order is what matters: claim, effect, mark. A mark that stood there before the effect would lose it in a
-//! crash. So a crash between the two repeats the effect, once the claim has run out. A claim only keeps
-//! two processes from doing the same at the same time, as they would after each rebalance; whether an effect
-//! is lost never hangs on it.
+//! The order is claim, effect, mark. Marking first would lose the effect in a crash. So a crash
+//! between effect and mark repeats the effect once the claim expires. A claim only stops two
+//! processes from applying a message concurrently, as they would after each rebalance. Losing a
+//! claim never loses an effect.
 
 use std::collections::HashSet;
 use std::error::Error;
@@ -18,21 +19,21 @@ use uuid::Uuid;
 
 use crate::{Address, ConnectError};
 
-/// How long an applied message is remembered, unless said otherwise.
+/// The default retention of a mark.
 const KEPT_FOR: Duration = Duration::from_secs(7 * 24 * 60 * 60);
-/// How long a claim lasts, unless said otherwise: as long as a broker takes to miss a killed consumer.
+/// The default lifetime of a claim: the time that a broker takes to detect a killed consumer.
 const CLAIMED_FOR: Duration = Duration::from_secs(10);
-/// How often somebody else's claim is looked at.
+/// The poll interval for another process's claim.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// How long a mark is tried while the server is away: less than the consumer waits for its inbox. What is not
-/// marked by then is applied again.
+/// How long a mark is retried while the server is unavailable. It is below the consumer's timeout
+/// for its inbox. A message that is still unmarked is applied again.
 const MARKED_WITHIN: Duration = Duration::from_secs(60);
 const MARK_AGAIN_AFTER: Duration = Duration::from_millis(200);
 
 /// Where a [`WeakInbox`] keeps its marks.
 #[async_trait]
 pub trait Marks: Sized + Send + Sync + 'static {
-    /// What keeps a message from other processes.
+    /// A claim, which reserves a message for this process.
     type Claim: Send + Sync;
 
     /// Marks at `address`, to which nothing is connected yet.
@@ -41,7 +42,7 @@ pub trait Marks: Sized + Send + Sync + 'static {
     /// When the address is wrong, or a file that it names cannot be used.
     fn at(address: &Address) -> Result<Self, ConnectError>;
 
-    /// Keeps the message `id` of `consumer` from others, unless it was applied or is another's.
+    /// Claims message `id` for `consumer`, unless it is already applied or claimed.
     async fn claim(
         &self,
         consumer: &str,
@@ -49,20 +50,20 @@ pub trait Marks: Sized + Send + Sync + 'static {
         times: Times,
     ) -> Result<Claimed<Self::Claim>, InboxError>;
 
-    /// Gives a claim back, so that nobody waits until it runs out.
+    /// Releases a claim, so that others need not wait for its expiry.
     async fn give_back(&self, claim: Self::Claim);
 
-    /// Marks the message of `claim` as applied, whether the claim still stands or not. The same again changes nothing.
+    /// Marks the message of `claim` as applied, even if the claim has expired. Idempotent.
     async fn mark(&self, claim: &Self::Claim, times: Times) -> Result<(), InboxError>;
 
-    /// Keeps a record that no handler could apply.
+    /// Stores a dead letter.
     async fn bury(&self, letter: &Buried, times: Times) -> Result<(), InboxError>;
 
-    /// Whether a handler's own error means that the server is away.
+    /// Whether a handler's own error means that the server is unavailable.
     fn is_outage(error: &(dyn Error + 'static)) -> bool;
 }
 
-/// How long things stand at least.
+/// Minimum lifetimes.
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
     /// A mark.
@@ -71,12 +72,12 @@ pub struct Times {
     pub claimed_for: Duration,
 }
 
-/// What became of a claim.
+/// The result of an attempt to claim a message.
 #[derive(Debug)]
 pub enum Claimed<C> {
-    /// It is ours, by this.
+    /// This process holds the claim.
     Ours(C),
-    /// Somebody else works on the message.
+    /// Another process holds the claim.
     Others,
     /// The message was applied.
     Applied,
@@ -85,27 +86,28 @@ pub enum Claimed<C> {
 /// A record that no handler could apply.
 #[derive(Clone, Debug)]
 pub struct Buried {
-    /// The consumer that gave it up.
+    /// The consumer that dead-lettered it.
     pub consumer: String,
     /// The record.
     pub record: Record,
     /// How often it was tried.
     pub attempts: u32,
-    /// What the handler said last.
+    /// The handler's last error.
     pub error: String,
 }
 
-/// Remembers on a server which messages a consumer has applied: for effects outside of any database that tolerate a
-/// rare repeat. `docs/guides/idempotency.md` says when that is enough. Clones share the connection.
+/// Remembers on a server which messages a consumer has applied: for effects outside of any database
+/// that tolerate a rare repeat. `docs/guides/idempotency.md` says when that is enough. Clones share
+/// the connection.
 ///
-/// Its transaction has nothing to write through: what a handler does is done at once.
+/// It has no real transaction: a handler's effects apply immediately.
 #[derive(Debug)]
 pub struct WeakInbox<M> {
     marks: Arc<M>,
     times: Times,
 }
 
-/// What a handler of a consumer over a [`WeakInbox`] is lent. Dropping it gives its claims back.
+/// The transaction that a [`WeakInbox`] passes to a handler. Dropping it releases its claims.
 #[derive(Debug)]
 pub struct WeakTx<M: Marks> {
     marks: Arc<M>,
@@ -129,8 +131,9 @@ impl<M: Marks> WeakInbox<M> {
         })
     }
 
-    /// How long an applied message is remembered, at least a second. Default 7 days. What is delivered again
-    /// after that is applied again: it must be longer than the broker's retention, and than resends reach back.
+    /// How long an applied message is remembered, at least a second. Default 7 days. What is
+    /// delivered again after that is applied again: it must be longer than the broker's retention,
+    /// and than resends reach back.
     #[must_use]
     pub fn kept_for(mut self, time: Duration) -> Self {
         self.times.kept_for = time.max(Duration::from_secs(1));
@@ -145,7 +148,7 @@ impl<M: Marks> WeakInbox<M> {
         self
     }
 
-    /// Keeps the dead letters that are not kept yet, then marks what was applied.
+    /// Stores the remaining dead letters, then marks the applied messages.
     async fn keep(&self, claims: &[M::Claim], dead: &mut Vec<Buried>) -> Result<(), InboxError> {
         while let Some(letter) = dead.last() {
             self.marks.bury(letter, self.times).await?;
@@ -193,7 +196,7 @@ impl<M: Marks> Inbox for WeakInbox<M> {
         Ok(self.accept_many(tx, consumer, &[id]).await? == [true])
     }
 
-    /// Asks for all of them at once, and again for those that somebody else works on.
+    /// Claims all messages concurrently, and retries those that another process holds.
     async fn accept_many(
         &self,
         tx: &mut WeakTx<M>,
@@ -202,7 +205,7 @@ impl<M: Marks> Inbox for WeakInbox<M> {
     ) -> Result<Vec<bool>, InboxError> {
         let mut accepted = vec![false; ids.len()];
         let mut open: Vec<usize> = (0..ids.len()).collect();
-        // An id that stands there twice would wait for itself.
+        // A duplicate id would wait for its own claim.
         open.retain(|&at| tx.accepted.insert(ids[at]));
         loop {
             let claim = |&at: &usize| self.marks.claim(consumer, ids[at], self.times);
@@ -245,9 +248,9 @@ impl<M: Marks> Inbox for WeakInbox<M> {
         Ok(())
     }
 
-    /// The effects are done by now: a server that is away for a moment is waited for, so that they are not repeated.
+    /// The effects are already applied, so this waits out a short outage rather than repeat them.
     async fn commit(&self, mut tx: WeakTx<M>) -> Result<(), InboxError> {
-        // No longer to be given back, whatever happens: some may be marks by then.
+        // Never release these claims, because some may already have become marks.
         let claims = std::mem::take(&mut tx.claims);
         let began = Instant::now();
         loop {

@@ -29,7 +29,7 @@ struct State {
     given: BTreeMap<u64, Opened>,
     next: u64,
     most_given: usize,
-    /// The next call fails, and gives back what was given.
+    /// The next call fails, and requeues the unsettled deliveries.
     cut: bool,
 }
 

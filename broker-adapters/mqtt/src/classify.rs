@@ -35,18 +35,18 @@ pub fn is_too_large(error: &ConnectionError, size: Size, largest: Size) -> bool 
     }
 }
 
-/// What the server says of a message.
+/// The server's response to a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It has it.
+    /// It accepted the message.
     Taken,
-    /// It has thrown it away, since nobody subscribes to its topic.
+    /// It dropped the message, because the topic has no subscriber.
     Unheard,
-    /// It has refused it: what that means, and why.
+    /// It rejected the message, with the failure's class and reason.
     Refused(Class, &'static str),
 }
 
-/// The answer to a message of QoS 1.
+/// The response to a message of QoS 1.
 pub fn acknowledged(reason: PubAckReason) -> Verdict {
     use Class::{Outage, Permanent, Transient};
     match reason {
@@ -66,7 +66,7 @@ pub fn acknowledged(reason: PubAckReason) -> Verdict {
     }
 }
 
-/// The first answer to a message of QoS 2, which has the same reasons.
+/// The first response to a message of QoS 2, which has the same reasons.
 pub fn received(reason: PubRecReason) -> Verdict {
     acknowledged(match reason {
         PubRecReason::Success => PubAckReason::Success,

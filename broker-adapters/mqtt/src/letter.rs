@@ -15,7 +15,7 @@ const PREFIX: &str = "";
 /// A packet's identifier, which it gets when it is sent.
 const IDENTIFIER_BYTES: usize = 2;
 
-/// A message with its place.
+/// An encoded message and its target.
 #[derive(Debug)]
 pub struct Letter {
     /// Its MQTT topic.
@@ -29,10 +29,11 @@ pub struct Letter {
 }
 
 impl Letter {
-    /// `message` as `options` want it, for a server that takes packets of `packet_max` bytes.
+    /// Encodes `message` according to `options`, for a server that takes packets of `packet_max`
+    /// bytes.
     ///
     /// # Errors
-    /// What can never be published.
+    /// If the message can never be published.
     pub fn of(message: &Pending, options: &Options, packet_max: usize) -> Result<Self, String> {
         let topic = options.topic.of(message).into_owned();
         check_topic(&topic).map_err(|problem| format!("topic {topic:?}: {problem}"))?;
@@ -64,8 +65,8 @@ impl Letter {
     }
 }
 
-/// Servers cut the connection for a text with control characters or code points that are none. Such a text
-/// travels with `%0A` and the like for them, and `%25` for its own `%`.
+/// Servers disconnect on control characters and Unicode noncharacters. A text that has them is
+/// percent-encoded, as in `%0A`, with `%25` for its own `%`.
 fn printable(text: &str) -> Cow<'_, str> {
     if !text.chars().any(is_forbidden) {
         return text.into();

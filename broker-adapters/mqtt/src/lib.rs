@@ -1,8 +1,8 @@
 //! MQTT 5 brokers behind the outbox's `Broker` port.
 //!
-//! - [`ADAPTER`]: the line of the table that leads from `mqtt://…` to here.
+//! - [`ADAPTER`]: the entry for `mqtt://…` in the table of adapters.
 //! - `options`: from an address to checked options.
-//! - `publish`: the `Broker`: what becomes of a batch.
+//! - `publish`: the `Broker` implementation.
 //! - `session`: one connection, and the task that drives it.
 //! - `letter`: a message in MQTT's terms.
 //! - `classify`: the reason codes of acknowledgements in the port's terms.

@@ -17,7 +17,7 @@ const LEVELS_MAX: usize = 200;
 pub struct Options {
     /// The servers, by name and port.
     pub servers: Vec<(String, u16)>,
-    /// Who connects.
+    /// The credentials.
     pub login: Option<Login>,
     /// Which topic.
     pub topic: Naming,
@@ -29,12 +29,12 @@ pub struct Options {
     pub holds_unheard: bool,
     /// Seconds between pings on an idle connection.
     pub keep_alive: u16,
-    /// How an event travels.
+    /// The message format.
     pub format: MessageFormat,
 }
 
 impl Options {
-    /// What `address` says.
+    /// Parses the options of `address`.
     ///
     /// # Errors
     /// When something in it cannot be used.
@@ -95,7 +95,7 @@ pub fn check_topic(name: &str) -> Result<(), String> {
         ));
     }
     if name.chars().any(is_forbidden) || name.matches('/').count() > LEVELS_MAX {
-        // Servers cut the connection for it.
+        // Servers disconnect on such a topic.
         return Err(format!(
             "an MQTT topic name must have no control characters and at most {LEVELS_MAX} slashes"
         ));
@@ -106,7 +106,7 @@ pub fn check_topic(name: &str) -> Result<(), String> {
     }
 }
 
-/// What MQTT wants in no text: control characters, and code points that are none.
+/// Whether MQTT forbids the character: a control character or a Unicode noncharacter.
 pub fn is_forbidden(character: char) -> bool {
     let code = u32::from(character);
     character.is_control() || (0xFDD0..=0xFDEF).contains(&code) || code & 0xFFFE == 0xFFFE

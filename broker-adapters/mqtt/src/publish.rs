@@ -1,4 +1,4 @@
-//! What becomes of a batch.
+//! Publishes batches.
 
 use std::sync::Arc;
 
@@ -81,8 +81,8 @@ impl Broker for MqttBroker {
     }
 
     async fn publish(&self, batch: &Batch) -> Answer {
-        // It is taken out for as long as it is used: when this future is dropped, so is the connection, with
-        // all that was under way on it.
+        // It is taken out for as long as it is used: when this future is dropped, so is the
+        // connection, with all that was in flight on it.
         let mut kept = self.session.lock().await;
         let session = match kept.take().filter(Session::is_open) {
             Some(session) => session,

@@ -1,7 +1,7 @@
 //! One connection, and the task that drives it.
 //!
-//! The client would connect again by itself and send what it still has, whatever was said of it meanwhile. So
-//! a connection that fails is thrown away with all that is in it.
+//! The client would reconnect and resend buffered messages whose outcome was already reported. So a
+//! failed connection is discarded with its buffers.
 
 use std::collections::HashSet;
 use std::convert::Infallible;
@@ -24,17 +24,17 @@ use crate::classify::{Size, Verdict, acknowledged, is_too_large, received};
 use crate::letter::Letter;
 use crate::options::Options;
 
-/// How long all servers together may take until one of them has let us in.
+/// The total timeout for connecting and authenticating, across all servers.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
-/// When the server has acknowledged nothing for so long, although messages are under way, it is away.
+/// The server counts as unavailable after this long with messages in flight and no acknowledgement.
 const SILENCE: Duration = Duration::from_secs(4);
-/// Messages under way at a time, where the server allows so many.
+/// Messages in flight at a time, where the server allows this many.
 const WIDTH: u16 = 1_000;
 
 /// Why nothing can be published.
 #[derive(Debug)]
 pub enum Problem {
-    /// No server lets us in now.
+    /// No server accepts the connection.
     Away(String),
     /// The server cannot do what the options ask for.
     Unfit(String),
@@ -45,7 +45,7 @@ pub struct Session {
     client: AsyncClient,
     driver: JoinHandle<()>,
     shared: Arc<Shared>,
-    /// Messages that may be under way at a time.
+    /// Messages that may be in flight at a time.
     pub width: usize,
     /// The largest packet that the server takes, in bytes.
     pub packet_max: usize,
@@ -62,15 +62,15 @@ struct Shared {
     /// The largest payload and the largest packet sent so far.
     largest: Mutex<Size>,
     silence: Silence,
-    /// Packets of QoS 2 that nobody subscribes to: the second answer does not say so again.
+    /// QoS 2 packets without a subscriber. The second acknowledgement does not repeat that reason.
     unheard: Mutex<HashSet<u16>>,
 }
 
 impl Session {
-    /// Connects to the first server that lets us in.
+    /// Connects to the first server that accepts the login.
     ///
     /// # Errors
-    /// What each of them said, without secrets.
+    /// Each server's error, without secrets.
     pub async fn open(options: &Options, tls: Option<&Arc<ClientConfig>>) -> Result<Self, Problem> {
         let each = CONNECTED_WITHIN
             / u32::try_from(options.servers.len())
@@ -133,10 +133,10 @@ impl Session {
         !self.driver.is_finished() && lock(&self.shared.ended).is_none()
     }
 
-    /// Sends a message, and waits until the server has spoken about it.
+    /// Sends a message, and waits for its acknowledgement.
     ///
     /// # Errors
-    /// Why nothing passes on this connection any more.
+    /// Why the connection is unusable.
     pub async fn send(&self, letter: Letter) -> Result<Verdict, String> {
         let Letter {
             topic,
@@ -194,14 +194,14 @@ impl Session {
             .is_some_and(|error| is_too_large(error, size, largest))
     }
 
-    /// Why it is over, or else what the client says.
+    /// Why the connection ended, or `otherwise` if that is unknown.
     fn ended(&self, otherwise: &str) -> String {
         let ended = lock(&self.shared.ended).clone();
         ended.unwrap_or_else(|| format!("the MQTT server is unavailable: {otherwise}"))
     }
 
-    /// Runs beside what is sent, and ends the connection when nothing is acknowledged any more: then all
-    /// messages that are under way are answered for.
+    /// Runs during a publish, and ends the connection when acknowledgements stop. That resolves all
+    /// messages in flight.
     pub fn watch(&self) -> impl Future<Output = Infallible> {
         self.shared.silence.restart();
         async {
@@ -226,13 +226,14 @@ async fn connect(
     options: &Options,
     tls: Option<&Arc<ClientConfig>>,
 ) -> Result<(AsyncClient, EventLoop, Option<ConnAckProperties>), ConnectionError> {
-    // Its own name for each connection: a server ends an older one of the same name.
+    // A unique client id, because a server closes an older connection with the same id.
     let name = format!("outbox{}", &Uuid::now_v7().simple().to_string()[16..]);
     let mut settings = MqttOptions::new(name, (host.as_str(), *port));
     settings.set_keep_alive(options.keep_alive);
     settings.set_outgoing_inflight_upper_limit(WIDTH);
     let mut network = NetworkOptions::new();
-    // Else the kernel keeps a message until the server has confirmed the one before it, 40 ms later.
+    // Else the kernel keeps a message until the server has confirmed the one before it, 40 ms
+    // later.
     network.set_tcp_nodelay(true);
     settings.set_network_options(network);
     if let Some(login) = &options.login {
@@ -254,7 +255,7 @@ async fn connect(
     }
 }
 
-/// Until the connection fails. With the events end all messages that are under way.
+/// Polls until the connection fails. Dropping the event loop resolves all messages in flight.
 async fn drive(mut events: EventLoop, shared: Arc<Shared>) {
     loop {
         match events.poll().await {

@@ -1,4 +1,4 @@
-//! The adapter in front of a real Mosquitto.
+//! The adapter against a real Mosquitto.
 
 mod stand;
 
@@ -98,7 +98,7 @@ fn a_message_that_nobody_subscribes_to_is_held_or_dropped_as_the_address_says() 
     });
 }
 
-/// In QoS 2 it is the first of two answers that says so, and the second one says that all is well.
+/// In QoS 2 the first acknowledgement reports this, and the second reports success.
 #[tokio::test]
 async fn a_message_of_qos_2_that_nobody_subscribes_to_is_held() {
     let listener = TcpListener::bind("127.0.0.1:0")

@@ -1,4 +1,4 @@
-//! What an answer means for its message and for its subject.
+//! What a response means for its message and for its subject.
 
 use async_nats::jetstream::ErrorCode;
 use async_nats::jetstream::publish::PublishAck;
@@ -66,7 +66,7 @@ pub(crate) fn ack(subject: &str, answer: Result<Message, NoAnswer>) -> Result<Ac
     }
 }
 
-/// The cure for a subject that nobody listens on.
+/// The error and hint for a subject without a stream.
 pub(crate) fn no_stream(subject: &str) -> String {
     format!(
         "no stream matches the subject {subject:?}. Hint: create a stream (nats stream add), or \
@@ -78,8 +78,8 @@ fn refused(class: Class, text: String) -> Result<Ack, Stopped> {
     Ok(Ack::Missing(Failure { class, text }))
 }
 
-/// The server's codes are as those of HTTP: from 500 on it is not the message's fault, and 429 means that it
-/// comes too fast.
+/// The server's codes are as those of HTTP: from 500 on it is not the message's fault, and 429
+/// means that it comes too fast.
 fn class(code: usize, error: ErrorCode) -> Class {
     match (code, error) {
         (

@@ -1,11 +1,11 @@
 //! Headers in characters that NATS takes.
 //!
-//! - `ce-…`, the CloudEvents attributes, as their NATS binding says: all but printable ASCII, and space, `"`
-//!   and `%`, as `%XX`.
-//! - All others as they are, but for what a header cannot hold: control characters, whitespace at either end,
-//!   and a `%` that would be mistaken for such a code.
-//! - `Nats-…`, instructions to the server, as `%4Eats-…`, but for `Nats-TTL`: what a service has copied from
-//!   another stream must not be obeyed.
+//! - `ce-…`, the CloudEvents attributes, as their NATS binding says: all but printable ASCII, and
+//!   space, `"` and `%`, as `%XX`.
+//! - All others as they are, except for what a header cannot hold: control characters, whitespace
+//!   at either end, and a `%` that would be mistaken for such a code.
+//! - `Nats-…`, instructions to the server, as `%4Eats-…`, except for `Nats-TTL`: what a service has
+//!   copied from another stream must not be obeyed.
 //!
 //! So most headers read as they were written, and [`opened`] gives back every one.
 
@@ -18,7 +18,7 @@ use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_enco
 
 /// How names of CloudEvents attributes begin.
 pub(crate) const PREFIX: &str = "ce-";
-/// By what a stream knows a message again.
+/// The header by which a stream detects duplicates.
 pub(crate) const MESSAGE_ID: &str = "Nats-Msg-Id";
 const CONTENT_TYPE: &str = "content-type";
 

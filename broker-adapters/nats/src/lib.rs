@@ -1,13 +1,15 @@
 //! NATS JetStream behind the outbox's `Broker` and `Source` ports.
 //!
-//! - [`ADAPTER`]: its line in the table of brokers; `docs/brokers/nats.md` is its page of the manual.
+//! - [`ADAPTER`]: the entry in the table of adapters; `docs/brokers/nats.md` is its page of the
+//!   manual.
 //! - `options`: from an address to checked options.
-//! - `publish`: messages side by side, those of a key one after the other, each with its acknowledgement.
+//! - `publish`: messages concurrently, those of a key one after the other, each with its
+//!   acknowledgement.
 //! - `ids`: the `Nats-Msg-Id` of a message, and when to replace it.
-//! - `link`: the connection, and who waits for which answer.
-//! - `classify`: what an answer means for its message and for its subject.
-//! - `source`, `reading`: streams for consumers.
-//! - `shelf`: all that streams hold, for those who only look.
+//! - `link`: the connection, which matches responses to requests.
+//! - `classify`: what a response means for its message and for its subject.
+//! - `source`, `cursor`: streams for consumers.
+//! - `shelf`: reads streams without consuming.
 //! - [`headers`]: CloudEvents attributes and other headers in characters that NATS takes.
 
 mod classify;

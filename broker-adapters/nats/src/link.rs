@@ -1,12 +1,11 @@
-//! The connection, and who waits for which answer.
+//! The connection, which matches responses to requests.
 //!
-//! The client can wait for answers too. But it keeps a place in its memory for each request that never gets
-//! one, and does not tell those who wait that the connection broke, or that the server has refused: it says
-//! both aside, as events.
+//! The client's own request API leaks memory for each request without a response. It also reports
+//! disconnects and denials only as separate events, not to the waiting caller.
 //!
-//! It connects again by itself, and then sends what it still held back. Such a message cannot overtake
-//! another one of its key, for that one is not sent before the first is acknowledged; the stream knows it
-//! by its id.
+//! The client reconnects, and then sends its buffered messages. These cannot overtake others with
+//! their key, because the next is sent only after an acknowledgement. The stream deduplicates them
+//! by id.
 //!
 //! The client's own pings queue behind large messages, and would end a slow connection. So they
 //! are rare here. When an acknowledgement is late, an echo shows whether the link or the stream is
@@ -43,16 +42,16 @@ const RECONNECTED_WITHIN: Duration = Duration::from_secs(1);
 /// All servers of the address together.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(6);
 
-/// One connection for its life, through any number of servers.
+/// One logical connection, which may fail over between servers.
 pub(crate) struct Link {
     client: Client,
     inbox: String,
     waiting: Arc<Waiting>,
-    /// Hands out the answers until the link is dropped.
+    /// Dispatches responses until the link is dropped.
     _reader: JoinSet<()>,
 }
 
-/// Why a request has no answer.
+/// Why a request has no response.
 #[derive(Debug)]
 pub(crate) enum NoAnswer {
     /// There is no connection, or it broke.
@@ -61,12 +60,12 @@ pub(crate) enum NoAnswer {
     Forbidden(String),
     /// The server takes no message of this size.
     TooLarge(String),
-    /// Nobody answered in time.
+    /// The request timed out.
     Late,
 }
 
 impl Link {
-    /// Connects to the first server that lets us in, of the address or of `peers`.
+    /// Connects to the first server that accepts the login, of the address or of `peers`.
     pub async fn connect(options: &Options, peers: Vec<ServerAddr>) -> Result<Self, String> {
         let waiting = Arc::new(Waiting::default());
         let events = waiting.clone();
@@ -140,8 +139,8 @@ impl Link {
         }
     }
 
-    /// Publishes, and waits for the answer. Dropping the future leaves it unknown whether the message
-    /// arrived.
+    /// Publishes, and waits for the response. Dropping the future leaves it unknown whether the
+    /// message arrived.
     pub async fn request(
         &self,
         subject: &str,
@@ -225,12 +224,12 @@ impl Link {
             // The client's queue stays full while its connection is stuck.
             answer = &mut answered => answer,
         };
-        // Whoever forgets the request has noted why.
+        // The code that dropped the request has recorded the reason.
         answer.unwrap_or_else(|_| Err(NoAnswer::Lost(self.waiting.requests().trouble.clone())))
     }
 }
 
-/// Ends when every server is somebody else.
+/// Completes if every server turns out to speak another protocol.
 async fn only_strangers(servers: &[ServerAddr]) -> String {
     let servers = servers.iter().map(async |server| {
         let place = format!("{}:{}", server.host(), server.port());
@@ -239,18 +238,18 @@ async fn only_strangers(servers: &[ServerAddr]) -> String {
     join_all(servers).await.join("; ")
 }
 
-/// Requests without an answer so far, and what the client tells aside.
+/// The pending requests, and the state from the client's events.
 #[derive(Default)]
 struct Waiting(Mutex<Requests>);
 
 #[derive(Default)]
 struct Requests {
     last: u64,
-    /// By the last part of the subject that their answers come to.
+    /// By the last part of the subject that their responses come to.
     open: HashMap<u64, Request>,
-    /// What has gone wrong last.
+    /// The last error.
     trouble: String,
-    /// Our user may not receive answers.
+    /// Our user may not receive responses.
     deaf: bool,
     /// An echo has timed out.
     is_silent: bool,
@@ -279,7 +278,7 @@ impl Waiting {
         requests.answered_at = Some(Instant::now());
         let request = number.and_then(|number: u64| requests.open.remove(&number));
         if let Some(request) = request {
-            // Whoever has stopped waiting needs no answer.
+            // The caller may have stopped waiting.
             request.answer.send(Ok(answer)).ok();
         }
     }
@@ -331,7 +330,7 @@ impl Requests {
     }
 }
 
-/// Takes a request back when nobody waits for it any more.
+/// Cancels a request when its caller stops waiting.
 struct Ticket<'a> {
     waiting: &'a Waiting,
     number: u64,

@@ -69,7 +69,7 @@ const CONNECTED_WITHIN: Duration = Duration::from_secs(3);
 /// Longest pause between two tries to connect again.
 const RETRY_WITHIN: Duration = Duration::from_secs(1);
 
-/// Everything that an address says.
+/// The parsed options of an address.
 #[derive(Clone)]
 pub(crate) struct Options {
     servers: Vec<ServerAddr>,
@@ -152,8 +152,8 @@ impl Options {
     }
 }
 
-/// What the client's own subject checks leave to the server, which drops such messages or takes them for
-/// something else.
+/// What the client's own subject checks leave to the server, which drops such messages or takes
+/// them for something else.
 pub(crate) fn check_subject(subject: &str) -> Result<(), String> {
     let illegal = |token: &str| {
         let wild = matches!(token, "" | "*" | ">");
@@ -211,7 +211,7 @@ fn unusable(path: &Path, problem: &dyn std::fmt::Display) -> ConnectError {
 #[async_trait]
 impl Endpoint for Options {
     async fn broker(&self) -> Result<Arc<dyn Broker>, ConnectError> {
-        // A file that cannot be read is told now, and not when the first message waits.
+        // Report an unreadable file now, and not at the first publish.
         self.connect_options()?;
         Ok(Arc::new(NatsBroker::new(self.clone())))
     }

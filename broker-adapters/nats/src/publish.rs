@@ -1,4 +1,4 @@
-//! Messages side by side, those of a key one after the other, each with its acknowledgement.
+//! Messages concurrently, those of a key one after the other, each with its acknowledgement.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -22,7 +22,7 @@ use crate::options::{Options, check_subject};
 
 /// Messages that wait for their acknowledgement at a time. More make nothing faster.
 const WIDTH: usize = 512;
-/// Where JetStream says which streams take a subject.
+/// The JetStream API that lists the streams of a subject.
 const STREAM_NAMES: &str = "$JS.API.STREAM.NAMES";
 
 /// Publishes to the streams of one NATS system.
@@ -148,8 +148,8 @@ impl NatsBroker {
 #[async_trait]
 impl Broker for NatsBroker {
     fn capabilities(&self) -> Capabilities {
-        // A stream remembers ids for some time, and not for a number of messages: a relay that was away for
-        // longer stores what it had not settled again.
+        // A stream deduplicates within a time window. After a longer outage, a relay's unsettled
+        // messages are stored again.
         Capabilities::default()
     }
 
@@ -191,8 +191,8 @@ fn any_of(naming: &Naming) -> String {
     whole_tokens.map_or_else(|| ">".to_owned(), |(tokens, _)| format!("{tokens}.>"))
 }
 
-/// Asks JetStream whether a stream takes `subject`, or something that this pattern covers. Who may not ask learns
-/// nothing, and publishes all the same.
+/// Asks JetStream whether a stream takes `subject`, or something that this pattern covers. A user
+/// without permission to ask passes the check.
 async fn expect_stream(link: &Link, subject: &str) -> Result<(), String> {
     let question = json!({ "subject": subject }).to_string();
     let answer = match link

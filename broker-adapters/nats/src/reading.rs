@@ -1,4 +1,4 @@
-//! A place in a stream from which messages of one topic are read.
+//! A cursor over one topic's messages in a stream.
 
 use async_nats::jetstream::consumer::{Consumer, pull};
 use chrono::{DateTime, Utc};
@@ -9,10 +9,10 @@ use tokio::time::Instant;
 use crate::headers::opened;
 use crate::source::outage;
 
-/// Most messages of one answer.
+/// Most messages of one response.
 const FETCHED_MAX: usize = 512;
 
-/// A place in a stream from which messages of one topic are read.
+/// A cursor over one topic's messages in a stream.
 pub(crate) struct Reading {
     pub stream: String,
     pub subject: String,
@@ -20,7 +20,7 @@ pub(crate) struct Reading {
     /// Messages that the consumer has sent.
     pub read: u64,
     pub next: i64,
-    /// What the stream held when nothing came.
+    /// The stream's state at the last empty fetch.
     pub idle: Option<(Instant, i64)>,
 }
 
@@ -39,7 +39,7 @@ impl Reading {
         }
     }
 
-    /// The inner error is the server's answer in place of the first message.
+    /// The inner error is the server's response in place of the first message.
     async fn fetch(
         &mut self,
         from: &TopicPartition,
@@ -57,7 +57,7 @@ impl Reading {
         while let Some(message) = fetched.next().await {
             let message = match message {
                 Ok(message) => message,
-                // The next one has no room.
+                // The next message does not fit.
                 Err(_) if !records.is_empty() => {
                     pending = 1;
                     break;

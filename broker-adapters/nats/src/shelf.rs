@@ -1,7 +1,8 @@
-//! All that streams hold of a subject, for those who only look.
+//! Reads a subject's retained messages without consuming them.
 //!
-//! The offsets of one subject have holes, for its stream holds others too. So what was removed is asked of the stream: its
-//! limits take the oldest messages, and whatever else removes some leaves gaps, which the stream counts.
+//! A subject's offsets have holes, because its stream holds other subjects too. So removals are
+//! read from the stream's state: its limits remove the oldest messages, and any other deletion
+//! leaves gaps, which it counts.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,13 +18,13 @@ use crate::options::Options;
 use crate::reading::Reading;
 use crate::source::{NatsSource, outage};
 
-/// Between two looks at a replica that lags behind, and for how long.
+/// The poll interval and the timeout for a lagging replica.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const LAGS_MAX: Duration = Duration::from_secs(15);
-/// Most gaps of a stream whose places are asked for: they come in one answer. With more of them, all that it holds may
-/// have had others beside it.
+/// Most gaps whose positions are requested, because they come in one response. With more, no part
+/// of the stream counts as complete.
 const GAPS_MAX: i64 = 10_000;
-/// What JetStream says where there is no such message.
+/// JetStream's error code for a missing message.
 const NO_MESSAGE: i64 = 10_037;
 
 /// The streams of one NATS system.
@@ -38,7 +39,7 @@ struct Subject {
     last: i64,
     /// `None` before the first page.
     reading: Option<Reading>,
-    /// When something came last.
+    /// When the last message arrived.
     heard: Instant,
     /// The sequence to read from.
     start: i64,
@@ -162,7 +163,8 @@ impl Look for Subject {
         Ok(page)
     }
 
-    /// Only the stream's limits excuse a message. A purge or a deletion does not say what it removed.
+    /// Only the stream's limits excuse a message. A purge or a deletion does not say what it
+    /// removed.
     fn explain(&mut self, message: &Pending) -> Absence {
         let limit = |name: &str| self.config[name].as_i64().filter(|limit| *limit > 0);
         let age = limit("max_age").map(TimeDelta::nanoseconds);
@@ -225,8 +227,8 @@ impl Subject {
         Ok(last.and_then(|last| last["seq"].as_i64()).unwrap_or(0))
     }
 
-    /// What the stream says after messages from `begun` on were read: had any of them been removed before, it would
-    /// begin behind it by now.
+    /// Checks the stream's state after reading from `begun`. If any of those messages had been
+    /// removed first, the stream would now start after `begun`.
     async fn whole_since(
         &mut self,
         begun: i64,
@@ -248,7 +250,7 @@ impl Subject {
         Ok(whole.max(gap))
     }
 
-    /// When the first message behind all gaps was stored.
+    /// When the first message after all gaps was stored.
     async fn behind_gaps(&self, state: &Value) -> Result<DateTime<Utc>, SourceError> {
         let info = self.info(json!({ "deleted_details": true })).await?;
         let gaps = info["state"]["deleted"].as_array().into_iter().flatten();
@@ -262,7 +264,7 @@ impl Subject {
         ))
     }
 
-    /// Gives a replica that has not everything yet some time.
+    /// Waits for a lagging replica.
     async fn wait(&self, is_silent: bool) -> Result<(), SourceError> {
         if self.heard.elapsed() > LAGS_MAX {
             let (stream, last) = (&self.stream, self.last);
@@ -285,7 +287,7 @@ impl Subject {
     }
 }
 
-/// Now, where the server does not tell: then everything may have had others beside it.
+/// Parses a time. A missing one means now, so that no part of the stream counts as complete.
 fn time(told: &Value) -> DateTime<Utc> {
     let told = told.as_str().and_then(|text| text.parse().ok());
     told.unwrap_or_else(Utc::now)

@@ -1,12 +1,13 @@
-//! Streams as a source of consumers: a topic is a partition, and its offsets are the sequences of its stream.
+//! Streams as a source of consumers: a topic is a partition, and its offsets are the sequences of
+//! its stream.
 //!
-//! A stream holds messages of many topics, so the offsets of one have holes, and a topic for which nothing
-//! comes stays behind while the stream drops old messages. So where nothing has come for a while, the
-//! stream is asked whether there is anything for this topic, and the offset moves on to what the stream
-//! held at that time.
+//! A stream holds messages of many topics, so the offsets of one have holes, and a topic for which
+//! nothing comes stays behind while the stream drops old messages. So where nothing has come for a
+//! while, the stream is asked whether there is anything for this topic, and the offset moves on to
+//! what the stream held at that time.
 //!
-//! Committed offsets lie in the bucket `outbox-offsets`, as `group.topic`, with the time at which the
-//! stream was made: another one of the same name begins anew.
+//! Committed offsets are in the bucket `outbox-offsets`, under `group.topic`, with the stream's
+//! creation time. A recreated stream is therefore read from its start.
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -29,10 +30,10 @@ const BUCKET: &str = "outbox-offsets";
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 /// Fewer bytes within that time are only pings.
 const PROGRESS_BYTES_MIN: u64 = 16 * 1024;
-/// Between two looks at streams without news.
+/// The poll interval for idle streams.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// Between two looks for new topics, and before a topic without messages moves on: longer than replicas of a
-/// stream lag behind each other.
+/// The interval between searches for new topics, and the wait before an idle topic's offset
+/// advances. It exceeds the lag between replicas.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
 
 /// Reads the streams of one NATS system.
@@ -58,7 +59,7 @@ struct Stream {
     created: String,
 }
 
-/// What a stream says of itself.
+/// The state that a stream reports.
 struct State {
     first: i64,
     end: i64,
@@ -87,7 +88,7 @@ impl NatsSource {
         self.streams.get_or_try_init(connect).await
     }
 
-    /// A request to JetStream itself; an error is an answer too.
+    /// A request to JetStream itself; an error is a response too.
     pub async fn ask(&self, what: &str, question: Value) -> Result<Value, SourceError> {
         let answer = self
             .streams()
@@ -199,7 +200,8 @@ impl NatsSource {
         self.read_from(stream, subject, offset).await
     }
 
-    /// Reads one subject of a stream. The server forgets that soon after somebody has stopped.
+    /// Creates a consumer for one subject of a stream. The server deletes it soon after reading
+    /// stops.
     pub async fn read_from(
         &self,
         stream: String,
@@ -232,7 +234,7 @@ impl NatsSource {
         })
     }
 
-    /// Where nothing came: whether that is because there is nothing.
+    /// After an empty fetch, checks whether the topic really has no messages.
     async fn pass_idle(&self, reading: &mut Reading) -> Result<(), SourceError> {
         let Some((since, end)) = reading.idle else {
             reading.idle = Some((Instant::now(), self.state(&reading.stream).await?.end));
@@ -253,7 +255,7 @@ impl NatsSource {
         Ok(())
     }
 
-    /// The bucket of committed offsets: as safe as `stream`, if it has to be made.
+    /// The bucket of committed offsets. If missing, it is created with the durability of `stream`.
     async fn offsets(&self, stream: &Stream) -> Result<&kv::Store, SourceError> {
         let open = async || {
             let streams = self.streams().await?;
@@ -324,7 +326,7 @@ impl Source for NatsSource {
         max_bytes: usize,
     ) -> Result<Stretch, SourceError> {
         let mut readings = self.readings.lock().await;
-        // One that fails or stands elsewhere is given up: its consumer is gone after a moment.
+        // A cursor that failed or is at another offset is dropped. Its consumer expires soon after.
         let mut reading = match readings
             .remove(from)
             .filter(|reading| reading.next == offset)
@@ -338,7 +340,7 @@ impl Source for NatsSource {
             false => reading.idle = None,
         }
         stretch.next = reading.next;
-        // Holes are other topics' messages, unless the stream has dropped what nobody here has read.
+        // Holes are other topics' messages, unless the stream has dropped unread messages.
         if stretch.next > offset + stretch.records.len() as i64 {
             let State { first, end, .. } = self.state(&reading.stream).await?;
             if first > offset {

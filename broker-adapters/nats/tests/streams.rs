@@ -1,4 +1,4 @@
-//! What is particular about JetStream: streams that know ids for a time, users with few rights, clusters.
+//! JetStream specifics: the deduplication window, users with few permissions, and clusters.
 
 mod limits;
 
@@ -28,7 +28,7 @@ async fn broker(address: &str) -> Arc<dyn Broker> {
     broker.expect("it is not tried before it is used")
 }
 
-/// By the bare client, which wants to have the login beside the servers.
+/// Connects with the plain client, which takes the login separately from the servers.
 async fn streams(url: &str) -> jetstream::Context {
     let address: Address = url.parse().expect("an address");
     let login = address.login().expect("a user").clone();
@@ -207,7 +207,7 @@ async fn a_subject_that_swallows_messages_holds_up_its_own_only() {
     let streams = streams(server.url()).await;
     let created = streams.create_stream(config("orders", -1)).await;
     created.expect("a stream");
-    // Somebody listens, so the server does not say that nobody does.
+    // With a subscriber, the server does not report "no responders".
     let listening = streams.client().subscribe("lost").await;
     let mut listening = listening.expect("a subscription");
     let relay = Relay::new(broker(server.url()).await, 1);
@@ -444,7 +444,7 @@ async fn who_looks_sees_every_message_and_since_when_a_stream_is_whole() {
     let seen = seen.expect("it can be read");
     let whole = stored(&streams, "shop", first).await;
     seen.expect_whole_since("refunds", Some(whole));
-    // Nobody knows whether it had messages.
+    // It is unknown whether it had messages.
     seen.expect_whole_since("returns", Some(whole));
     seen.expect_whole_since("letters", None);
     assert!(matches!(

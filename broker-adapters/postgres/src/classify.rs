@@ -2,13 +2,13 @@
 
 use sqlx::Error;
 
-/// Whose fault it is.
+/// The scope of an error.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// Nobody's message gets through now.
+    /// No message can be stored now.
     Everybody(String),
-    /// One of the messages cannot be stored: a check or a trigger of the table's owner, a value that the
-    /// server does not take.
+    /// One of the messages cannot be stored: a check or a trigger of the table's owner, a value
+    /// that the server does not take.
     OneMessage(String),
 }
 

@@ -99,7 +99,7 @@ const fn libpq(name: &'static str, default: &'static str) -> OptionHelp {
     }
 }
 
-/// Everything that an address says.
+/// The parsed options of an address.
 #[derive(Clone, Debug)]
 pub(crate) struct Options {
     pub connector: Connector,

@@ -17,27 +17,28 @@ use tokio::time::{Instant, timeout};
 use crate::classify::{Fault, fault};
 use crate::options::Options;
 
-/// A statement has at most so many messages and about so many bytes: what is stored of a batch is known by
-/// that much, when time runs out.
+/// The most messages and approximate bytes of one statement. When a batch times out, its progress
+/// is known at this granularity.
 const PART_MESSAGES: usize = 1_000;
 const PART_BYTES: usize = 1 << 20;
-/// A server that says nothing for so long is away.
+/// A server that does not respond for this long is unavailable.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(5);
 
 /// Publishes to one table.
 pub(crate) struct TableBroker {
     options: Options,
-    /// `None` before the first use, and after anything that leaves it unknown what the server still does.
+    /// `None` before the first use, and after anything that leaves it unknown what the server still
+    /// does.
     link: Mutex<Option<Link>>,
 }
 
 struct Link {
     connection: PgConnection,
-    /// As whom this connection has entered itself among the publishers.
+    /// The epoch fence with which this connection has registered as the publisher.
     leads: Option<Fence>,
 }
 
-/// What stands in the way of a part.
+/// Why a part was not stored.
 enum Hitch {
     Stopped(Stopped),
     OneMessage(String),
@@ -69,8 +70,8 @@ impl TableBroker {
         })
     }
 
-    /// Stores `messages`, or nothing of them. A link that has not answered is dropped, and with it whatever
-    /// the server may still do for it: the next statement waits for the same row, and sees what became of it.
+    /// Stores `messages` atomically. A connection that times out is dropped. The server may still
+    /// run its statement, but the next one waits for the same row lock and sees the result.
     async fn store(
         &self,
         link: &mut Option<Link>,
@@ -107,7 +108,7 @@ impl TableBroker {
         stored
     }
 
-    /// Enters this relay as the publisher, unless a newer one is there already.
+    /// Registers this relay as the publisher, unless a newer epoch has registered.
     async fn lead(&self, connection: &mut PgConnection, fence: &Fence) -> Result<(), Hitch> {
         let publishers = &self.options.table.publishers;
         let enter = format!(
@@ -121,8 +122,8 @@ impl TableBroker {
         Ok(())
     }
 
-    /// Who writes holds the row `('', '')` of the publishers until the commit, so that positions rise in the
-    /// order of commits: whoever reads on from the last position misses nothing.
+    /// A writer locks the publishers' row `('', '')` until it commits, so positions increase in
+    /// commit order. A reader that resumes from its last position misses nothing.
     async fn insert(
         &self,
         connection: &mut PgConnection,
@@ -280,7 +281,7 @@ impl Broker for TableBroker {
             .await
             .map_err(|e| CheckError::Unavailable(e.to_string()))?;
         let (events, publishers) = (&self.options.table.events, &self.options.table.publishers);
-        // Nothing is written: it only has to be possible.
+        // Check access without writing.
         let look = format!("select from {events}, {publishers} limit 0");
         let looked = sqlx::raw_sql(AssertSqlSafe(look)).execute(&mut link.connection);
         let looked = timeout(ANSWERS_WITHIN, looked).await;

@@ -1,4 +1,4 @@
-//! The adapter in front of a real PostgreSQL server.
+//! The adapter against a real PostgreSQL server.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -75,7 +75,7 @@ impl Server for PostgresStand {
     }
 }
 
-/// A certificate for `localhost`, that the server can read whoever it runs as.
+/// A certificate for `localhost`, which the server can read as any OS user.
 fn write_certificate(data: &Path) {
     let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
     let owner = std::os::unix::fs::MetadataExt::uid(&data.metadata().expect("the data folder"));

@@ -4,26 +4,26 @@ use std::error::Error;
 
 use tonic::{Code, Status};
 
-/// Something that was not done.
+/// A failed request or message.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refusal {
     pub code: Code,
     pub text: String,
 }
 
-/// Whom a refused request concerns.
+/// The scope of a failed request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
     /// Possibly one of its messages.
     Message,
     /// Every message for its topic.
     Topic,
-    /// Everybody: nobody gets through, or we are not let in.
+    /// All messages: the service is unreachable, or rejects the login.
     Everybody,
 }
 
 impl Refusal {
-    /// There was no answer from Google.
+    /// There was no response from Google.
     pub fn outage(text: String) -> Self {
         let code = Code::Unavailable;
         Self { code, text }
@@ -44,7 +44,7 @@ impl Refusal {
             Code::InvalidArgument | Code::OutOfRange => Blame::Message,
             // It is missing, we may not publish there, or the key that encrypts it is disabled.
             Code::NotFound | Code::PermissionDenied | Code::FailedPrecondition => Blame::Topic,
-            // Quotas are those of the project; the others say that Google is not well.
+            // Quotas apply to the whole project, and the other codes are service failures.
             _ => Blame::Everybody,
         }
     }
@@ -53,7 +53,8 @@ impl Refusal {
 impl From<Status> for Refusal {
     fn from(status: Status) -> Self {
         if let Some(mut cause) = status.source() {
-            // The client says this, and not Google. The outer errors only say that something failed.
+            // The client says this, and not Google. The outer errors only say that something
+            // failed.
             while let Some(source) = cause.source() {
                 cause = source;
             }

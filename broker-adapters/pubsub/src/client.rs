@@ -1,4 +1,4 @@
-//! Calls to Pub/Sub, as somebody whom it knows.
+//! Authenticated calls to Pub/Sub.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,13 +20,13 @@ use crate::tokens::{Token, Tokens};
 pub struct Client {
     endpoint: Uri,
     tls: Option<Arc<ClientConfig>>,
-    /// None where nobody asks who we are, as the emulator.
+    /// `None` without authentication, as with the emulator.
     tokens: Option<Tokens>,
     connection: Mutex<Option<Connection>>,
 }
 
 impl Client {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub fn new(options: &Options) -> Result<Self, ConnectError> {
         let tls = match options.is_secure() {
             false => None,
@@ -36,7 +36,7 @@ impl Client {
                 Some(Arc::new(config))
             }
         };
-        // A token that nobody has asked for does not travel where others can read it.
+        // Send a token without TLS only if the options name credentials explicitly.
         let tokens = match options.is_secure() || options.credentials.is_some() {
             false => None,
             true => Some(Tokens::new(Credentials::find(options)?)?),
@@ -49,10 +49,10 @@ impl Client {
         })
     }
 
-    /// Looks for connection and token, and gets what is missing.
+    /// Connects and gets a token, if necessary.
     ///
     /// # Errors
-    /// What is in the way, without secrets.
+    /// The cause of the failure, without secrets.
     pub async fn session(&self) -> Result<Session<'_>, Refusal> {
         let token = match &self.tokens {
             None => None,
@@ -90,10 +90,10 @@ impl Session<'_> {
         Self { timeout, ..self }
     }
 
-    /// Has `call` answered.
+    /// Sends `call`, and returns its response.
     ///
     /// # Errors
-    /// Whose fault it is that there is no answer.
+    /// The failure and its scope.
     pub async fn call<C: Call>(&self, call: C) -> Result<C::Answer, Refusal> {
         let mut request = Request::new(call);
         request.set_timeout(self.timeout);

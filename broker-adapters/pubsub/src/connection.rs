@@ -1,4 +1,4 @@
-//! One connection, over which many calls go side by side.
+//! One connection, over which many calls go concurrently.
 
 use std::future::Future;
 use std::pin::{Pin, pin};
@@ -29,11 +29,12 @@ use crate::protocol::Call;
 
 /// How long name, connection and TLS may take together.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
-/// Routers forget a connection that is idle for long, and tell nobody: the next call would wait in vain.
+/// Routers silently drop idle connections, after which the next call would hang.
 const IDLE_MAX: Duration = Duration::from_secs(60);
-/// Silence is counted in such steps: on a busy machine it may be we who have not listened.
+/// Silence is counted in steps of this length, so that a stall of this process does not count
+/// against the server.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// An answer with more bytes is refused: as many messages as are pulled at once have no more.
+/// A response with more bytes is rejected: as many messages as are pulled at once have no more.
 const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// A connection. Its clones share it, and the last one ends it.
@@ -41,13 +42,13 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024 * 1024;
 pub struct Connection {
     origin: Uri,
     requests: SendRequest<Body>,
-    /// When the server last said anything.
+    /// When the server last sent a byte.
     heard: Heard,
     tasks: Tasks,
     _ends: Arc<DropGuard>,
 }
 
-/// What runs for a connection, until it ends. With these tasks end the socket, and whatever waits to be sent.
+/// A connection's tasks. Ending them closes the socket and drops unsent data.
 #[derive(Clone)]
 struct Tasks(CancellationToken);
 
@@ -61,7 +62,7 @@ impl Connection {
     /// Connects to `server`, with TLS when there is a configuration for it.
     ///
     /// # Errors
-    /// What is in the way.
+    /// Why the connection failed.
     pub async fn open(server: &Uri, tls: Option<Arc<ClientConfig>>) -> Result<Self, String> {
         let problem = match timeout(CONNECTED_WITHIN, connect(server, tls)).await {
             Ok(Ok(connection)) => return Ok(connection),
@@ -77,8 +78,8 @@ impl Connection {
         is_idle || self.requests.is_closed() || self.tasks.0.is_cancelled()
     }
 
-    /// Has `request` answered. When the server says nothing at all for [`Call::SILENCE_MAX`], it is taken for dead,
-    /// and the connection ends with all calls: nothing of them is sent any more.
+    /// Sends `request`. If the server is silent for [`Call::SILENCE_MAX`], the connection ends with
+    /// all its calls, and nothing more of them is sent.
     pub async fn call<C: Call>(&self, request: tonic::Request<C>) -> Result<C::Answer, Refusal> {
         let silence = || {
             let text = format!("no response from Pub/Sub for {:?}", C::SILENCE_MAX);
@@ -162,7 +163,7 @@ fn lock(heard: &Heard) -> MutexGuard<'_, Instant> {
 trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Stream for S {}
 
-/// What the gRPC client wants to see of the connection.
+/// Adapts the connection to the gRPC client.
 struct Requests(SendRequest<Body>);
 
 impl GrpcService<Body> for Requests {

@@ -1,4 +1,4 @@
-//! Who we are, found where all of Google's programs look.
+//! Finds Google's Application Default Credentials.
 
 use std::path::{Path, PathBuf};
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,22 +17,23 @@ use crate::options::Options;
 
 /// Names the file, unless the option does.
 const VARIABLE: &str = "GOOGLE_APPLICATION_CREDENTIALS";
-/// Where `gcloud auth application-default login` puts it, in the user's folder.
+/// Where `gcloud auth application-default login` puts it, in the user's directory.
 const OF_GCLOUD: &str = ".config/gcloud/application_default_credentials.json";
-/// Another address of the machine's own server.
+/// Overrides the address of the metadata server.
 const MACHINE: &str = "GCE_METADATA_HOST";
-/// The right that we ask for.
+/// The OAuth scope.
 const SCOPE: &str = "https://www.googleapis.com/auth/pubsub";
-/// Longest life of what we sign, by Google's rules.
+/// The longest lifetime that Google allows for a signed assertion.
 const SIGNED_FOR_SECONDS: u64 = 3_600;
 
-/// Whoever gets tokens.
+/// The identity that requests tokens.
 pub enum Credentials {
     /// A service account whose key is ours.
     Account(Box<Account>),
-    /// A person who has once agreed: the form that asks in his name, and where.
+    /// An authorized user: the form with the refresh token, and the token endpoint.
     Person { form: String, token_uri: String },
-    /// The service account of this machine or container, whose own server at `host` gives out tokens.
+    /// The machine's or container's service account, with tokens from the metadata server at
+    /// `host`.
     Machine { host: String },
 }
 
@@ -44,7 +45,7 @@ pub struct Account {
     pub token_uri: String,
 }
 
-/// A file as Google gives it out.
+/// A credentials file from Google.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "snake_case")]
 enum File {

@@ -1,4 +1,5 @@
-//! A message in Pub/Sub's terms: CloudEvents attributes and headers are attributes, as Google's own binding has it.
+//! A message in Pub/Sub's terms: CloudEvents attributes and headers are attributes, as Google's own
+//! binding has it.
 
 use bytes::Bytes;
 use outbox_broker_kit::{Envelope, MessageFormat, Opened};
@@ -12,10 +13,10 @@ use crate::protocol::PubsubMessage;
 const PREFIX: &str = "ce-";
 /// The payload's media type.
 const CONTENT_TYPE: &str = "content-type";
-/// Namespace of ids that are made of others. It must never change: inboxes would not know old messages again.
+/// The namespace of derived ids. It must never change, or inboxes would not recognise old messages.
 const NAMESPACE: Uuid = Uuid::from_u128(0x9a53_41d7_06be_5c0f_a2e8_74c1_3d90_b56e);
 
-/// `message` as it travels. Whoever keeps an order says by which key.
+/// Encodes `message`. Ordered delivery needs an `ordering_key`.
 pub fn letter(message: &Pending, format: MessageFormat, ordering_key: Option<&str>) -> Bytes {
     let envelope = Envelope::new(message, format, PREFIX);
     let headers = envelope.headers.into_iter();
@@ -32,8 +33,8 @@ pub fn letter(message: &Pending, format: MessageFormat, ordering_key: Option<&st
     letter.encode_to_vec().into()
 }
 
-/// What came out of `subscription`. A message of another producer is known by the id that Google gave it, and its
-/// ordering key is its key.
+/// What came out of `subscription`. A message of another producer is known by the id that Google
+/// gave it, and its ordering key is its key.
 pub fn opened(mut letter: PubsubMessage, subscription: &str) -> Opened {
     let content_type = letter.attributes.remove(CONTENT_TYPE);
     let mut opened = Opened::of(letter.attributes, content_type, letter.data, PREFIX);

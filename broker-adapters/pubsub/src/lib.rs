@@ -1,12 +1,14 @@
 //! Google Pub/Sub, by its gRPC protocol.
 //!
-//! Google's own client buffers, and sends again what it has already been answered for; the port forbids both. So this
-//! is a small client of our own:
+//! Google's own client buffers, and resends messages whose outcome was already reported; the port
+//! forbids both. So this is a small client of our own:
 //!
-//! - [`ADAPTER`]: the line of the table that leads here.
+//! - [`ADAPTER`]: the entry in the table of adapters.
 //! - `options`: from an address to checked options.
-//! - `credentials`: who we are, by Google's files; `tokens`: what proves it for an hour.
-//! - `connection`: one connection for many calls, whose silence is noticed; `client` keeps one of them open.
+//! - `credentials`: reads Google's credential files; `tokens`: gets access tokens, which last an
+//!   hour.
+//! - `connection`: one connection for many calls, whose silence is noticed; `client` keeps one of
+//!   them open.
 //! - `protocol`: the messages of the calls. `classify` says what their errors mean.
 //! - `letter`: a message in Pub/Sub's terms, and back.
 //! - `publish`: the broker. `source`: a subscription, for consumers.
@@ -63,7 +65,7 @@ impl Endpoint for Options {
         (!is_google).then_some(outbox_broker_kit::CONNECTION_LIFETIME)
     }
 
-    /// Groups are subscriptions: whoever is to have all messages has one of his own.
+    /// The group is ignored. Each consumer that needs all messages must have its own subscription.
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let Some(name) = &self.subscription else {
             let problem = "a consumer requires a subscription. Hint: set the `subscription` \

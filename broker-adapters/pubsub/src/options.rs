@@ -30,7 +30,7 @@ pub const OPTIONS: &[OptionHelp] = &[
                emulator.",
     },
     MessageFormat::OPTION,
-    // Our own certificate is of no use to Google: it asks for none.
+    // Google does not use client certificates.
     Tls::OPTIONS[0],
 ];
 
@@ -61,7 +61,7 @@ impl Options {
         };
         let is_bare = project.port.is_none() && address.login().is_none();
         let legal_project = |b: u8| b.is_ascii_alphanumeric() || b == b'-';
-        // Google would refuse each message for it, as if that were the message's fault.
+        // Google would reject each message for it, as if that were the message's fault.
         let is_project = is_bare && project.name.bytes().all(legal_project);
         if !is_project || !matches!(address.path(), "" | "/") {
             return Err(address.error(example));
@@ -90,7 +90,7 @@ impl Options {
         Ok(self.topic_path(&name))
     }
 
-    /// Topics that are certain before there is a message.
+    /// Topics that are known without a message.
     pub fn known_topics(&self) -> Vec<String> {
         let known = self.topic.known().into_iter();
         known.map(|name| self.topic_path(&name)).collect()
@@ -106,7 +106,7 @@ impl Options {
         format!("projects/{}/subscriptions/{name}", self.project)
     }
 
-    /// Whether what is sent is read by the server alone.
+    /// Whether the connection uses TLS.
     pub fn is_secure(&self) -> bool {
         self.endpoint.scheme_str() == Some("https")
     }

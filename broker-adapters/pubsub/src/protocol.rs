@@ -1,5 +1,6 @@
-//! The messages of Pub/Sub's protocol, as far as we speak it: `google/pubsub/v1/pubsub.proto`, and one of
-//! `google/iam/v1/iam_policy.proto`. Written by hand, since generating them would need a compiler on every machine.
+//! The messages of Pub/Sub's protocol, as far as we speak it: `google/pubsub/v1/pubsub.proto`, and
+//! one of `google/iam/v1/iam_policy.proto`. Written by hand, since generating them would need a
+//! compiler on every machine.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -10,11 +11,11 @@ use prost::Message;
 /// A call that takes longer is ended by the server.
 pub const TIME_MAX: Duration = Duration::from_secs(20);
 
-/// A method, with the messages that go and come.
+/// An RPC, with its request and response types.
 pub trait Call: Message + Default + 'static {
     /// Its path.
     const PATH: &'static str;
-    /// How long nothing at all may come from a server that lives.
+    /// The longest silence of a healthy server.
     const SILENCE_MAX: Duration = Duration::from_secs(5);
     /// What comes back.
     type Answer: Message + Default + 'static;
@@ -36,12 +37,13 @@ pub struct PubsubMessage {
 pub struct Publish {
     #[prost(string, tag = "1")]
     pub topic: String,
-    /// Each is a [`PubsubMessage`]. On the wire that is the same, and one that is sent again is not encoded again.
+    /// Each is a [`PubsubMessage`]. On the wire that is the same, and one that is sent again is not
+    /// encoded again.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub messages: Vec<Bytes>,
 }
 
-/// Stands for every answer of which nothing is of interest.
+/// A response whose fields are ignored.
 #[derive(Clone, PartialEq, Message)]
 pub struct Nothing {}
 

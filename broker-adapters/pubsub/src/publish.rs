@@ -1,7 +1,8 @@
-//! What becomes of a batch.
+//! Publishes batches.
 //!
-//! A request is stored as a whole or not at all, and its messages have one ordering key. So each key has requests of
-//! its own, one after the other, and the keys go side by side; messages without one share theirs.
+//! A request is stored as a whole or not at all, and its messages have one ordering key. So each
+//! key has requests of its own, one after the other, and the keys go concurrently; messages without
+//! one share theirs.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -25,11 +26,12 @@ use crate::protocol::{GetTopic, Publish, TestIamPermissions};
 
 /// Messages of a request, by Google's own limit.
 const MESSAGES_MAX: usize = 1_000;
-/// Bytes of a request with more than one message. Google takes ten times as much, but nothing gets faster by it.
+/// Bytes of a request with more than one message. Google takes ten times as much, but nothing gets
+/// faster by it.
 const BYTES_MAX: usize = 1_000_000;
-/// Requests under way at a time: as many as Google takes over one connection.
+/// Requests in flight at a time: as many as Google takes over one connection.
 const REQUESTS: usize = 100;
-/// The right to publish, which says too that there is such a topic.
+/// The permission to publish. Having it also proves that the topic exists.
 const PUBLISH: &str = "pubsub.topics.publish";
 
 /// Publishes to the topics of one project.
@@ -41,13 +43,13 @@ pub struct PubsubBroker {
 /// What the requests of one batch have in common.
 struct Round<'b> {
     session: Session<'b>,
-    /// Closed when nobody gets through any more.
+    /// Closed when an outage stops the batch.
     turns: Semaphore,
     until: Instant,
 }
 
 impl Round<'_> {
-    /// Waits until another request may be under way; `None` when no further one is to begin.
+    /// Waits until another request may be in flight; `None` when no further one is to begin.
     async fn turn(&self) -> Option<SemaphorePermit<'_>> {
         let turn = self.turns.acquire().await.ok()?;
         (Instant::now() < self.until).then_some(turn)
@@ -63,7 +65,8 @@ impl PubsubBroker {
         })
     }
 
-    /// Publishes what goes to one topic: messages of one key in their order, or some that have none.
+    /// Publishes what goes to one topic: messages of one key in their order, or some that have
+    /// none.
     async fn send(&self, round: &Round<'_>, part: Batch) -> Answer {
         let key = part.messages[0].key.as_deref().filter(|_| part.ordered);
         let mut outcomes = vec![Outcome::Untried; part.messages.len()];
@@ -82,7 +85,7 @@ impl PubsubBroker {
         Answer { outcomes, stopped }
     }
 
-    /// Sends one request after the other, and says when nobody gets through any more.
+    /// Sends the requests in sequence, and reports an outage of the whole service.
     async fn send_to(
         &self,
         topic: &str,
@@ -104,7 +107,7 @@ impl PubsubBroker {
                 continue;
             };
             let class = match refusal.blame() {
-                // Which one it is, Google does not say: the halves are tried, in their order.
+                // Google does not identify the invalid message, so try both halves in order.
                 Blame::Message if request.len() > 1 => {
                     let middle = request.start + request.len() / 2;
                     requests.push_front(middle..request.end);
@@ -127,7 +130,8 @@ impl PubsubBroker {
         None
     }
 
-    /// Whether we may publish to `topic`. Nobody needs a right to ask that, but the emulator does not know the call.
+    /// Checks the permission to publish to `topic`. The call needs no permission itself, but the
+    /// emulator lacks it.
     async fn look(&self, session: &Session<'_>, topic: String) -> Result<(), Refusal> {
         let asked = TestIamPermissions {
             resource: topic.clone(),
@@ -160,7 +164,8 @@ impl Broker for PubsubBroker {
         self.options.topic.targets()
     }
 
-    /// Looks for the topics that are known before a message. Without any, an answer about another one will do.
+    /// Looks for the topics that are known before a message. Without any, a response about another
+    /// one will do.
     async fn check(&self) -> Result<(), CheckError> {
         let unavailable = |refusal: Refusal| CheckError::Unavailable(refusal.text);
         let session = self.client.session().await.map_err(unavailable)?;
@@ -184,7 +189,8 @@ impl Broker for PubsubBroker {
             Ok(session) => Round {
                 session: session.carrying(batch.messages.iter().map(Pending::size).sum()),
                 turns: Semaphore::new(REQUESTS),
-                // To connect may take longer than that, and the next batch would have to do it again.
+                // To connect may take longer than that, and the next batch would have to do it
+                // again.
                 until: Instant::now() + batch.patience,
             },
             Err(refusal) => return Answer::untried(batch, Stopped::Outage(refusal.text)),
@@ -197,7 +203,8 @@ impl Broker for PubsubBroker {
     }
 }
 
-/// Messages that were refused together. In order the first one fails, and those behind it are not tried.
+/// Fails messages that were rejected together. With `in_order`, only the first fails and the rest
+/// stay untried.
 fn fail(outcomes: &mut [Outcome], in_order: bool, class: Class, text: &str) {
     let failed = if in_order { 1 } else { outcomes.len() };
     outcomes[..failed].fill(Outcome::Failed(Failure {

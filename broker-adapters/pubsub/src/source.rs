@@ -1,8 +1,8 @@
 //! One subscription, for consumers.
 //!
-//! Google keeps a message from others for a while when it hands it out. Whoever still works on it says so in time; what
-//! a process that died had received comes again by itself. With order, the next messages of a key come when those
-//! before them are acknowledged, whichever process asks.
+//! Pub/Sub leases a delivered message until its ack deadline, which the consumer extends while it
+//! works. A dead process's messages are redelivered. With ordering, a key's next messages go to any
+//! process once the earlier ones are acknowledged.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -21,15 +21,16 @@ use crate::protocol::{Acknowledge, Call, ModifyAckDeadline, Pull};
 
 /// Deliveries named in one request: it may have 512 KiB.
 const BATCH: usize = 1_000;
-/// A process that says nothing of its messages for so long is gone.
+/// The ack deadline.
 const HELD_SECONDS: i32 = 30;
-/// Before the shortest time for which a subscription keeps a new delivery from others, ten seconds.
+/// The interval between deadline extensions. It is below a subscription's shortest ack deadline,
+/// ten seconds.
 const SAID_EVERY: Duration = Duration::from_secs(4);
 
 /// What one subscription hands out.
 pub struct Subscription {
     held: Arc<Held>,
-    /// Says of what is held that somebody works on it; begun with the first request.
+    /// The task that extends the held messages' ack deadline. The first request starts it.
     keeping: OnceLock<AbortOnDropHandle<()>>,
 }
 
@@ -41,7 +42,7 @@ struct Held {
 }
 
 impl Subscription {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub fn new(client: Client, path: String) -> Self {
         let held = Held {
             client,
@@ -60,7 +61,8 @@ impl Held {
         self.client.session().await?.call(call).await
     }
 
-    /// A call about single deliveries. One that is no longer ours comes again, and the inbox knows it.
+    /// A call about specific deliveries. An expired one is redelivered, and the inbox deduplicates
+    /// it.
     async fn settled<C: Call>(&self, call: C) -> Result<(), SourceError> {
         let answer = self.call(call).await;
         match answer {
@@ -79,7 +81,7 @@ impl Held {
         }
     }
 
-    /// Keeps what is held from others for so long, from now on.
+    /// Sets the ack deadline of the held messages.
     async fn hold(&self, seconds: i32) -> Result<(), SourceError> {
         let ids: Vec<_> = self.ids().iter().cloned().collect();
         for ids in ids.chunks(BATCH) {
@@ -129,7 +131,7 @@ impl Queue for Subscription {
         };
         let received = match self.held.call(call).await {
             Ok(answer) => answer.received_messages,
-            // There was no message for so long.
+            // The long poll ended without a message.
             Err(refusal) if refusal.code == Code::DeadlineExceeded => Vec::new(),
             Err(refusal) => return Err(self.held.outage(&refusal)),
         };

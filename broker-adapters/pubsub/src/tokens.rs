@@ -1,4 +1,4 @@
-//! Tokens: Google gives them out for an hour, and each call shows one.
+//! Access tokens. Each lasts an hour, and every call carries one.
 
 use std::error::Error;
 use std::time::Duration;
@@ -13,11 +13,12 @@ use tonic::metadata::{Ascii, MetadataValue};
 
 use crate::credentials::Credentials;
 
-/// A token is replaced when so much is left of it. A machine gives out its old one until four minutes before its end.
+/// A token is renewed this long before it expires. The metadata server returns the old one until
+/// four minutes before that.
 const RENEWED_BEFORE: Duration = Duration::from_secs(225);
-/// When there is no new one, and the old one still holds, we ask again after so long.
+/// The retry interval of a renewal while the old token is still valid.
 const PAUSE: Duration = Duration::from_secs(10);
-/// How long an answer may take.
+/// How long a response may take.
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 
 /// Gets tokens, and keeps the newest.
@@ -27,7 +28,7 @@ pub struct Tokens {
     newest: Mutex<Option<Token>>,
 }
 
-/// What a call shows.
+/// An access token.
 #[derive(Clone)]
 pub struct Token {
     pub header: MetadataValue<Ascii>,
@@ -66,7 +67,7 @@ impl Token {
 }
 
 impl Tokens {
-    /// Asks nobody yet.
+    /// Requests no token yet.
     pub fn new(credentials: Credentials) -> Result<Self, ConnectError> {
         let client = match credentials {
             // Only this machine can reach its metadata server.
@@ -76,7 +77,7 @@ impl Tokens {
         let client = client
             .timeout(ANSWERED_WITHIN)
             .redirect(reqwest::redirect::Policy::none())
-            // The option `ca` is about Pub/Sub's endpoint, and not about who gives out tokens.
+            // The option `ca` applies to Pub/Sub's endpoint, not to the token endpoint.
             .tls_backend_preconfigured(Tls::default().client_config()?)
             .build();
         let client = client.map_err(|error| ConnectError::Local(Box::new(error)))?;
@@ -87,7 +88,7 @@ impl Tokens {
         })
     }
 
-    /// One that still holds for a while.
+    /// Returns a token that is not about to expire.
     ///
     /// # Errors
     /// Why there is none, without secrets.
@@ -113,7 +114,7 @@ impl Tokens {
         Ok(newest.insert(token).clone())
     }
 
-    /// `token` was refused: the next call gets another one.
+    /// `token` was rejected: the next call gets another one.
     pub async fn forget(&self, token: &Token) {
         let mut newest = self.newest.lock().await;
         newest.take_if(|newest| newest.header == token.header);

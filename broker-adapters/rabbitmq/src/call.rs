@@ -1,9 +1,9 @@
 //! One batch on a connection, with a channel for each exchange.
 //!
-//! RabbitMQ closes a whole channel because of one message: its exchange is missing, its user may not write
-//! there, it is too large. So every exchange has a channel of its own, and the others go on. Of the messages
-//! that were under way on a closed channel nobody says which one was meant, nor which were stored: each must
-//! be sent again while it has the channel for itself.
+//! RabbitMQ closes a whole channel because of one message: its exchange is missing or forbidden, or
+//! it is too large. So each exchange has its own channel, and the others continue. The server
+//! reports neither which message caused the close nor which were stored, so each one in flight is
+//! resent alone.
 
 use std::collections::HashMap;
 use std::convert::Infallible;
@@ -21,23 +21,23 @@ use crate::classify::{Trouble, trouble};
 use crate::letter::Letter;
 use crate::session::{Line, Session, lock};
 
-/// What the server said of one message.
+/// The server's response to one message.
 #[derive(Debug, PartialEq)]
 pub enum Receipt {
     /// All queues that it was routed to have it.
     Stored,
-    /// It was routed to no queue: the server's words.
+    /// It was unroutable, with the server's reply text.
     Returned(String),
-    /// One of its queues has refused it.
+    /// One of its queues has rejected it.
     Rejected,
 }
 
-/// Who does not answer.
+/// What is not responding.
 #[derive(Clone, Debug)]
 enum Silence {
-    /// Somebody behind the server, such as a queue without a leader.
+    /// A part of the cluster, such as a queue without a leader.
     Queues,
-    /// The server itself: why.
+    /// The server itself, with the reason.
     Server(String),
 }
 
@@ -45,7 +45,7 @@ enum Silence {
 pub struct Call<'s> {
     pub session: &'s Session,
     lines: Mutex<HashMap<ShortString, Line>>,
-    /// Messages that came back and whose own confirmation was not seen yet, with the server's words.
+    /// Returned messages that await their confirmation, with the server's reply text.
     returned: Mutex<Vec<(ShortString, String)>>,
     silence: deadline::Silence,
     given_up: watch::Sender<Silence>,
@@ -70,11 +70,11 @@ impl<'s> Call<'s> {
         self.session.put_back(lock(&self.lines).drain());
     }
 
-    /// Sends a message and waits for what the server says; `alone`, when nothing else may be under way to its
-    /// exchange, so that what befalls the channel is meant for this message.
+    /// Sends a message and waits for its confirmation. With `alone`, nothing else is in flight to
+    /// its exchange, so a channel error must be about this message.
     ///
     /// # Errors
-    /// When the server says nothing of it, but something of the channel or the connection.
+    /// If the channel or the connection fails first.
     pub async fn send(&self, letter: &Letter, alone: bool) -> Result<Receipt, Trouble> {
         self.silence.sending(letter.payload.len());
         self.session.silence.sending(letter.payload.len());
@@ -93,8 +93,8 @@ impl<'s> Call<'s> {
             }
         };
         if receipt == Receipt::Rejected {
-            // A channel that first met a quorum queue while its leader was gone refuses for ever: the next
-            // message takes a new one.
+            // A channel that first met a quorum queue while its leader was gone rejects forever:
+            // the next message takes a new one.
             lock(&self.lines).retain(|_, other| !Arc::ptr_eq(other, &line));
         }
         Ok(receipt)
@@ -116,7 +116,7 @@ impl<'s> Call<'s> {
         let (stored, returned) = match confirmation.map_err(|e| self.trouble(&e))? {
             Confirmation::Ack(returned) => (true, returned),
             Confirmation::Nack(returned) => (false, returned),
-            // Every channel asks for them.
+            // Every channel enables confirms.
             Confirmation::NotRequested => (false, None),
         };
         self.silence.end();
@@ -127,8 +127,9 @@ impl<'s> Call<'s> {
             let text = message.reply_text.to_string();
             lock(&self.returned).push((id.clone(), text));
         }
-        // The client hands a returned message to whoever is confirmed next, which need not be its sender. All
-        // who were confirmed before us were woken before us: once they have spoken, we know whether we came back.
+        // The client attaches a returned message to the next confirmation, which may be another
+        // message's. Earlier confirmations woke their futures first, so after a yield they have
+        // recorded any return of this message.
         yield_now().await;
         let mut returned = lock(&self.returned);
         let ours = returned.iter().position(|(id, _)| *id == letter.id);
@@ -216,7 +217,8 @@ impl<'s> Call<'s> {
                     None => format!("RabbitMQ: {text}"),
                 }),
             };
-            // With its channel ends what the server still tries to hand to a queue: it is sent again.
+            // Closing the channel cancels what the server is still routing. Those messages are sent
+            // again.
             lock(&self.lines).clear();
             self.given_up.send_replace(silence);
             self.silence.restart();

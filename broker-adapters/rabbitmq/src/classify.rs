@@ -1,4 +1,4 @@
-//! What RabbitMQ and the client say, in the port's terms.
+//! Maps the errors of RabbitMQ and its client to the port's outcomes.
 
 use lapin::protocol::{AMQPErrorKind, AMQPSoftError};
 use lapin::{Error, ErrorKind};
@@ -7,17 +7,18 @@ use outbox_core::{Class, Failure};
 /// What an error is about.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Trouble {
-    /// The server has closed the channel, because of one of the messages that were under way on it.
+    /// The server has closed the channel, because of one of the messages that were in flight on it.
     Refused(Failure),
     /// The channel was closed already.
     Closed,
-    /// The server lives, but somebody behind it, such as a queue without a leader, does not answer.
+    /// The server is up, but a part of the cluster, such as a queue without a leader, does not
+    /// respond.
     Silent,
-    /// Nothing passes on this connection any more.
+    /// The connection is unusable.
     Connection(String),
 }
 
-/// What is the matter with a connection or channel that gave `error`.
+/// Classifies an error of a connection or channel.
 pub fn trouble(error: &Error) -> Trouble {
     match error.kind() {
         ErrorKind::ProtocolError(answer) => match answer.kind() {
@@ -57,7 +58,7 @@ fn refusal(kind: &AMQPSoftError, text: &str) -> Failure {
     failure(class, text)
 }
 
-/// A failure in the server's own words.
+/// A failure with the server's error text.
 pub fn failure(class: Class, text: &str) -> Failure {
     Failure {
         class,

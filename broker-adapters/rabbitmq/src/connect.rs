@@ -8,10 +8,10 @@ use tokio::time::timeout;
 
 use crate::options::Options;
 
-/// Connects to the first of the servers that lets us in.
+/// Connects to the first server that accepts the login.
 ///
 /// # Errors
-/// What each of them said, without secrets.
+/// Each server's error, without secrets.
 pub async fn connect(
     options: &Options,
     tls: Option<&RustlsConnector>,

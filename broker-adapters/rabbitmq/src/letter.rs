@@ -26,17 +26,17 @@ const EXPIRATION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
 /// RabbitMQ closes the channel on this `reply_to`, unless the publisher consumes the replies.
 const DIRECT_REPLY_TO: &str = "amq.rabbitmq.reply-to";
 
-/// Namespace of ids that are made of others. It must never change: inboxes would not know old messages again.
+/// The namespace of derived ids. It must never change, or inboxes would not recognise old messages.
 const NAMESPACE: Uuid = Uuid::from_u128(0x3c1e_0d62_7a4f_5b8e_9d17_52c8_e06b_41fa);
 
-/// A message with its place.
+/// An encoded message and its target.
 #[derive(Debug)]
 pub struct Letter {
     /// Where it is published; the default exchange has no name.
     pub exchange: ShortString,
     /// Its routing key.
     pub routing_key: ShortString,
-    /// By which a returned message is recognised.
+    /// Identifies the message if the server returns it.
     pub id: ShortString,
     /// Its properties, headers among them.
     pub properties: BasicProperties,
@@ -47,10 +47,11 @@ pub struct Letter {
 }
 
 impl Letter {
-    /// `message` as `options` want it, for a server that takes frames of `frame_max` bytes.
+    /// Encodes `message` according to `options`, for a server that takes frames of `frame_max`
+    /// bytes.
     ///
     /// # Errors
-    /// What AMQP has no room for.
+    /// If AMQP cannot represent the message.
     pub fn of(message: &Pending, options: &Options, frame_max: usize) -> Result<Self, String> {
         let envelope = Envelope::with_native_id(message, options.format, PREFIX);
         let mut bytes = PROPERTIES_MAX;
@@ -58,7 +59,8 @@ impl Letter {
         for (name, value) in envelope.headers {
             bytes += name.len() + value.len() + HEADER_OVERHEAD;
             let name = match &*name {
-                // By these RabbitMQ would send it to other queues, or refuse a text and end the channel.
+                // RabbitMQ routes by these headers, and closes the channel if their value is a
+                // string.
                 "CC" | "BCC" => format!("outbox-{name}").into(),
                 _ => name,
             };
@@ -82,7 +84,7 @@ impl Letter {
             .with_headers(headers);
         if !options.format.is_raw() {
             properties = properties.with_timestamp(created);
-            // A longer one stands among the headers only.
+            // A longer type appears only in the headers.
             if let Ok(kind) = short("type", kind.unwrap_or(&message.topic)) {
                 properties = properties.with_type(kind);
             }
@@ -127,7 +129,8 @@ fn short(what: &str, text: impl Into<String>) -> Result<ShortString, String> {
         .map_err(|_| format!("{what} {shown:?}… exceeds AMQP's limit of 255 bytes"))
 }
 
-/// What came out of `queue`. A message of another producer is known by its `message_id`, if it has one.
+/// What came out of `queue`. A message of another producer is known by its `message_id`, if it has
+/// one.
 pub fn opened(delivery: Delivery, queue: &str) -> Opened {
     let properties = delivery.properties;
     let headers = properties.headers().iter().flat_map(FieldTable::inner);
@@ -155,7 +158,8 @@ fn known_by(queue: &str, id: &str) -> Option<Uuid> {
     (!id.is_empty() && !known.is_nil()).then_some(known)
 }
 
-/// A header's value, unless it is a list or a table, such as those in which the server keeps its own notes.
+/// A header's value, unless it is a list or a table, such as those in which the server keeps its
+/// own notes.
 fn text(value: &AMQPValue) -> Option<String> {
     Some(match value {
         AMQPValue::LongString(text) => text.to_string(),

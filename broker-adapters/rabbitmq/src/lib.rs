@@ -1,13 +1,13 @@
 //! RabbitMQ behind the outbox's `Broker` port, by AMQP 0-9-1.
 //!
-//! - [`ADAPTER`]: the line of the table that leads from `amqp://…` to here.
+//! - [`ADAPTER`]: the entry for `amqp://…` in the table of adapters.
 //! - `options`: from an address to checked options.
-//! - `publish`: the `Broker`: what becomes of a batch.
+//! - `publish`: the `Broker` implementation.
 //! - `source`: one queue, for consumers.
 //! - `connect`: from options to an open connection.
 //! - `session`: that connection, with a channel for each exchange.
 //! - `letter`: a message in AMQP's terms.
-//! - `refusals`: places that take no messages for now.
+//! - `call`: one batch in flight, and its confirmations.
 //! - `classify`: the client's errors in the port's terms.
 
 mod call;
@@ -158,7 +158,7 @@ impl Endpoint for Rabbit {
         None
     }
 
-    /// Groups are the server's affair: whoever is to have all messages has a queue of its own.
+    /// The group is ignored. Each consumer that needs all messages must have its own queue.
     async fn source(&self, _group: &str) -> Result<Arc<dyn Source>, ConnectError> {
         let Some(name) = &self.options.queue else {
             let problem = "a consumer requires a queue. Hint: set the `queue` option";

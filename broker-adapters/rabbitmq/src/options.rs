@@ -13,10 +13,10 @@ use percent_encoding::percent_decode_str;
 
 const PORT: u16 = 5672;
 const TLS_PORT: u16 = 5671;
-/// What RabbitMQ lets in from its own machine when nobody has changed it.
+/// RabbitMQ's default user and password, which work only from localhost.
 const GUEST: &str = "guest";
-/// Seconds between signs of life on an idle connection; it is given up after twice as long. A publication
-/// that meets a silent server does not wait for that.
+/// The heartbeat interval in seconds. An idle connection times out after two. A publish detects a
+/// silent server sooner.
 const HEARTBEAT: u16 = 10;
 /// How long all servers together may take to accept a connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(5);
@@ -36,20 +36,22 @@ pub struct Options {
     pub mandatory: bool,
     /// Which exchange.
     pub exchange: Naming,
-    /// The exchange, if it is the same one for all messages and not the default one, which is always there.
+    /// The exchange, if it is the same one for all messages and not the default one, which is
+    /// always there.
     pub only_exchange: Option<String>,
-    /// Queues that messages go to by the default exchange, as far as their names are certain before there is one.
+    /// Queues that messages go to by the default exchange, as far as their names are certain before
+    /// there is one.
     pub known_queues: Vec<String>,
     /// Which routing key.
     pub routing_key: Naming,
-    /// How an event travels.
+    /// The message format.
     pub format: MessageFormat,
     /// What a consumer reads.
     pub queue: Option<String>,
 }
 
 impl Options {
-    /// What `address` says.
+    /// Parses the options of `address`.
     ///
     /// # Errors
     /// When something in it cannot be used.
@@ -152,7 +154,7 @@ fn check_name(name: &str) -> Result<(), String> {
     }
 }
 
-/// Without a path it is RabbitMQ's own first one, `/`, which `/` and `/%2F` stand for too.
+/// No path, `/` and `/%2F` all mean the default virtual host, `/`.
 fn vhost(address: &Address) -> Result<String, AddressError> {
     let name = address.path().trim_start_matches('/');
     if name.contains('/') {

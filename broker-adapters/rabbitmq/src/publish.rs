@@ -1,4 +1,4 @@
-//! What becomes of a batch.
+//! Publishes batches.
 
 use async_trait::async_trait;
 use lapin::options::{ExchangeDeclareOptions, QueueDeclareOptions};
@@ -21,7 +21,8 @@ use crate::session::Session;
 
 /// Messages in flight. With half as many, a quorum queue idles between its fsyncs.
 const WIDTH: usize = 2_000;
-/// A message from this size on is sent alone: the server may find it too large, and close its channel.
+/// A message from this size on is sent alone: the server may find it too large, and close its
+/// channel.
 const LARGE: usize = 256 * 1024;
 
 /// Publishes to the exchanges of one virtual host.
@@ -45,7 +46,7 @@ impl RabbitBroker {
         connect(&self.options, self.tls.as_ref()).await
     }
 
-    /// Sends one message, and again by itself when its channel was closed for one of many.
+    /// Sends one message. If its shared channel is closed, resends it alone.
     async fn send(&self, call: &Call<'_>, message: &Pending) -> Result<Outcome, Stopped> {
         let letter = match Letter::of(message, &self.options, call.session.frame_max()) {
             Ok(letter) => letter,
@@ -89,8 +90,8 @@ fn no_queue(letter: &Letter, text: &str) -> Failure {
     ))
 }
 
-/// Since RabbitMQ 4.2.6 a passive declare needs a permission that publishing does not need. A denial
-/// therefore proves nothing. It closes the channel.
+/// Since RabbitMQ 4.2.6 a passive declare needs a permission that publishing does not need. A
+/// denial therefore proves nothing. It closes the channel.
 fn unless_denied(declared: lapin::Result<()>) -> lapin::Result<()> {
     match declared {
         Err(error) if is_denied(&error) => Ok(()),
@@ -176,7 +177,7 @@ impl Broker for RabbitBroker {
                 answer
             }
         };
-        // One that is only blocked says itself when it is over.
+        // Keep a blocked connection, because the server reports when it is unblocked.
         if answer.stopped.is_none() || session.blocked().is_some() {
             session.keep();
         }

@@ -15,7 +15,8 @@ const CHANNELS_MAX: usize = 500;
 const BLOCKED: &str = "RabbitMQ has blocked all publishers because it is low on memory or disk \
                        space. Hint: run `rabbitmq-diagnostics alarms`";
 
-/// The channel of one exchange. Many publish side by side; whoever must be alone waits for them.
+/// The channel of one exchange. Concurrent publishes share the lock, and a message that is sent
+/// alone takes it exclusively.
 pub type Line = Arc<RwLock<Option<Channel>>>;
 
 /// A connection that concurrent calls share.
@@ -57,7 +58,7 @@ impl Session {
         self.opened_at.elapsed() >= CONNECTION_LIFETIME && self.blocked().is_none()
     }
 
-    /// Why the server lets nobody publish, if it has said so.
+    /// Why the server has blocked publishers, if it has.
     pub fn blocked(&self) -> Option<&'static str> {
         self.connection.status().blocked().then_some(BLOCKED)
     }

@@ -1,7 +1,7 @@
 //! One queue, for consumers.
 //!
-//! The server keeps for each connection what it has handed out, and gives it to another one, at its old place in
-//! the queue, when the connection ends before it was acknowledged.
+//! When a connection ends, the server requeues its unacknowledged deliveries at their old
+//! positions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -24,7 +24,7 @@ use crate::connect::connect;
 use crate::letter::opened;
 use crate::options::Options;
 
-/// How long the server may take to say goodbye. It notices by itself when we are gone.
+/// The timeout of a graceful close. The server also detects a dropped connection.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 /// How long a call waits for the server to confirm its acknowledgements.
 const SETTLED_WITHIN: Duration = Duration::from_secs(10);
@@ -52,12 +52,12 @@ struct Reading {
     consumer: Consumer,
     /// Dropped when nothing more is read.
     wanted: oneshot::Sender<()>,
-    /// Done when the server has taken back what was not acknowledged.
+    /// Completes when the server has requeued the unacknowledged deliveries.
     ended: JoinHandle<()>,
 }
 
 impl RabbitQueue {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub fn new(options: Options, tls: Option<RustlsConnector>, name: &str) -> Self {
         Self {
             options,
@@ -89,7 +89,7 @@ impl RabbitQueue {
         channel.basic_qos(most, BasicQosOptions::default()).await?;
         channel.tx_select().await?;
         let (queue, options) = (self.name.as_str().into(), BasicConsumeOptions::default());
-        // The server finds a name for us.
+        // The server generates the consumer tag.
         let consumer = channel.basic_consume(queue, "".into(), options, FieldTable::default());
         let consumer = consumer.await?;
         Ok((channel, consumer))
@@ -144,12 +144,13 @@ impl Queue for RabbitQueue {
         let mut reading = self.reading.lock().await;
         let Some(open) = &mut *reading else {
             *reading = Some(self.open().await?);
-            // There may be no message for long, and whoever was told of an outage learns that it is over.
+            // Return at once, so that the consumer learns that an outage has ended even if no
+            // message arrives.
             return Ok(Vec::new());
         };
         let received = self.next(open, most).await;
         if received.is_err() {
-            // What was received with the error comes again.
+            // The deliveries that arrived with the error are redelivered.
             *reading = None;
         }
         received
@@ -206,10 +207,10 @@ async fn acknowledge(queue: String, tags: Vec<Tag>) {
     }
 }
 
-/// Ends the connection as a whole once it is unwanted. The client cancels a consumer that is dropped before, and the
-/// server would give the next one what follows before what we still hold.
+/// Closes the whole connection once it is unwanted. Dropping the consumer first would cancel it,
+/// and the next consumer would get later messages before those still held here.
 async fn end(connection: Connection, consumer: Consumer, unwanted: oneshot::Receiver<()>) {
-    // Nobody sends anything: it ends with the sender.
+    // This completes when the sender is dropped.
     unwanted.await.ok();
     let closed = timeout(CLOSED_WITHIN, connection.close(SUCCESS, "OK".into())).await;
     if !matches!(closed, Ok(Ok(()))) {

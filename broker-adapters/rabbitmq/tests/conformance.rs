@@ -1,4 +1,4 @@
-//! The adapter in front of a real RabbitMQ.
+//! The adapter against a real RabbitMQ.
 
 mod properties;
 mod shutdown;
@@ -84,7 +84,8 @@ fn a_missing_queue_holds_up_its_own_messages_only() {
     });
 }
 
-/// The client hands a returned message to whoever is confirmed next, and it may come back before all others are on their way.
+/// The client attaches a returned message to the next confirmation, and it may return before all
+/// others are sent.
 #[test]
 fn a_message_that_no_queue_took_is_never_called_sent() {
     GROUND.run_among_others(async |stand: &RabbitStand| {
@@ -119,7 +120,7 @@ fn a_missing_queue_is_told_before_a_message_waits_for_it() {
     });
 }
 
-/// As RabbitMQ's own port for management: it waits for the end of a line, which AMQP's greeting has not.
+/// Like RabbitMQ's management port, it waits for a line ending, which AMQP's handshake lacks.
 #[tokio::test]
 async fn a_web_server_at_the_address_is_named() {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
@@ -203,13 +204,14 @@ fn a_forbidden_routing_key_holds_up_its_own_messages_only() {
         };
         let (failed, ()) = tokio::join!(relay.send([&held[..], &free].concat()), mending);
         assert!(failed.is_empty(), "{failed:?}");
-        // Those that shared the channel with a forbidden one may have been stored before it was closed.
+        // Those that shared the channel with a forbidden one may have been stored before it was
+        // closed.
         judge(&free, &stand.read("news", free.len()).await, false);
         judge(&held, &stand.read("secrets", held.len()).await, false);
     });
 }
 
-/// Ends with whoever has raised it, also when he fails: the server is everybody's.
+/// Clears the alarm when dropped, even if the test fails, because the server is shared.
 struct Alarm<'a>(&'a RabbitStand);
 
 impl<'a> Alarm<'a> {

@@ -1,8 +1,8 @@
-//! How far an error of the server reaches.
+//! Classifies the server's errors by scope.
 
 use redis::ServerError;
 
-/// Who else gets nothing through.
+/// The scope of an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Extent {
     /// The server takes nothing, or is no longer the one to ask.
@@ -11,11 +11,11 @@ pub(crate) enum Extent {
     Stream,
     /// This stream has moved to another server of the cluster.
     Moved,
-    /// Nobody knows: the message may be to blame.
+    /// The scope is unknown, so the message may be the cause.
     Message,
 }
 
-/// Goes by the code that begins an error, for its text differs between versions.
+/// Classifies by the error's leading code, because its text differs between versions.
 pub(crate) fn extent(error: &ServerError) -> Extent {
     extent_of(error.code(), error.details())
 }
@@ -24,13 +24,13 @@ pub(crate) fn extent(error: &ServerError) -> Extent {
 pub(crate) fn extent_of(code: &str, details: Option<&str>) -> Extent {
     let says = |part| details.is_some_and(|text| text.contains(part));
     match code {
-        // Full memory, a replica, still loading, a disk that failed, too few replicas, a cluster without a
-        // majority, a script that does not end, a login that was taken back.
+        // Full memory, a replica, still loading, a disk that failed, too few replicas, a cluster
+        // without a majority, a script that does not end, a login that was revoked.
         "OOM" | "READONLY" | "LOADING" | "MISCONF" | "NOREPLICAS" | "MASTERDOWN"
         | "CLUSTERDOWN" | "BUSY" | "UNKILLABLE" | "NOAUTH" | "WRONGPASS" | "DENIED" => {
             Extent::Server
         }
-        // What Redis says to a message of some size from somebody who is not logged in.
+        // Redis returns this for a large command from an unauthenticated client.
         "ERR" if says("unauthenticated") => Extent::Server,
         "ERR" if says("unknown command") || says("max number of clients") => Extent::Server,
         "ERR" if says("exhausted the last possible ID") => Extent::Stream,
@@ -47,7 +47,7 @@ pub(crate) fn is_unsupported(error: &ServerError) -> bool {
     error.code() == "NOPERM" || says("unknown command") || says("appendonly is disabled")
 }
 
-/// In the server's own words.
+/// The server's error text.
 pub(crate) fn said(error: &ServerError) -> String {
     format!("{} {}", error.code(), error.details().unwrap_or_default())
         .trim_end()

@@ -12,7 +12,7 @@ use crate::entry::{PREFIX, added};
 /// Media type of a body whose record names none.
 const UNKNOWN: &str = "application/octet-stream";
 
-/// The command that adds a record to `stream`, with headers that say where it lay and why it is dead.
+/// The command that adds a record to `stream`, with headers for its origin and its error.
 pub(crate) fn dead_letter(stream: &str, letter: &Buried) -> Cmd {
     let (record, error) = (&letter.record, &letter.error);
     let error = &error[..error.floor_char_boundary(ERROR_TEXT_BYTES_MAX)];

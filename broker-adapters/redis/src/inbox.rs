@@ -21,15 +21,16 @@ use crate::masters::Masters;
 use crate::options::{Options, RedisAddress};
 use crate::server::Refused;
 
-/// A claim that ends sooner is left alone: by the time that Redis is told, it may be another one's, or a mark.
+/// A claim with less time left is not released. By the time that Redis runs the delete, the key may
+/// be another claim or a mark.
 const GIVEN_BACK_WITHIN: Duration = Duration::from_secs(5);
 
 const CLAIMED: &str = "claimed";
 const APPLIED: &str = "applied";
 
 /// Remembers in Redis or Valkey which messages a consumer has applied. Its address is that of a
-/// [destination](crate::ADAPTER): `redis://:password@host:6379`, `redis+cluster://a,b,c`, `rediss+sentinel://…`, with its
-/// options for TLS. `replicas` and `fsync` hold for dead letters.
+/// [destination](crate::ADAPTER): `redis://:password@host:6379`, `redis+cluster://a,b,c`,
+/// `rediss+sentinel://…`, with its options for TLS. `replicas` and `fsync` hold for dead letters.
 pub type RedisInbox = WeakInbox<RedisMarks>;
 
 /// Where a [`RedisInbox`] keeps its marks.
@@ -38,10 +39,10 @@ pub struct RedisMarks {
     masters: RwLock<Option<Masters>>,
 }
 
-/// What keeps a message from others.
+/// A claim, which reserves a message for this process.
 pub struct RedisClaim {
     key: String,
-    /// From then on it may be somebody else's.
+    /// After this, another process may hold it.
     expires: Instant,
 }
 
@@ -79,14 +80,14 @@ impl Marks for RedisMarks {
         let standing = self.ask(&key, cmd("GET").arg(&key)).await?;
         match standing == Value::BulkString(APPLIED.into()) {
             true => Ok(Claimed::Applied),
-            // Or gone since, and free for the next look.
+            // Or the claim has just ended, which the next poll finds.
             false => Ok(Claimed::Others),
         }
     }
 
     async fn give_back(&self, claim: RedisClaim) {
         if Instant::now() + GIVEN_BACK_WITHIN < claim.expires {
-            // What is not given back runs out by itself.
+            // If the release fails, the claim expires.
             let _ = self.ask(&claim.key, cmd("DEL").arg(&claim.key)).await;
         }
     }
@@ -131,7 +132,7 @@ impl RedisMarks {
         Err(away(text))
     }
 
-    /// Waits until what the server of `key` has taken is where the address wants it to be.
+    /// Waits until the writes to the server of `key` are as durable as the address requires.
     async fn confirm(&self, key: &str) -> Result<(), InboxError> {
         let asked = self.options.confirmation;
         if !asked.is_asked() {
@@ -142,7 +143,8 @@ impl RedisMarks {
         confirmed.map_err(|unconfirmed| away(unconfirmed.text))
     }
 
-    /// The servers as they are known, for many at a time; or looked up anew, by one.
+    /// Returns the cached masters under a shared lock, or looks them up again under an exclusive
+    /// one.
     async fn masters(&self) -> Result<RwLockReadGuard<'_, Masters>, InboxError> {
         let known = RwLockReadGuard::try_map(self.masters.read().await, |known| {
             known.as_ref().filter(|masters| !masters.are_over())
@@ -150,7 +152,7 @@ impl RedisMarks {
         if let Ok(known) = known {
             return Ok(known);
         }
-        // The failed one is still a lock.
+        // The failed result still holds the lock.
         drop(known);
         let mut masters = self.masters.write().await;
         let found = Masters::found(&mut masters, &self.options).await;

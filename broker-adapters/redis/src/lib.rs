@@ -1,17 +1,19 @@
 //! Redis Streams (and Valkey's) behind the outbox's `Broker` port, and its groups for consumers.
 //!
-//! - [`ADAPTER`]: its line in the table of brokers; `docs/brokers/redis.md` is its page of the manual.
+//! - [`ADAPTER`]: the entry in the table of adapters; `docs/brokers/redis.md` is its page of the
+//!   manual.
 //! - `options`: from an address to checked options.
-//! - `publish`: messages side by side, those of a key one after the other, each with its own answer.
+//! - `publish`: messages concurrently, those of a key one after the other, each with its own
+//!   response.
 //! - `queue`: a group of one stream, for consumers.
-//! - `shelf`: all that streams hold, for those who only look.
+//! - `shelf`: reads streams without consuming.
 //! - `masters`: which servers take messages now: one, that of the sentinels, or those of a cluster.
 //! - `witness`: sentinels and replicas, which confirm that a master has not been replaced.
 //! - `server`: one connection; `progress`: its timeouts.
-//! - `classify`: how far an error of the server reaches.
+//! - `classify`: the scope of a server's error.
 //! - [`entry`]: a message as fields of a stream's entry.
-//! - [`RedisInbox`]: which messages were applied, for consumers whose effects are in no database; `dead`: the letters
-//!   that it keeps.
+//! - [`RedisInbox`]: which messages were applied, for consumers whose effects are in no database;
+//!   `dead`: the letters that it keeps.
 
 mod classify;
 mod dead;

@@ -71,10 +71,10 @@ pub static ADAPTER: Adapter = Adapter {
     configure: |address| Ok(Box::new(RedisAddress::of(address)?)),
 };
 
-/// Most replicas that can be asked for: enough for any, and no typing error.
+/// The maximum of the option `replicas`: enough for any deployment, and low enough to catch a typo.
 const REPLICAS_MAX: usize = 16;
 
-/// Everything that an address says.
+/// The parsed options of an address.
 #[derive(Clone)]
 pub(crate) struct RedisAddress {
     options: Options,
@@ -97,7 +97,7 @@ pub(crate) struct Options {
     pub format: MessageFormat,
 }
 
-/// How to find out who takes messages.
+/// How the masters are found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Deployment {
     Single,
@@ -106,7 +106,7 @@ pub(crate) enum Deployment {
     Cluster,
 }
 
-/// What there must be beyond the master's answer.
+/// The durability that is required beyond the master's reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Confirmation {
     pub replicas: usize,

@@ -1,9 +1,9 @@
-//! Messages side by side, those of a key one after the other, each with its own answer.
+//! Messages concurrently, those of a key one after the other, each with its own response.
 //!
-//! A server may refuse one message and take the next (full memory, a failover), so nothing goes behind a
-//! message of its key that is not answered. Transactions of many messages would spare a single hot key its
-//! round trips. But where the user `default` is off, as it should be, Redis 7 and some later servers forget
-//! every transaction when they load their append-only file.
+//! A server may reject one message and accept the next (full memory, a failover), so a key's next
+//! message waits for the previous reply. Transactions would save a hot key its round trips. But
+//! with the user `default` disabled, as it should be, Redis 7 and some later servers lose every
+//! transaction when they load their append-only file.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow::{self, Break, Continue};
@@ -26,7 +26,8 @@ use crate::server::Server;
 
 /// Pipelines in flight.
 const WIDTH: usize = 4;
-/// Messages of one pipeline. More share an fsync, but more are stored twice after a lost connection.
+/// Messages of one pipeline. More share an fsync, but more are stored twice after a lost
+/// connection.
 const PIPELINE_MAX: usize = 500;
 
 /// Publishes to the streams of one server, or of a cluster.
@@ -86,7 +87,7 @@ impl RedisBroker {
         }
     }
 
-    /// Has the servers confirm what was stored, and takes back that the rest was sent.
+    /// Asks the servers to confirm the writes, and retracts the outcomes of unconfirmed messages.
     async fn confirm(&self, masters: &Masters, batch: &Batch, answer: &mut Answer) {
         let mut stored = BTreeMap::<_, Vec<&Pending>>::new();
         for (message, outcome) in batch.messages.iter().zip(&answer.outcomes) {
@@ -138,7 +139,8 @@ impl RedisBroker {
         }
     }
 
-    /// What was stored by a server with a problem was not sent, nor was anything behind it.
+    /// Retracts the outcomes of messages on a server with a problem, and of the later ones with
+    /// their keys.
     fn take_back(
         &self,
         masters: &Masters,

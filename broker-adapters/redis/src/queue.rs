@@ -1,10 +1,11 @@
 //! A group of one stream, for consumers.
 //!
-//! The ids of a stream are pairs of numbers, which do not fit an offset, and a group keeps for each entry
-//! whether it was acknowledged: so a stream is a queue to consumers, and all processes of a group share it.
+//! The ids of a stream are pairs of numbers, which do not fit an offset, and a group keeps for each
+//! entry whether it was acknowledged: so a stream is a queue to consumers, and all processes of a
+//! group share it.
 //!
-//! An entry that was handed out and not acknowledged is another one's after [`GONE_AFTER`]. Whoever still
-//! works on it says so in time.
+//! Another process may claim an unacknowledged entry after [`GONE_AFTER`]. A consumer resets the
+//! idle time of the entries that it still works on.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex as StdMutex, MutexGuard, OnceLock, PoisonError};
@@ -23,11 +24,11 @@ use crate::masters::Masters;
 use crate::options::Options;
 use crate::server::Refused;
 
-/// All processes have the same name in their group: none is left behind by those that are gone.
+/// All processes share one consumer name, so dead ones leave no stale names in the group.
 const MEMBER: &str = "outbox";
-/// A process that says nothing of its entries for so long is gone.
+/// The idle time after which an entry counts as abandoned.
 const GONE_AFTER: Duration = Duration::from_secs(60);
-/// Longest wait for new entries, in milliseconds. Shorter than the wait for an answer.
+/// Longest wait for new entries, in milliseconds. Shorter than the wait for a response.
 const BLOCK_MS: u64 = 2_000;
 /// The cursor with which a scan of the pending entries begins and ends.
 const SCAN_START: &str = "0-0";
@@ -41,7 +42,7 @@ pub(crate) struct RedisQueue {
     reading: Mutex<Option<Masters>>,
     /// Where the next `XAUTOCLAIM` resumes its scan of the pending entries.
     cursor: Mutex<String>,
-    /// Says of what is held that somebody works on it; begun with the first entries.
+    /// The task that resets the held entries' idle time. The first entries start it.
     keeping: OnceLock<AbortOnDropHandle<()>>,
 }
 
@@ -73,7 +74,7 @@ impl RedisQueue {
         }
     }
 
-    /// What others have left, else what is new.
+    /// Reads abandoned entries, or new ones if there are none.
     async fn read(&self, most: usize) -> Result<Vec<Entry>, SourceError> {
         let Group { stream, name, .. } = &*self.group;
         let mut cursor = self.cursor.lock().await;
@@ -168,7 +169,7 @@ impl Group {
         }
     }
 
-    /// Says that the held entries have been idle for so long. Others take those that were left for long
+    /// Sets the idle time of the held entries. Other processes claim those that are idle for long
     /// enough.
     async fn set_idle(&self, idle: Duration) -> Result<(), SourceError> {
         let held: Vec<String> = self.held().iter().cloned().collect();
@@ -215,7 +216,7 @@ impl Queue for RedisQueue {
         let entries = self.read(most).await?;
         let mut held = self.group.held();
         let deliveries = entries.into_iter().filter_map(|(id, fields)| {
-            // The stream was trimmed while somebody held it.
+            // The entry was trimmed while it was pending.
             let mut message = opened(fields?);
             message.id = message.id.or_else(|| own_id(&self.group.stream, &id));
             held.insert(id.clone());

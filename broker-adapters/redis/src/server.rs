@@ -1,9 +1,9 @@
 //! One connection, in which a server does everything in the order in which it is sent.
 //!
-//! It never connects again by itself: when it breaks, the client drops what it has not sent yet, and
-//! everybody who waits is told. What had reached the server may still be done, also after we have said that
-//! it is unknown. All of that was sent in order, and is sent again in order from its first doubtful message
-//! on, so that nothing overtakes: it can only be there twice.
+//! It never reconnects. When it breaks, the client drops unsent commands and fails all waiting
+//! callers. Commands that reached the server may still run after their outcome was reported as
+//! unknown. They were sent in order, and are resent in order from the first doubtful one, so
+//! messages can be duplicated but not reordered.
 
 use std::collections::HashSet;
 use std::io;
@@ -34,13 +34,13 @@ const CONNECTED_WITHIN: Duration = Duration::from_secs(3);
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 /// How long replicas have to take what the master has.
 const COPIED_WITHIN: Duration = Duration::from_secs(3);
-/// Redis's own limit, where we may not ask for it.
+/// Redis's default limit, used if the setting cannot be read.
 const USUAL_VALUE_MAX: usize = 512 << 20;
 
 /// A server that we are logged in to.
 pub(crate) struct Server {
     pub address: String,
-    /// A longer value would cost us the connection, with everything that is on its way.
+    /// A longer value would cost us the connection, with everything that is in flight.
     pub value_max: usize,
     /// Why nothing is sent to it any more.
     problem: OnceLock<String>,
@@ -62,7 +62,7 @@ pub(crate) enum Refused {
 }
 
 impl Refused {
-    /// In the server's own words, where it has said any.
+    /// The server's error text, if it sent one.
     pub fn text(&self) -> String {
         match self {
             Self::Lost(problem) => problem.clone(),
@@ -75,7 +75,7 @@ impl Refused {
 #[derive(Clone, Debug)]
 pub(crate) struct Unconfirmed {
     pub text: String,
-    /// It cannot confirm such a thing.
+    /// The server does not support this kind of confirmation.
     pub is_unfit: bool,
 }
 
@@ -105,8 +105,8 @@ impl Server {
         timeout(CONNECTED_WITHIN, connecting).await.map_err(late)?
     }
 
-    /// Redis lets everybody connect, and wants a login only with the first command. Were that a message of some
-    /// size, it would answer with a protocol error, which says nothing of a login.
+    /// Redis checks authentication only at the first command. If that were a large message, it
+    /// would return a protocol error that does not mention the login.
     async fn expect_login(&self) -> Result<(), String> {
         match self.ask(&cmd("PING")).await {
             Err(Refused::By(error)) if error.code() == "NOAUTH" => Err(format!(
@@ -118,7 +118,7 @@ impl Server {
             Err(Refused::By(error)) if error.code() == "LOADING" => {
                 Err(format!("{}: {}", self.address, said(&error)))
             }
-            // Whoever may not even ask has logged in.
+            // A permission error also proves that the login succeeded.
             Ok(_) | Err(Refused::By(_)) => Ok(()),
             Err(Refused::Lost(problem)) => Err(problem),
         }
@@ -183,7 +183,7 @@ impl Server {
         redis::from_redis_value::<Vec<String>>(answer).ok()?.pop()
     }
 
-    /// Says so where a server forgets messages by its own settings, or where nobody tells.
+    /// Warns if the server's settings can lose messages, or cannot be read.
     pub async fn warn_of_forgetting(&self, asked: Confirmation) {
         let address = &self.address;
         let settings = ["appendonly", "appendfsync", "maxmemory-policy"];
@@ -204,7 +204,7 @@ impl Server {
         self.problem.get_or_init(|| problem.to_owned());
     }
 
-    /// The answer to one command.
+    /// The response to one command.
     pub async fn ask(&self, command: &Cmd) -> Result<Value, Refused> {
         let mut connection = self.connection.clone();
         let response = connection.send_packed_command(command);
@@ -237,7 +237,7 @@ impl Server {
         Err(problem)
     }
 
-    /// Waits until everything that was stored in this connection is where `asked` wants it to be.
+    /// Waits until this connection's writes are as durable as `asked` requires.
     pub async fn confirm(&self, asked: Confirmation) -> Result<(), Unconfirmed> {
         let Confirmation { replicas, fsync } = asked;
         let millis = COPIED_WITHIN.as_millis() as u64;
@@ -305,7 +305,7 @@ impl Server {
     }
 }
 
-/// What is to be said of a server's settings; `None` is one that we may not read.
+/// Returns the warnings about a server's settings. `None` is a setting that cannot be read.
 fn forgetting(
     appendonly: Option<&str>,
     appendfsync: Option<&str>,
@@ -317,7 +317,7 @@ fn forgetting(
         (Some("no"), _) => {
             warnings.push("this Redis loses messages when it restarts. Hint: set appendonly yes");
         }
-        // With this option the server itself answers for its disk.
+        // With this option the server confirms each fsync.
         _ if asked.fsync => {}
         (Some(_), Some("always")) => {}
         (Some(_), Some(_)) => warnings.push(

@@ -1,7 +1,7 @@
-//! All that a stream holds, for those who only look: no group is asked or changed.
+//! Reads a stream's retained entries, without using or changing a group.
 //!
-//! The id of an entry begins with the time at which it was stored, and the stream knows how many it has had: so it tells
-//! whether any were trimmed or deleted, and until when.
+//! An entry's id starts with its time of storage, and a stream counts all entries ever added.
+//! Together they show whether entries were trimmed or deleted, and up to when.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -22,7 +22,7 @@ use crate::masters::Masters;
 use crate::options::Options;
 use crate::server::Refused;
 
-/// Entries of one answer, each with a payload of a MiB at most.
+/// Entries of one response, each with a payload of a MiB at most.
 const ENTRIES: usize = 128;
 
 /// Entries before the result of a seek that are read, to see whether it can be trusted.
@@ -42,7 +42,7 @@ struct Stream {
     of: TopicPartition,
     /// The id of the entry that was read last.
     at: Id,
-    /// That of the last one when somebody asked for the stream.
+    /// The id of the last entry when the scan began.
     end: Id,
     /// When the first entry that was read was enqueued.
     oldest: Option<DateTime<Utc>>,
@@ -65,8 +65,8 @@ impl RedisShelf {
         }))
     }
 
-    /// Streams come with their first entry, and a server that does not write to the disk forgets them: one that is not
-    /// there has nothing.
+    /// Streams come with their first entry, and a server that does not write to the disk forgets
+    /// them: one that is not there has nothing.
     async fn stream(
         &self,
         name: &str,
@@ -211,7 +211,8 @@ impl Stream {
 }
 
 impl Servers {
-    /// Has the master of `stream` do all of that, one after the other; `None`: there is no such stream.
+    /// Runs the commands in order on the master of `stream`. Returns `None` if the stream does not
+    /// exist.
     async fn ask<const N: usize>(
         &self,
         stream: &str,
@@ -255,14 +256,15 @@ fn info(stream: &str) -> Cmd {
     info
 }
 
-/// What a stream says of itself.
+/// The state that a stream reports.
 struct State {
     /// `None`: it holds nothing.
     first: Option<Id>,
     last: Id,
-    /// Whether it has had more entries than it holds. Servers before Redis 7 do not know, and may have.
+    /// Whether it has had more entries than it holds. Servers before Redis 7 do not know, and may
+    /// have.
     has_lost: bool,
-    /// The server knows that.
+    /// Whether the server counts the entries ever added.
     counts_entries: bool,
     length: u64,
     /// The last one that was deleted by its id.
@@ -294,7 +296,7 @@ impl State {
         })
     }
 
-    /// What was stored before may have stood behind `read`, and is gone.
+    /// The time before which entries after `read` may have been removed.
     fn whole_since(&self, read: Id) -> Option<DateTime<Utc>> {
         // Entries are trimmed from the first one on.
         let first = self.first.unwrap_or(self.last);
@@ -304,11 +306,11 @@ impl State {
 }
 
 impl Id {
-    /// When it was given.
+    /// The time in the id.
     fn time(self) -> DateTime<Utc> {
         let millis = i64::try_from(self.0).ok();
         let time = millis.and_then(DateTime::from_timestamp_millis);
-        // Somebody has chosen it himself.
+        // A client chose this id, so it is not a time.
         time.unwrap_or_else(Utc::now)
     }
 }

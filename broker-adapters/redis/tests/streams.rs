@@ -76,7 +76,7 @@ async fn a_forgotten_login_is_told_by_the_check_and_holds_up_messages_of_any_siz
         text.contains("NOAUTH") && text.contains("Hint: put user:password@"),
         "{text}"
     );
-    // More than somebody who is not logged in may send.
+    // More than an unauthenticated client may send.
     let large = Pending {
         payload: vec![b'x'; 100_000].into(),
         ..pending(1, "orders", Some("a"))
@@ -192,7 +192,8 @@ async fn a_stream_that_is_something_else_holds_up_its_own_messages_only() {
     assert_eq!(read(server.url(), "taken", 1_000).await.len(), 1_000);
 }
 
-/// Kills a master under load, as often as `OUTBOX_KILLS` says, each with a replica that has everything.
+/// Kills a master under load, as often as `OUTBOX_KILLS` says, each with a replica that has
+/// everything.
 async fn loses_masters_and_no_message(mut cluster: Cluster, address: &str, topics: &[&str]) {
     const PART: usize = 3_000;
     let kills = std::env::var("OUTBOX_KILLS").map_or(2, |kills| kills.parse().expect("a number"));
@@ -211,8 +212,8 @@ async fn loses_masters_and_no_message(mut cluster: Cluster, address: &str, topic
             while self::masters(&cluster).await < masters {
                 tokio::time::sleep(LOOK_EVERY).await;
             }
-            // The next master needs a replica too. The sentinels may still be busy: nobody must take the old one
-            // for the master.
+            // The next master needs a replica too. The sentinels may still be busy: no client may
+            // mistake the old one for the master.
             cluster.nodes[master].restart().expect("it comes back");
         };
         let (failed, ()) = tokio::join!(relay.send(part.to_vec()), trouble);
@@ -253,7 +254,7 @@ async fn a_master_with_a_copy(cluster: &Cluster) -> usize {
     }
 }
 
-/// From the master that has the stream: the others refuse, or are replicas.
+/// From the master that has the stream: the others reject, or are replicas.
 async fn read_somewhere(cluster: &Cluster, topic: &str) -> Vec<Opened> {
     loop {
         let master = a_master_with_a_copy(cluster).await;

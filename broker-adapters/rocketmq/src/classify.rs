@@ -5,21 +5,21 @@ use outbox_core::Class;
 use crate::grpc::{Fault, Unanswered};
 use crate::proto::{OK, Status};
 
-/// Something that was not done.
+/// A failed request or message.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Refusal {
     pub blame: Blame,
     pub text: String,
 }
 
-/// Whom a refusal concerns.
+/// The scope of a failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blame {
     /// One message.
     Message(Class),
     /// Every message for this topic.
     Topic,
-    /// All messages: nobody gets through, or we are not let in.
+    /// All messages: the service is unreachable, or rejects the login.
     Everybody,
 }
 
@@ -35,10 +35,10 @@ impl From<Unanswered> for Refusal {
     }
 }
 
-/// Whether an answer says that it was done.
+/// Checks that a response's status is a success.
 ///
 /// # Errors
-/// When it was not: in the server's words.
+/// The server's error text.
 pub fn done(status: Option<Status>) -> Result<(), Refusal> {
     let status = status.unwrap_or_default();
     match status.code {
@@ -50,21 +50,21 @@ pub fn done(status: Option<Status>) -> Result<(), Refusal> {
     }
 }
 
-/// Codes are those of HTTP with two more digits. The broker's own are lost on the way through the proxy: what it
-/// holds against a message is an internal error too, and known by its words.
+/// Codes are HTTP's with two more digits. The proxy drops the broker's own codes, so a rejected
+/// message also arrives as an internal error, and is recognised by its text.
 fn blame(code: i32, text: &str) -> Blame {
     match code {
-        // Who we are, and what we may do, have the same code.
+        // Authentication and authorization errors share this code.
         40_100 if !text.contains("no permission") => Blame::Everybody,
         40_200 => Blame::Everybody,
-        // No right, no such topic, none of its kind, or its broker does not answer.
+        // The topic is forbidden, missing or of the wrong type, or its broker does not respond.
         40_100 | 40_300..=40_499 | 40_014 | 50_400 => Blame::Topic,
         // Its characters, its size, its properties.
         40_002 | 40_004..=40_007 | 40_009 | 41_300..=41_302 | 43_100..=43_101 => {
             Blame::Message(Class::Permanent)
         }
         50_000..=50_001 if text.contains("message is illegal") => Blame::Message(Class::Permanent),
-        // Too much at a time, a full disk, a replica that is behind: somebody will mend it.
+        // Throttling, a full disk or a lagging replica: none is permanent.
         40_800 | 42_900 | 50_000..=50_899 => Blame::Message(Class::Outage),
         _ => Blame::Message(Class::Transient),
     }

@@ -1,4 +1,4 @@
-//! One proxy of RocketMQ: who we are, and a method for each thing that it is asked.
+//! The client of one RocketMQ proxy: authentication, and a method for each RPC.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,28 +22,28 @@ use crate::proto::{
     QueryRouteRequest, QueryRouteResponse, Resource, SendMessageRequest,
 };
 
-/// How long all servers together may take until one of them has let us in.
+/// The total timeout for connecting and authenticating, across all servers.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(5);
-/// Longest wait for an answer. The proxy gives its broker two or three seconds.
+/// Longest wait for a response. The proxy gives its broker two or three seconds.
 pub const ANSWERED_WITHIN: Duration = Duration::from_secs(5);
 /// `AddressScheme` of a host's name.
 const DOMAIN_NAME: i32 = 3;
 
-/// A connection to one proxy, which has let us in.
+/// An authenticated connection to one proxy.
 pub struct Client {
     options: Arc<Options>,
     connection: Connection,
     /// `https://host:port`.
     origin: String,
-    /// Our name for as long as we are connected.
+    /// The client id of this connection.
     id: String,
 }
 
 impl Client {
-    /// Connects to the first server that lets us in.
+    /// Connects to the first server that accepts the login.
     ///
     /// # Errors
-    /// What each of them said, without secrets.
+    /// Each server's error, without secrets.
     pub async fn connect(
         options: &Arc<Options>,
         tls: Option<&TlsConnector>,
@@ -98,7 +98,8 @@ impl Client {
         Ok(client)
     }
 
-    /// Nothing is known of us yet, and the answer says so. But whoever answers is alive, and has looked at our login.
+    /// The proxy responds that it does not know this client yet. That still proves that it is up
+    /// and has checked the login.
     async fn greet(&self) -> Result<(), Refusal> {
         let sign_of_life = HeartbeatRequest {
             client_type: PRODUCER,
@@ -150,7 +151,7 @@ impl Client {
         done(answer.status)
     }
 
-    /// Asks for one answer.
+    /// Makes a unary call.
     pub async fn ask<A: Encoded + Default>(
         &self,
         method: &str,
@@ -166,8 +167,8 @@ impl Client {
         Ok(answer.unwrap_or_default())
     }
 
-    /// Begins a call that the server gives up after `within`. Unless it is the `last` word, the server keeps
-    /// listening.
+    /// Begins a call with the deadline `within`. Unless `last` is set, the request stream stays
+    /// open.
     pub async fn begin(
         &self,
         method: &str,
@@ -207,7 +208,7 @@ impl Client {
     }
 }
 
-/// What is said of a server that says nothing.
+/// The error for a timeout.
 pub fn silent(within: Duration) -> Unanswered {
     Unanswered {
         fault: Fault::Connection,
@@ -215,7 +216,7 @@ pub fn silent(within: Duration) -> Unanswered {
     }
 }
 
-/// Of the time, which proves that we know the secret.
+/// Signs the timestamp, to prove knowledge of the secret.
 fn signature(secret: &str, text: &str) -> String {
     let key = Key::new(HMAC_SHA1_FOR_LEGACY_USE_ONLY, secret.as_bytes());
     let tag = sign(&key, text.as_bytes());

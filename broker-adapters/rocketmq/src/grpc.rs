@@ -11,28 +11,28 @@ use prost::Message;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::task::AbortOnDropHandle;
 
-/// What may come before we have said that there is room again: a batch of large messages.
+/// The HTTP/2 flow-control window, which fits a batch of large messages.
 const WINDOW: u32 = 8 << 20;
 /// In front of each message: whether it is compressed, and its length.
 const PREFIX: usize = 5;
 /// gRPC's status for a message that is larger than the server takes.
 const RESOURCE_EXHAUSTED: &str = "8";
 
-/// A call without an answer.
+/// A call without a response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Unanswered {
     pub fault: Fault,
     pub text: String,
 }
 
-/// What is the matter when there is no answer.
+/// Why there is no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// What we have said is too large for the server.
+    /// The request is too large for the server.
     TooLarge,
-    /// The server has ended this call, and lives.
+    /// The server ended only this call.
     Call,
-    /// Nothing passes on the connection.
+    /// The connection is unusable.
     Connection,
 }
 
@@ -51,7 +51,7 @@ impl<E: Error + 'static> From<E> for Unanswered {
     }
 }
 
-/// One connection. What is under way on it ends with this.
+/// One connection. Dropping it ends its calls.
 pub struct Connection {
     requests: SendRequest<Bytes>,
     driver: AbortOnDropHandle<()>,
@@ -83,8 +83,8 @@ impl Connection {
         !self.driver.is_finished()
     }
 
-    /// Says `message`, and waits for the beginning of an answer. Unless it is the `last` word, the server keeps
-    /// listening for as long as the call lives.
+    /// Sends `message`, and waits for the response's headers. Unless `last` is set, the request
+    /// stream stays open for the life of the call.
     pub async fn call(
         &self,
         request: Request<()>,
@@ -109,7 +109,7 @@ impl Connection {
                 ),
             });
         }
-        // Where there is nothing to answer, the end stands in the head.
+        // A response without a body has its status in the headers.
         ended(&head.headers)?;
         Ok(Call {
             _said: said,
@@ -119,7 +119,7 @@ impl Connection {
     }
 }
 
-/// One call, whose answer is read message by message.
+/// One call, whose response is read message by message.
 pub struct Call {
     _said: SendStream<Bytes>,
     heard: RecvStream,
@@ -157,7 +157,8 @@ fn framed(message: &impl Message) -> Result<Bytes, Unanswered> {
     Ok(frame.freeze())
 }
 
-/// The next whole message. Nobody compresses who was not told that he may.
+/// The next complete message. It is never compressed, because the client does not offer
+/// compression.
 fn unframed(unread: &mut BytesMut) -> Option<Bytes> {
     let length = unread.get(1..PREFIX)?.get_u32() as usize;
     if unread.len() - PREFIX < length {
@@ -167,7 +168,7 @@ fn unframed(unread: &mut BytesMut) -> Option<Bytes> {
     Some(unread.split_to(length).freeze())
 }
 
-/// What the server says at the end of a call, if it says that something went wrong.
+/// Returns the error in a call's trailers, if any.
 fn ended(trailers: &HeaderMap) -> Result<(), Unanswered> {
     let text = |name| trailers.get(name).and_then(|value| value.to_str().ok());
     let Some(status) = text("grpc-status").filter(|status| *status != "0") else {

@@ -1,8 +1,8 @@
 //! A message in RocketMQ's terms.
 //!
-//! CloudEvents attributes are properties, named as CloudEvents' own libraries for RocketMQ name them; the message's
-//! own headers keep their names. Those that RocketMQ does not take as they are, are one JSON object in the property
-//! `headers`.
+//! CloudEvents attributes are properties, named as CloudEvents' own libraries for RocketMQ name
+//! them; the message's own headers keep their names. Those that RocketMQ does not take as they are,
+//! are one JSON object in the property `headers`.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, HashMap};
@@ -21,18 +21,18 @@ use crate::proto::{FIFO, GZIP, Message, NORMAL, Resource, SystemProperties, Time
 const PREFIX: &str = "CE_";
 /// The payload's media type.
 const CONTENT_TYPE: &str = "CE_contenttype";
-/// Where the headers are that are no properties of their own.
+/// The property for the headers that cannot be properties themselves.
 const REST: &str = "headers";
-/// Says `0` where there is no payload.
+/// Set to `0` for an empty payload.
 const LENGTH: &str = "content-length";
-/// What stands for no payload at all, since a body cannot be empty.
+/// Represents an empty payload, because a body cannot be empty.
 const NOTHING: Bytes = Bytes::from_static(&[0]);
 /// A group must be shorter.
 const GROUP_BYTES: usize = 64;
 /// Bytes of a digest that are enough to tell keys apart.
 const DIGEST_BYTES: usize = 16;
 
-/// Namespace of ids that are made of others. It must never change: inboxes would not know old messages again.
+/// The namespace of derived ids. It must never change, or inboxes would not recognise old messages.
 const NAMESPACE: Uuid = Uuid::from_u128(0x7b0d_94e1_2f35_5c6a_8e42_b1d7_09fa_63c8);
 
 /// `message` for `topic`, in order within its key or not.
@@ -99,7 +99,8 @@ fn json(headers: &BTreeMap<String, String>) -> String {
     escaped.collect()
 }
 
-/// RocketMQ has names in capitals or with two `_` for itself, loses empty values, and refuses control characters.
+/// RocketMQ has names in capitals or with two `_` for itself, loses empty values, and rejects
+/// control characters.
 fn is_property((name, value): &Header<'_>) -> bool {
     let is_capital = |b: u8| b.is_ascii_uppercase() || b.is_ascii_digit() || b == b'_';
     let is_reserved = name.bytes().all(is_capital) || name.starts_with("__");
@@ -107,8 +108,8 @@ fn is_property((name, value): &Header<'_>) -> bool {
     !value.is_empty() && !value.contains(char::is_control) && !is_reserved && !is_ours
 }
 
-/// The key, or its digest where a group cannot be so. A message without one is a group of its own: it waits for
-/// nobody.
+/// The key, or its digest if it is not a valid message group. A message without a key gets its own
+/// group, so nothing blocks it.
 fn group(message: &Pending) -> String {
     let Some(key) = message.key.as_deref() else {
         return message.id.to_string();
@@ -123,8 +124,8 @@ fn group(message: &Pending) -> String {
     bytes.map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// What came out of `topic`. A message of another producer is known by the id that its client gave it, and its group
-/// is its key.
+/// What came out of `topic`. A message of another producer is known by the id that its client gave
+/// it, and its group is its key.
 pub fn opened(message: Message, topic: &str) -> Opened {
     let system = message.system_properties.unwrap_or_default();
     let mut headers = message.user_properties;
@@ -159,7 +160,8 @@ fn known_by(topic: &str, id: &str) -> Uuid {
         .unwrap_or_else(|_| Uuid::new_v5(&NAMESPACE, format!("{topic}\n{id}").as_bytes()))
 }
 
-/// Java's older client compresses large bodies by itself, and not in the format that the protocol has a name for.
+/// Java's older client compresses large bodies by itself, and not in the format that the protocol
+/// has a name for.
 fn inflated(body: &[u8]) -> Option<Bytes> {
     let mut inflated = Vec::new();
     let read = match body.starts_with(&[0x1f, 0x8b]) {

@@ -1,12 +1,12 @@
 //! Apache RocketMQ 5 behind the outbox's `Broker` port, by the gRPC protocol of its proxy.
 //!
-//! - [`ADAPTER`]: the line of the table that leads from `rocketmq://…` to here.
+//! - [`ADAPTER`]: the entry for `rocketmq://…` in the table of adapters.
 //! - `options`: from an address to checked options, and the names of topics.
-//! - `publish`: the `Broker`: what becomes of a batch.
+//! - `publish`: the `Broker` implementation.
 //! - `source`: one topic, for consumers, as a `member` of their group.
 //! - `letter`: a message in RocketMQ's terms.
 //! - `classify`: its refusals in the port's terms.
-//! - `client`: what a proxy can be asked, with `proto`, its messages on the wire, and `grpc`, the way there.
+//! - `client`: the proxy's RPCs, with `proto` for their messages and `grpc` for the transport.
 
 mod classify;
 mod client;

@@ -24,9 +24,9 @@ use crate::proto::{
 
 /// Messages of a request, by the proxy's own limit.
 pub const BATCH: usize = 32;
-/// A process that says nothing of its messages for so long is gone.
+/// How long a received message stays invisible without an extension.
 pub const HIDDEN: Duration = Duration::from_secs(30);
-/// Between two signs of life.
+/// The heartbeat interval.
 const SAID_EVERY: Duration = Duration::from_secs(10);
 
 /// One of a consumer group, for one topic.
@@ -42,7 +42,7 @@ pub struct Member {
     tags: AtomicU64,
 }
 
-/// By which RocketMQ knows that a message is ours.
+/// The receipt handle of a held message.
 #[derive(Clone)]
 struct Receipt {
     message_id: String,
@@ -51,7 +51,7 @@ struct Receipt {
     since: Instant,
 }
 
-/// The proxy knows a member for as long as it can talk to him by this.
+/// The proxy keeps a member registered while this stream is open.
 pub struct Registration {
     pub client: Arc<Client>,
     /// Whether the group keeps order.
@@ -60,7 +60,7 @@ pub struct Registration {
 }
 
 impl Member {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub fn new(options: Arc<Options>, tls: Option<TlsConnector>, topic: &str, group: &str) -> Self {
         Self {
             options,
@@ -73,7 +73,7 @@ impl Member {
         }
     }
 
-    /// Connects, and says who we are.
+    /// Connects and registers.
     pub async fn register(&self) -> Result<Registration, SourceError> {
         let client = Client::connect(&self.options, self.tls.as_ref()).await;
         let client = Arc::new(client.map_err(SourceError::Outage)?);
@@ -116,7 +116,7 @@ impl Member {
         }
     }
 
-    /// From now on a message is ours.
+    /// Records a received message as held.
     pub fn hold(&self, message: Message) -> Delivery<u64> {
         let tag = self.tags.fetch_add(1, Ordering::Relaxed);
         let system = message.system_properties.clone().unwrap_or_default();
@@ -137,7 +137,8 @@ impl Member {
         client.ok_or_else(|| SourceError::Outage("not connected to RocketMQ".to_owned()))
     }
 
-    /// These are done with. What is no longer ours comes again, and the inbox knows it.
+    /// Acknowledges messages. One with an expired receipt is redelivered, and the inbox
+    /// deduplicates it.
     pub async fn acknowledge(&self, tags: &[u64]) -> Result<(), SourceError> {
         let client = self.client()?;
         let entries = {
@@ -163,7 +164,7 @@ impl Member {
         Ok(())
     }
 
-    /// Says again and again that we live, and work on what we hold.
+    /// Periodically sends a heartbeat, and extends the held messages' invisibility.
     pub async fn keep(&self) {
         loop {
             tokio::time::sleep(SAID_EVERY).await;
@@ -174,20 +175,20 @@ impl Member {
                 group: client.resource(&self.group),
                 client_type: SIMPLE_CONSUMER,
             };
-            // Whoever receives notices what is wrong.
+            // The receiving side reports any error.
             let _: Result<Answer, _> = client.ask("Heartbeat", &sign_of_life).await;
             self.hide(&client, SAID_EVERY, HIDDEN).await;
         }
     }
 
-    /// Gives back what we hold.
+    /// Releases the held messages.
     pub async fn release(&self) {
         if let Ok(client) = self.client() {
             self.hide(&client, Duration::ZERO, Duration::ZERO).await;
         }
     }
 
-    /// Hides what has been held for so long, from now on.
+    /// Makes the messages that have been held for `held_for` invisible for another `hidden`.
     async fn hide(&self, client: &Client, held_for: Duration, hidden: Duration) {
         let held = lock(&self.held).clone().into_iter();
         let held: Vec<_> = held

@@ -39,7 +39,7 @@ pub struct Options {
     pub format: MessageFormat,
     /// The topic, when all messages go to one.
     pub only_topic: Option<String>,
-    /// Topics whose names are certain before there is a message.
+    /// Topics whose names are known without a message.
     pub known_topics: Vec<String>,
     /// Which topic.
     pub(crate) naming: Naming,
@@ -82,7 +82,7 @@ impl Options {
     /// The topic where `message` goes.
     ///
     /// # Errors
-    /// When RocketMQ has no such names.
+    /// If the name is invalid in RocketMQ.
     pub fn topic_of(&self, message: &Pending) -> Result<String, String> {
         name_of(&self.naming.of(message))
     }

@@ -1,5 +1,5 @@
-//! RocketMQ's messages on the wire: of the package `apache.rocketmq.v2`, what is used here. Fields that are missing
-//! are passed over when they come, and not sent.
+//! The parts of the protobuf package `apache.rocketmq.v2` that this adapter uses. Omitted fields
+//! are ignored on receipt, and never sent.
 
 use std::collections::HashMap;
 
@@ -16,9 +16,9 @@ pub const NORMAL: i32 = 1;
 pub const FIFO: i32 = 2;
 /// `Encoding` of a compressed body.
 pub const GZIP: i32 = 2;
-/// `ClientType` of somebody who publishes.
+/// `ClientType` of a producer.
 pub const PRODUCER: i32 = 1;
-/// `ClientType` of somebody who receives and acknowledges by himself.
+/// `ClientType` of a consumer that receives and acknowledges explicitly.
 pub const SIMPLE_CONSUMER: i32 = 3;
 
 /// A topic or a consumer group.
@@ -135,7 +135,7 @@ pub struct SendMessageRequest {
     pub messages: Vec<Message>,
 }
 
-/// Every answer begins with its status. This is one of which the rest does not matter.
+/// Every response begins with its status. This is one of which the rest does not matter.
 #[derive(Clone, PartialEq, Encoded)]
 pub struct Answer {
     #[prost(message, optional, tag = "1")]
@@ -150,7 +150,7 @@ pub struct HeartbeatRequest {
     pub client_type: i32,
 }
 
-/// `kind` 1 is a tag, as which `*` stands for all.
+/// `kind` 1 filters by tag, and `*` matches all tags.
 #[derive(Clone, PartialEq, Encoded)]
 pub struct FilterExpression {
     #[prost(int32, tag = "1")]

@@ -19,7 +19,7 @@ use crate::letter::letter;
 use crate::options::Options;
 use crate::proto::{FIFO, MessageQueue, NORMAL};
 
-/// Messages under way at a time.
+/// Messages in flight at a time.
 const WIDTH: usize = 256;
 
 /// Topics of RocketMQ behind the port.
@@ -27,16 +27,16 @@ pub struct RocketBroker {
     options: Arc<Options>,
     tls: Option<TlsConnector>,
     client: tokio::sync::Mutex<Option<Client>>,
-    /// What each topic takes, once somebody has asked.
+    /// The type of each topic, looked up on first use.
     takes: Mutex<HashMap<String, Arc<OnceCell<Takes>>>>,
 }
 
 /// Which messages a topic takes.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Takes {
-    /// Those in order, each with its group.
+    /// FIFO messages, each with its group.
     InOrder,
-    /// Those that stand alone.
+    /// Unordered messages.
     Alone,
     /// Delayed or transactional ones.
     Others,
@@ -91,7 +91,8 @@ impl RocketBroker {
             Ok(topic) => topic,
             Err(text) => return failed(Class::Permanent, text),
         };
-        // All that are under way end together, also those that wait for somebody else's question about the topic.
+        // The timeout also covers waiting for another send's topic lookup, so all sends in flight
+        // end together.
         let sending = self.try_to_send(client, message, &topic, ordered);
         let within = deadline::for_bytes(ANSWERED_WITHIN, message.size());
         let sent = timeout(within, sending).await;
@@ -103,7 +104,7 @@ impl RocketBroker {
             Blame::Everybody => Err(Stopped::Outage(text)),
             Blame::Message(class) => failed(class, text),
             Blame::Topic => {
-                // It may have become another one.
+                // The topic's type may have changed.
                 self.known().remove(&topic);
                 failed(Class::Outage, text)
             }
@@ -170,8 +171,8 @@ impl Broker for RocketBroker {
     }
 
     async fn publish(&self, batch: &Batch) -> Answer {
-        // It is taken out for as long as it is used: when this future is dropped, so is the connection, with all
-        // that was under way on it.
+        // It is taken out for as long as it is used: when this future is dropped, so is the
+        // connection, with all that was in flight on it.
         let mut kept = self.client.lock().await;
         let client = match kept.take().filter(Client::is_open) {
             Some(client) => client,

@@ -1,8 +1,8 @@
 //! One topic as a consumer group reads it.
 //!
-//! RocketMQ hides a message from the rest of its group for a while when it hands it out. Whoever still works on it
-//! says so in time; what a process that died had received appears again by itself. In a group that keeps order, a
-//! queue hands out nothing more until all of that is done, whoever asks.
+//! RocketMQ hides a delivered message from the rest of its group for a time, which the consumer
+//! extends while it works. A dead process's messages reappear. In an ordered group, a queue
+//! delivers nothing more, to any member, until those are acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
@@ -26,34 +26,35 @@ use crate::proto::{
     ReceiveMessageResponse,
 };
 
-/// How long a broker may wait for new messages: between the proxy's own limits, which are 5 and 20 seconds.
+/// How long a broker may wait for new messages: between the proxy's own limits, which are 5 and 20
+/// seconds.
 const WAITS: Duration = Duration::from_secs(10);
-/// Between two looks whether the topic has come to further brokers.
+/// The interval between checks for new brokers of the topic.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 /// What a group has not read yet of one topic.
 pub struct RocketQueue {
     member: Arc<Member>,
     reading: Mutex<Option<Reading>>,
-    /// Says that we live; begun with the first request.
+    /// The heartbeat task. The first request starts it.
     keeping: OnceLock<AbortOnDropHandle<()>>,
 }
 
 /// A broker, and what it has handed out.
 type Answered = (String, Result<Vec<Message>, Refusal>);
 
-/// A question to each broker that has the topic.
+/// One long poll to each broker that has the topic.
 struct Reading {
     registration: Registration,
     brokers: BTreeSet<String>,
     looked: Instant,
     questions: FuturesUnordered<BoxFuture<'static, Answered>>,
-    /// Ours already, and not asked for yet.
+    /// Received, but not yet returned to the consumer.
     received: VecDeque<Delivery<u64>>,
 }
 
 impl RocketQueue {
-    /// Connects to nothing yet.
+    /// Does not connect yet.
     pub fn new(member: Member) -> Self {
         Self {
             member: Arc::new(member),
@@ -132,7 +133,7 @@ impl Reading {
 
     /// Waits for messages, or for as long as a broker waits for them.
     async fn next(&mut self, member: &Member) -> Result<(), SourceError> {
-        // Before anything is ours that would be forgotten with us.
+        // Do this before holding new messages, which an error here would drop.
         if self.looked.elapsed() > LOOK_EVERY {
             self.look(member).await?;
         }
@@ -150,7 +151,7 @@ impl Reading {
     }
 }
 
-/// Asks one broker for messages, and waits with it.
+/// Long-polls one broker.
 async fn receive(client: &Client, asked: &ReceiveMessageRequest) -> Result<Vec<Message>, Refusal> {
     let within = WAITS + ANSWERED_WITHIN;
     let received = timeout(within, async {
@@ -182,13 +183,14 @@ impl Queue for RocketQueue {
         let mut kept = self.reading.lock().await;
         let Some(reading) = &mut *kept else {
             *kept = Some(Reading::begin(&self.member).await?);
-            // There may be no message for long, and whoever was told of an outage learns that it is over.
+            // Return at once, so that the consumer learns that an outage has ended even if no
+            // message arrives.
             return Ok(Vec::new());
         };
         if reading.received.is_empty()
             && let Err(error) = reading.next(&self.member).await
         {
-            // The proxy may have forgotten us, too.
+            // The proxy may also have dropped the registration.
             *kept = None;
             return Err(error);
         }

@@ -1,4 +1,4 @@
-//! The adapter in front of a real RocketMQ, whose proxy asks for a login.
+//! The adapter against a real RocketMQ, whose proxy asks for a login.
 
 mod stand;
 
@@ -11,7 +11,7 @@ use outbox_rocketmq::ADAPTER;
 use stand::RocketStand;
 use tokio::time::sleep;
 
-/// Between two looks.
+/// The poll interval.
 const MOMENT: Duration = Duration::from_millis(50);
 
 outbox_broker_kit::conformance! {

@@ -1,7 +1,8 @@
 //! `inbox:NAME`: delivers to a consumer's queue in its database, without a broker.
 //!
 //! The address alone does not lead there, because only a store can open a database. Read it with
-//! [`InboxUrl::of`], and give [`InboxBroker`] a [`Store::queue_port`](outbox_core::Store::queue_port).
+//! [`InboxUrl::of`], and give [`InboxBroker`] a
+//! [`Store::queue_port`](outbox_core::Store::queue_port).
 
 mod broker;
 mod record;

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `log:./path`, `log:/path` | the one in that folder, opened in this process |
 //! | `log://host:port` | the one that `outbox broker` serves there |
-//! | `log://user:password@host:port` | … which wants to know who it is |
+//! | `log://user:password@host:port` | … with authentication |
 //! | `…?tls=true`, `…?ca=./ca.pem` | … over TLS, with the authorities of the system or of a file |
-//! | `…?certificate=./own.pem&private_key=./own.key` | … which wants to see a certificate |
+//! | `…?certificate=./own.pem&private_key=./own.key` | … with a client certificate |
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -157,7 +157,7 @@ impl Endpoint for LogAddress {
         })
     }
 
-    /// A folder may be open in another process, and is seen as it is now.
+    /// Another process may have the directory open, so this reads a snapshot.
     async fn held(&self) -> Result<Arc<dyn Source>, ConnectError> {
         let path = match &self.place {
             Place::Folder(path) => path.clone(),
@@ -170,8 +170,8 @@ impl Endpoint for LogAddress {
     }
 }
 
-/// How a client reaches the broker that serves the log at `address`; `None` of a folder and of other kinds
-/// of broker. For tools that look after it.
+/// The client options for the broker that serves the log at `address`, for admin tools. `None` for
+/// a directory or another kind of broker.
 ///
 /// # Errors
 /// When the address cannot be used.
@@ -182,7 +182,8 @@ pub fn served(address: &Address) -> Result<Option<ClientOptions>, AddressError> 
     })
 }
 
-/// The folder that `address` names; `None` of a broker. For tools that look without opening.
+/// The directory that `address` names, or `None` for a served log. For tools that inspect a log
+/// without opening it.
 ///
 /// # Errors
 /// When the address cannot be used.

@@ -18,11 +18,10 @@ use super::headers::HeaderWriter;
 use super::home::{Home, Stored, passing, permanent};
 use super::records::content;
 
-/// Where a record batch is ended and the next begun, in bytes. A reader in the middle of a batch
-/// decodes it from its front, so that large batches cost readers; 61 bytes of head for each.
+/// The target size of a record batch, in bytes. A consumer decodes a batch from its start, so large
+/// ones slow it down. Each batch costs a 61-byte header.
 const BATCH_BYTES_TARGET: usize = 128 * 1024;
-/// Part of an append that is left for what the encoded size exceeds its estimate by, and for the
-/// entries of its frame.
+/// 1/N of an append is reserved for its frame's entries, and for errors in the size estimate.
 const APPEND_MARGIN: usize = 8;
 /// Buffers kept for later batches: one batch in flight for each destination is the usual case.
 const BUFFERS_MAX: usize = 4;
@@ -31,11 +30,11 @@ const BUFFERS_MAX: usize = 4;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogBrokerOptions {
     /// Partitions of a topic that is created because a message names it. Default 16: enough for
-    /// sixteen consumers of one group. It cannot be changed later, for it decides where a key
+    /// sixteen consumers of one group. It cannot be changed later, because it decides where a key
     /// goes.
     pub partitions: u32,
-    /// Largest record, in bytes; a larger one fails for good. Default and most
-    /// [`limits::BATCH_BYTES`] less the head of its batch.
+    /// Largest record, in bytes; a larger one fails permanently. The default and maximum is
+    /// [`limits::BATCH_BYTES`] minus the batch header.
     pub record_bytes_max: usize,
 }
 
@@ -48,7 +47,7 @@ impl Default for LogBrokerOptions {
     }
 }
 
-/// Room for the head of a batch.
+/// Space for the batch header.
 const BATCH_OVERHEAD_BYTES: usize = 1024;
 
 /// The bundled log as a broker: ordered, fenced, and duplicate-proof.
@@ -60,7 +59,7 @@ const BATCH_OVERHEAD_BYTES: usize = 1024;
 pub struct LogBroker {
     home: Home,
     options: LogBrokerOptions,
-    /// Turns of messages without a key.
+    /// The round-robin counter for messages without a key.
     turn: AtomicU32,
     buffers: Mutex<Vec<Vec<u8>>>,
     watermarks: Mutex<Watermarks>,
@@ -111,8 +110,8 @@ impl LogBroker {
         }
     }
 
-    /// The partitions of each topic that `batch` names; topics that are not there are created.
-    /// `Err` inside for a topic that cannot be.
+    /// The partitions of each topic in `batch`. Missing topics are created, and an unusable one has
+    /// an inner `Err`.
     async fn topics(&self, batch: &Batch) -> Result<Topics, Stopped> {
         let mut topics = Topics::default();
         for message in &batch.messages {
@@ -241,8 +240,8 @@ impl LogBroker {
         Ok(())
     }
 
-    /// Encodes messages that are sorted by topic and partition. `Err`: one of them alone is larger than
-    /// its topic takes.
+    /// Encodes messages that are sorted by topic and partition. `Err`: one of them alone is larger
+    /// than its topic takes.
     fn encode(
         &self,
         batch: &Batch,
@@ -278,7 +277,7 @@ impl LogBroker {
                 }
                 let bytes = encoder.finish().bytes;
                 if bytes > bytes_max {
-                    // What is estimated is never too small, so it is a single record.
+                    // Estimates are upper bounds, so the oversized batch has a single record.
                     self.give_back(buffer);
                     let topic = topics.name(run[0].topic);
                     let text = format!(
@@ -302,7 +301,7 @@ impl LogBroker {
         })
     }
 
-    /// Gives each message its place, or its failure. Behind a message that failed, none of its
+    /// Assigns each message a partition or a failure. After a failure, no later message with that
     /// key may be stored.
     fn place(
         &self,
@@ -426,7 +425,7 @@ struct Placed {
     /// Which of [`Topics`].
     topic: usize,
     partition: u32,
-    /// At most so many bytes.
+    /// An upper bound of its size.
     bytes: usize,
 }
 
@@ -439,7 +438,7 @@ impl Placed {
 /// Leaves out messages that fail by themselves.
 ///
 /// # Errors
-/// When there is none of them: the next try would end as this one did.
+/// If there is no such message, because a retry would fail in the same way.
 fn leave_out(
     batch: &Batch,
     chosen: &mut Vec<Placed>,
@@ -464,7 +463,7 @@ fn leave_out(
     }
 }
 
-/// Leaves out what stands behind a message of its key that failed: none of that may be stored.
+/// Removes the messages that follow a failed one with the same key, which must not be stored.
 fn leave_out_failed_keys(
     batch: &Batch,
     chosen: &mut Vec<Placed>,
@@ -502,7 +501,7 @@ struct Topic {
     name: Arc<str>,
     /// How many it has, or why it cannot be used.
     partitions: Result<u32, Failure>,
-    /// Largest batch, as far as the log has said.
+    /// The batch size limit, as far as the log has reported it.
     batch_bytes_max: usize,
 }
 
@@ -515,7 +514,7 @@ impl Topics {
         });
     }
 
-    /// Messages of a page mostly share the name itself.
+    /// The messages of a page mostly share one allocation of the name.
     fn find(&self, name: &Arc<str>) -> Option<usize> {
         let same = self.0.iter().position(|t| Arc::ptr_eq(&t.name, name));
         same.or_else(|| self.0.iter().position(|t| t.name == *name))
@@ -533,7 +532,8 @@ impl Topics {
         self.0[topic].batch_bytes_max
     }
 
-    /// The log has said that it takes no larger batches there. Answers whether that is news.
+    /// Records the batch size limit that the log reported for a topic. Returns whether it is lower
+    /// than before.
     fn limit_batches(&mut self, name: &Arc<str>, bytes: usize) -> bool {
         let topic = self.find(name).map(|n| &mut self.0[n]);
         let topic = topic.filter(|topic| bytes < topic.batch_bytes_max);
@@ -558,7 +558,7 @@ fn publication(batch: &Batch, chosen: &[Placed]) -> Publication {
     }
 }
 
-// What a relay may send again must still be known.
+// The log must remember every record that a relay may send again.
 const _: () = assert!(limits::PUBLISHER_RECORDS >= outbox_core::limits::UNSETTLED_MAX);
 
 /// Consecutive messages whose estimates fit an append each.

@@ -163,7 +163,7 @@ impl Source for HeldLog {
                     let records = stretch.records.iter();
                     records.for_each(|record| topic.take(record, record.timestamp));
                 }
-                // Retention was faster.
+                // Retention removed the records meanwhile.
                 Err(SourceError::OffsetOutOfRange { first, .. }) => {
                     topic.begin(from.partition, *first, None);
                 }

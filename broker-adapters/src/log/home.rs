@@ -1,4 +1,4 @@
-//! Where the bundled log is: in this process, or behind an address.
+//! Access to the bundled log, in this process or over the network.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,11 +9,11 @@ use outbox_broker::client::{Client, ClientError, PublishAnswer, PublishRefusal};
 use outbox_core::{CheckError, Class, Failure, Stopped};
 use outbox_log_broker::{Append, AppendError, Log, TopicError, TopicOptions, limits};
 
-/// How long no topic is created after one found no room. A program that makes up names has thousands of them in a
-/// page, and each would cost all others two round trips.
+/// How long topic creation pauses after reaching the partition limit. A service that invents names
+/// has thousands in a page, and each would delay the other messages by two round trips.
 const FULL_FOR: Duration = Duration::from_secs(1);
 
-/// How long the number of a topic's partitions is believed. It only ever grows, and only by hand.
+/// How long a topic's partition count is cached. It only grows, and only by an operator's action.
 const TOPICS_TTL: Duration = Duration::from_secs(60);
 
 /// The bundled log, wherever it is.
@@ -25,27 +25,27 @@ pub(super) enum Home {
     There(Box<Remote>),
 }
 
-/// What was stored, or what need not be.
+/// The result of an append.
 pub(super) enum Stored {
-    /// All of it. The buffer may be used again.
+    /// Everything was stored. The buffer can be reused.
     New {
         buffer: Vec<u8>,
         /// The offset of the first record of each slice.
         first_offsets: Vec<i64>,
     },
-    /// Nothing was: these records are there already. `retried`: perhaps only since the first try of this append, whose
-    /// answer was lost.
+    /// Nothing was stored, because these records are duplicates. With `retried`, they may come from
+    /// this append's first attempt, whose response was lost.
     Already { indexes: Vec<usize>, retried: bool },
-    /// Nothing was: a batch is larger than its topic takes.
+    /// Nothing was stored, because a batch exceeds its topic's limit.
     TooLarge { topic: Arc<str>, limit: usize },
-    /// Nothing was: a record without a key is for a topic that is compacted.
+    /// Nothing was stored, because a compacted topic got a record without a key.
     NoKey { topic: Arc<str> },
-    /// Nothing was: the relay's user may not write to the topic.
+    /// Nothing was stored, because the relay's user may not write to the topic.
     Forbidden { topic: Arc<str> },
 }
 
 impl Home {
-    /// The log behind an address.
+    /// A log that is reached through `client`.
     pub fn there(client: Client) -> Self {
         Self::There(Box::new(Remote {
             client,
@@ -66,8 +66,8 @@ impl Home {
         })
     }
 
-    /// The number of partitions of a topic, which is created for `destination` if it is not there; or why it
-    /// cannot be.
+    /// Returns a topic's partition count, or why it is unusable. A missing topic is created for
+    /// `destination`.
     pub async fn topic(
         &self,
         name: &Arc<str>,
@@ -84,7 +84,8 @@ impl Home {
                 match log.create_topic(name, options).await {
                     Ok(options) => Ok(Ok(options.partitions)),
                     Err(TopicError::Append(error)) => Err(outage(&error)),
-                    // Somebody may delete a topic: its messages wait for that, and others go on.
+                    // Deleting a topic can free partitions, so these messages wait while others
+                    // continue.
                     Err(error @ (TopicError::Full { .. } | TopicError::FullFor { .. })) => {
                         Ok(Err(passing(error.to_string())))
                     }
@@ -95,7 +96,7 @@ impl Home {
         }
     }
 
-    /// Appends what has a publication.
+    /// Appends records that carry a publication.
     pub async fn append(&self, append: Append) -> Result<Stored, Stopped> {
         match self {
             Self::Here(log) => match log.append(append).await {
@@ -103,7 +104,7 @@ impl Home {
                     buffer: appended.buffer,
                     first_offsets: appended.first_offsets,
                 }),
-                // The log tells of a duplicate only when the original is durable.
+                // The log reports a duplicate only when the original is durable.
                 Err(AppendError::Duplicates { indexes }) => Ok(Stored::Already {
                     indexes,
                     retried: false,
@@ -133,13 +134,14 @@ impl Home {
     }
 }
 
-/// A log behind an address.
+/// A log that a broker serves.
 #[derive(Debug)]
 pub(super) struct Remote {
     client: Client,
-    /// Topics that are there, with their partitions, and when that was.
+    /// Existing topics, with their partition counts and the time of the lookup.
     topics: Mutex<HashMap<Arc<str>, (u32, Instant)>>,
-    /// When a topic last found no room, and what was said. All that were there then are in `topics`.
+    /// When topic creation last reached the limit, and the error. `topics` has all topics that
+    /// existed then.
     full: Mutex<Option<(Instant, String)>>,
 }
 
@@ -187,7 +189,7 @@ impl Remote {
         full.map(|(_, why)| why.clone())
     }
 
-    /// Learns which topics there are, so that none of those is taken for one that finds no room.
+    /// Loads the existing topics, so that the pause in topic creation does not affect them.
     async fn found_full(&self, error: &ClientError) -> Result<(), Stopped> {
         let topics = self.client.topics().await;
         let topics = topics.map_err(|error| Stopped::Outage(error.to_string()))?;
@@ -233,7 +235,8 @@ impl Remote {
             }
             Err(refusal) => refusal,
         };
-        // A topic may be gone, or have been made anew. Nor is it known any more which ones there were when others found no room.
+        // A topic may have been deleted or recreated. The list from when the limit was reached is
+        // stale too.
         self.known().clear();
         *self.full() = None;
         Err(refused(refusal))
@@ -268,8 +271,8 @@ fn is_permanent(error: &ClientError) -> bool {
 /// Kafka's code for what a policy forbids: here, more partitions.
 const POLICY_VIOLATION: i16 = 44;
 
-/// Whether only this topic cannot be used, until somebody grants the right or makes room: Kafka's codes for
-/// what a right or a policy forbids.
+/// Whether the error affects only this topic, until an operator grants a permission or frees
+/// partitions: Kafka's authorization and policy errors.
 fn is_of_the_topic(error: &ClientError) -> bool {
     const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
     let codes = [TOPIC_AUTHORIZATION_FAILED, POLICY_VIOLATION];
@@ -280,7 +283,7 @@ fn outage(error: &AppendError) -> Stopped {
     Stopped::Outage(error.to_string())
 }
 
-/// The topic cannot be used until somebody sees to it.
+/// A failure that lasts until an operator fixes the topic.
 pub(super) fn passing(text: String) -> Failure {
     Failure {
         class: Class::Outage,
@@ -288,7 +291,7 @@ pub(super) fn passing(text: String) -> Failure {
     }
 }
 
-/// A failure that another try would not mend.
+/// A failure that no retry can fix.
 pub(super) fn permanent(text: String) -> Failure {
     Failure {
         class: Class::Permanent,

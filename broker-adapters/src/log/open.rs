@@ -1,4 +1,4 @@
-//! The logs that this process has open, by folder.
+//! The logs that this process has open, by directory.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -10,11 +10,11 @@ use tokio::sync::Mutex;
 
 use super::folder;
 
-/// A folder can be opened once only, and several destinations and consumers may use it.
+/// A directory can be opened once only, and several destinations and consumers may use it.
 static OPEN_LOGS: Mutex<Option<HashMap<PathBuf, Weak<Log>>>> = Mutex::const_new(None);
 
-/// The log in the folder that `address` names, opened if this process does not have it open: for tools
-/// that look at it.
+/// The log in the directory that `address` names, opened if this process does not have it open: for
+/// tools that inspect it.
 ///
 /// # Errors
 /// When it names none, or the log cannot be opened.
@@ -43,7 +43,7 @@ pub(super) async fn open(path: &Path) -> Result<Arc<Log>, ConnectError> {
     Ok(log)
 }
 
-/// The same folder under every name: through links as far as it exists.
+/// Canonicalizes a directory's path, resolving symlinks in the part that exists.
 fn absolute(path: &Path) -> Result<PathBuf, ConnectError> {
     let path = std::path::absolute(path).map_err(|error| ConnectError::File {
         path: path.to_owned(),

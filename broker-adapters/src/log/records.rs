@@ -19,8 +19,8 @@ pub(super) fn content(message: &Pending) -> Result<Content<'_>, Failure> {
     Ok((message.record_key()?, message.record_value()?))
 }
 
-/// What `batches` say of a partition from `offset` on, until `max_bytes` of keys and payloads: without
-/// records of aborted transactions, of which (producer id, first offset) are given.
+/// Decodes `batches` from `offset` on, up to `max_bytes` of keys and payloads. Skips the aborted
+/// transactions, which are given as (producer id, first offset).
 pub(super) fn decode(
     from: &TopicPartition,
     offset: i64,
@@ -41,8 +41,8 @@ pub(super) fn decode(
     Ok(Stretch::new(next, records))
 }
 
-/// Hands on every record that consumers are shown, from `offset` on and with its uncompressed batch, until `take` leaves
-/// one. Answers the offset of what follows.
+/// Passes each visible record from `offset` on, with its uncompressed batch, until `take` declines
+/// one. Returns the next offset.
 pub(super) fn each(
     offset: i64,
     batches: &Bytes,
@@ -54,7 +54,7 @@ pub(super) fn each(
     while !rest.is_empty() {
         let header = match BatchHeader::verify(rest) {
             Ok(header) => header,
-            // Kafka may cut the last batch of an answer off.
+            // Kafka may truncate the last batch of a response.
             Err(BatchError::Short { .. }) if next > offset => break,
             Err(error) => return Err(unreadable(&error)),
         };
@@ -88,10 +88,10 @@ fn unreadable(error: &dyn std::fmt::Display) -> SourceError {
     SourceError::Permanent(error.to_string())
 }
 
-/// Which producers' batches are to be left out, at the batch that is being looked at: from the first
-/// offset of an aborted transaction to the marker that ends it.
+/// Tracks the producers whose batches are hidden: from an aborted transaction's first offset to its
+/// marker.
 struct Aborted {
-    /// To come, sorted by offset from last to first.
+    /// The transactions that have not begun yet, by descending offset.
     later: Vec<(i64, i64)>,
     open: BTreeSet<i64>,
 }

@@ -11,13 +11,15 @@ use uuid::Uuid;
 
 use super::records::decode;
 
-/// The bundled log as a source of records, for one consumer. Offsets of its group are kept in the log.
+/// The bundled log as a source of records, for one consumer. Offsets of its group are kept in the
+/// log.
 #[derive(Debug)]
 pub struct LogSource {
     log: Arc<Log>,
-    /// The topics that the consumer's offsets are of: one that is made again has the same name, and another id.
+    /// The topics that the consumer's offsets are of: one that is recreated has the same name, and
+    /// another id.
     topics: Mutex<BTreeMap<TopicPartition, Uuid>>,
-    /// The version of the log that [`Source::changed`] has told of.
+    /// The version of the log that [`Source::changed`] last reported.
     seen: AtomicU64,
 }
 
@@ -61,7 +63,8 @@ impl Source for LogSource {
 
     async fn committed(&self, group: &str, of: &TopicPartition) -> Result<i64, SourceError> {
         let partition = number(of)?;
-        // Before its offsets are looked up: they are of this topic then, or of one that is found out to be newer.
+        // Read the id before the offsets. They then belong to this topic, or to a newer one, which
+        // is detected.
         let id = self.log.topic_id(&of.topic);
         let (first, _) = self
             .log
@@ -84,7 +87,7 @@ impl Source for LogSource {
         // The range may have to come from the disk.
         let read = tokio::task::spawn_blocking(move || read(&log, &at, offset, max_bytes));
         let read = read.await.map_err(|e| SourceError::Outage(e.to_string()))?;
-        // No id comes back: if it is still this one, so it was all the time.
+        // Ids are never reused, so an unchanged id means that the topic was not recreated.
         if id.is_some() && id != now() {
             return Err(SourceError::Anew);
         }
@@ -114,7 +117,7 @@ impl Source for LogSource {
         let mut offsets = Vec::with_capacity(next.len());
         for (of, offset) in next {
             let topic_id = self.topics().get(of).copied();
-            // What was committed for a topic goes with it.
+            // Deleting a topic also deletes its committed offsets.
             if topic_id.is_none() || topic_id == self.log.topic_id(&of.topic) {
                 offsets.push(OffsetCommit {
                     topic_id,
@@ -135,8 +138,7 @@ impl Source for LogSource {
     }
 }
 
-/// Committed records from `offset` on. What is not for consumers, the ends of transactions and aborted
-/// records, is passed over.
+/// Committed records from `offset` on. Transaction markers and aborted records are skipped.
 fn read(
     log: &Log,
     from: &TopicPartition,

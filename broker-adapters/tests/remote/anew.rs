@@ -1,4 +1,4 @@
-//! A topic that is deleted and made again while somebody reads it, in the process and over the network.
+//! A topic that is deleted and recreated while a consumer reads it, locally and over the network.
 
 use outbox_broker_adapters::{Drain, DrainError, DrainPlan, DrainStep, LogSource};
 use outbox_log_broker::OffsetCommit;
@@ -49,7 +49,7 @@ async fn a_topic_that_was_made_again_is_read_from_its_first_record_however_many_
 
         rig.delete().await;
         rig.make(seq + 4..seq + 9).await;
-        // What was read of the old one is finished, and nobody has noticed yet.
+        // The consumer finishes the old topic's records before it notices the change.
         source.commit(GROUP, &at(3)).await.expect("nothing to do");
         assert_eq!(rig.committed(), None);
         let read = source.fetch(&of, 3, BYTES).await;

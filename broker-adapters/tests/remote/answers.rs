@@ -1,8 +1,9 @@
-//! Answers that are lost on their way.
+//! Lost responses.
 
 use super::*;
 
-/// An address that leads to `broker`, and ends the connection instead of the first answer to a request with records.
+/// An address that leads to `broker`, and ends the connection instead of the first response to a
+/// request with records.
 async fn losing_an_answer(broker: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
@@ -25,7 +26,7 @@ async fn losing_an_answer(broker: SocketAddr) -> SocketAddr {
     address
 }
 
-/// A request or an answer, with its length before it.
+/// A request or a response, with its length before it.
 pub async fn frame(stream: &mut TcpStream) -> std::io::Result<Vec<u8>> {
     let length = stream.read_u32().await?;
     let mut frame = length.to_be_bytes().to_vec();

@@ -44,7 +44,7 @@ async fn two_members_share_the_partitions_and_one_that_leaves_gives_its_own_to_t
     let second = source(&rig.url, "billing").await.expect("a source");
     let [one, two] = shared(&*first, &*second).await;
     assert_eq!((one.len(), two.len()), (2, 2));
-    // What is the other one's is not committed by us.
+    // A member does not commit another member's partitions.
     let foreign: Vec<_> = two.iter().map(|of| (of.clone(), 3)).collect();
     first
         .commit("billing", &foreign)
@@ -64,7 +64,7 @@ async fn two_members_share_the_partitions_and_one_that_leaves_gives_its_own_to_t
         .expect("the other one's partitions come over");
 }
 
-/// Under another name it would leave its earlier self behind, for which all others wait.
+/// With a new member id, the group would wait for the old one to time out.
 #[tokio::test]
 async fn a_member_that_a_rebalance_has_overtaken_keeps_its_name() {
     let rig = Rig::start().await;
@@ -114,7 +114,7 @@ async fn until_group_is(broker: SocketAddr, state: &str) {
     timeout(PATIENCE, looking).await.expect(state);
 }
 
-/// An address where the broker hears what a client asks for its share only when it is told so.
+/// A proxy that holds back a client's request for its assignment until it is notified.
 async fn with_late_shares(broker: SocketAddr) -> (SocketAddr, Arc<Notify>) {
     const SYNC_GROUP: [u8; 2] = [0, 14];
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");

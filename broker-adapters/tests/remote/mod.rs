@@ -1,4 +1,4 @@
-//! The bundled log behind an address, through the ports of the outbox.
+//! The bundled log over the network, through the outbox's ports.
 
 mod anew;
 mod answers;
@@ -43,7 +43,7 @@ impl Rig {
         Self { dir, server, url }
     }
 
-    /// Stops the broker and starts another one on its folder and address.
+    /// Stops the broker and starts another one on its directory and address.
     async fn restart(&mut self) {
         let port = self.server.local_addr().port();
         let fresh = Server::start(options(&self.dir.path().join("elsewhere"), 0)).await;
@@ -420,7 +420,7 @@ async fn a_broker_of_another_kind_that_takes_the_place_of_ours_is_sent_no_record
 }
 
 /// A broker that knows topics and stores whatever it is sent, without a word about publications.
-/// Answers how many Produce requests came; none may hold records.
+/// Returns how many Produce requests came; none may hold records.
 async fn stranger(listener: TcpListener) -> usize {
     let (mut stream, _) = listener.accept().await.expect("a client");
     let mut produced = 0;

@@ -16,14 +16,14 @@ use crate::session::{Session, is_away};
 /// Remembers in ZooKeeper which messages a consumer has applied. Its address is
 /// `zookeeper://user:password@a,b,c/folder`, the folder being `/outbox` unless it names one.
 ///
-/// `claimed_for` is the length of its session, at least 4 s and within the bounds that the server sets: a claim stands while the
-/// process lives, and for so long after it.
+/// `claimed_for` is the length of its session, at least 4 s and within the bounds that the server
+/// sets: a claim lasts while the process runs, and this long afterwards.
 pub type ZookeeperInbox = WeakInbox<ZookeeperMarks>;
 
 /// Where a [`ZookeeperInbox`] keeps its marks.
 pub struct ZookeeperMarks(Session);
 
-/// What keeps a message from others: a node that ends with our session.
+/// A claim on a message: an ephemeral node.
 pub struct ZookeeperClaim {
     id: Uuid,
     places: Places,
@@ -38,8 +38,8 @@ impl Marks for ZookeeperMarks {
         Session::new(address).map(Self)
     }
 
-    /// One round trip. A session's requests are answered in their order: the look sees every mark that was made before
-    /// our claim could be.
+    /// One round trip. A session's requests run in order, so the read sees every mark that precedes
+    /// the claim.
     async fn claim(
         &self,
         consumer: &str,
@@ -74,7 +74,7 @@ impl Marks for ZookeeperMarks {
             (Err(Error::NoNode), Ok(false)) => {
                 let folder = self.0.node(CreateMode::Persistent);
                 match client.mkdir(&places.claims(), &folder).await {
-                    // Free for the next look.
+                    // The next poll can claim it.
                     Ok(()) => return Ok(Claimed::Others),
                     Err(error) => error,
                 }
@@ -85,12 +85,12 @@ impl Marks for ZookeeperMarks {
     }
 
     async fn give_back(&self, claim: ZookeeperClaim) {
-        // Where it cannot be, its session is over, and with it the claim.
+        // If the delete fails, the session ends, and the claim with it.
         let path = claim.places.claim(claim.id);
         let _ = claim.client.delete(&path, None).await;
     }
 
-    /// Mark and claim change places at once.
+    /// Replaces the claim with a mark, atomically.
     async fn mark(&self, claim: &ZookeeperClaim, times: Times) -> Result<(), InboxError> {
         let client = self.0.client(times.claimed_for).await?;
         let (places, today) = (&claim.places, Utc::now().date_naive());
@@ -110,7 +110,7 @@ impl Marks for ZookeeperMarks {
             };
             let error = match changed {
                 Ok(()) => return Ok(()),
-                // An earlier try has done it, without an answer.
+                // An earlier attempt succeeded, but its response was lost.
                 Err(MultiWriteError::OperationFailed {
                     index: 0,
                     source: Error::NodeExists,

@@ -7,10 +7,11 @@ use outbox_broker_kit::Buried;
 use outbox_core::limits::ERROR_TEXT_BYTES_MAX;
 use serde_json::{Value, json};
 
-/// ZooKeeper refuses requests beyond 1 MiB, path and rights included.
+/// ZooKeeper refuses requests beyond 1 MiB, path and ACLs included.
 const NODE_BYTES_MAX: usize = 1_000_000;
 
-/// `letter` with the whole record; without its headers and payload where a node has no room for them. It is at its offset still.
+/// `letter` with the whole record; without its headers and payload where a node has no room for
+/// them. It is at its offset still.
 pub fn letter(letter: &Buried, now: DateTime<Utc>) -> Vec<u8> {
     let (record, error) = (&letter.record, &letter.error);
     let key = record.key.as_deref().map(String::from_utf8_lossy);

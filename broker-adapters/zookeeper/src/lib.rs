@@ -1,10 +1,11 @@
-//! ZooKeeper as a weak inbox: which messages were applied, for consumers whose effects are in no database.
+//! ZooKeeper as a weak inbox: which messages were applied, for consumers whose effects are in no
+//! database.
 //!
 //! - [`ZookeeperInbox`]: claims, marks and dead letters as nodes.
-//! - `places`: where each node is, and how old marks are found.
+//! - `paths`: the path of each node, and how old marks are found.
 //! - `session`: one session at a time, and what its errors mean.
-//! - `letter`: a dead letter as JSON.
-//! - `old`: removing the marks of days that are over.
+//! - `dead_letter`: a dead letter as JSON.
+//! - `prune`: removes the marks of expired days.
 
 mod inbox;
 mod letter;

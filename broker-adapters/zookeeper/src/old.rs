@@ -1,4 +1,4 @@
-//! Removing the marks of days that are over.
+//! Removes the marks of expired days.
 
 use chrono::NaiveDate;
 use futures_util::future::try_join_all;
@@ -9,7 +9,8 @@ use crate::places::Places;
 /// Marks that are removed at a time.
 const AT_ONCE: usize = 100;
 
-/// Removes the days before `first`. Others may be at the same; what is left over is found the next time.
+/// Removes the days before `first`. Other processes may do so concurrently, and the next run finds
+/// any leftovers.
 pub async fn remove_old(client: Client, places: Places, first: NaiveDate) {
     let days = places.days();
     let is_old = |day: &String| day.parse::<NaiveDate>().is_ok_and(|day| day < first);

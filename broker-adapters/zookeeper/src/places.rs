@@ -2,12 +2,12 @@
 //!
 //! | node, below the address' path | what it is |
 //! |---|---|
-//! | `CONSUMER/claimed/ID` | ephemeral: somebody works on the message |
+//! | `CONSUMER/claimed/ID` | ephemeral: a process is handling the message |
 //! | `CONSUMER/applied/2026-12-22/c4/ID` | it was applied on that day (UTC) |
 //! | `CONSUMER/dead/letter-0000000007` | a dead letter |
 //!
-//! ZooKeeper cannot forget by itself. So marks lie in a folder for each day, and whole days are removed. A day has
-//! 256 folders, since many clients read no list longer than 1 MiB, which is 26,000 ids.
+//! ZooKeeper does not expire these nodes. So marks are grouped by day, and whole days are removed.
+//! A day has 256 shards, because many clients cannot read a list over 1 MiB, which is 26,000 ids.
 
 use std::time::Duration;
 

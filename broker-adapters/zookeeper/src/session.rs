@@ -8,13 +8,13 @@ use tokio::sync::Mutex;
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error};
 
 const PORT: u16 = 2181;
-/// The shortest session, as with most servers. The client gives a connection up after two fifths of it: with less, a busy
-/// server would never answer in time.
+/// The shortest session timeout, as with most servers. The client drops a connection after two
+/// fifths of it, so with less a busy server would never respond in time.
 const SESSION_MIN: Duration = Duration::from_secs(4);
 /// Where nodes are, unless the address says otherwise.
 const FOLDER: &str = "/outbox";
 
-/// Servers, who we are there, and our session.
+/// The servers, the credentials and the current session.
 pub struct Session {
     servers: String,
     login: Option<Login>,
@@ -54,8 +54,8 @@ impl Session {
         })
     }
 
-    /// The session, which ends `time` after we do. A new one after an error: of what was asked with the last one, the answer
-    /// may be missing, and its claims are to end with it.
+    /// Returns the session, whose timeout is `time`. An error starts a new one, because a response
+    /// may have been lost and the old session's claims must end.
     pub async fn client(&self, time: Duration) -> Result<Client, InboxError> {
         let mut client = self.client.lock().await;
         if let Some(client) = &*client {
@@ -95,7 +95,7 @@ impl Session {
         InboxError::Outage(error.into())
     }
 
-    /// A node that only we may touch, if we have a name there.
+    /// Options for a node that only this user may access, if the address has a login.
     pub fn node(&self, mode: CreateMode) -> CreateOptions<'static> {
         mode.with_acls(match self.login {
             Some(_) => Acls::creator_all(),
@@ -104,7 +104,8 @@ impl Session {
     }
 }
 
-/// Whether the same may pass later: unless the server has said no, it may. A connection that breaks has many words for it.
+/// Whether a retry may succeed: true unless the server rejected the request. A broken connection
+/// appears as many different errors.
 pub fn is_away(error: &Error) -> bool {
     !matches!(
         error,

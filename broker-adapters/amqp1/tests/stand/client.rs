@@ -16,9 +16,9 @@ use outbox_test_servers::USER;
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// A message that is there comes sooner.
+/// Longer than any stored message takes to arrive.
 const ENOUGH: Duration = Duration::from_secs(30);
-/// The body of a message that we put behind all others.
+/// The body of the sentinel message that is sent last.
 const END: &str = "that was all";
 
 pub struct Client {
@@ -99,7 +99,7 @@ fn queue() -> Vec<Symbol> {
     vec![Symbol::from("queue")]
 }
 
-/// What AMQP has a field for stands there too.
+/// Values with a native AMQP field must appear there too.
 fn opened(message: Message<Body<Value>>) -> Opened {
     assert!(message.header.expect("a header").durable);
     let properties = message.properties.expect("properties");

@@ -1,4 +1,4 @@
-//! Real servers behind a proxy, looked at with a client of its own.
+//! Real servers behind a proxy, read with an independent client.
 
 pub mod client;
 
@@ -6,7 +6,7 @@ use outbox_broker_kit::Address;
 use outbox_broker_kit::conformance::{PASSWORD, Process, Proxy};
 use outbox_test_servers::LIMITED;
 
-/// A server and the way to it.
+/// A server and its proxy.
 pub struct Running {
     pub node: Process,
     pub proxy: Proxy,
@@ -22,7 +22,7 @@ impl Running {
         }
     }
 
-    /// The address through the proxy, for somebody whose rights can be taken away.
+    /// The address through the proxy, for a user whose permissions can be revoked.
     pub fn address(&self, password: &str) -> String {
         format!("amqp1://{LIMITED}:{password}@{}", self.proxy.address())
     }

@@ -1,4 +1,4 @@
-//! What both stands need: a reader of queues that is Amazon's own client.
+//! A queue reader on Amazon's own client, for both fixtures.
 
 use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use outbox_broker_kit::conformance::{PASSWORD, Proxy};
 use outbox_broker_kit::{Address, Opened};
 
-/// A message that is there comes sooner.
+/// Longer than any stored message takes to arrive.
 const ENOUGH: Duration = Duration::from_secs(30);
 
 /// Where the queue of `topic` is consumed.
@@ -62,7 +62,7 @@ impl Reader {
                 .expect("an answer")
                 .messages
                 .unwrap_or_default();
-            // What does not come by then is lost: the judge names it.
+            // A message that has not arrived by then is lost, which `judge` reports.
             if messages.is_empty() && (ids.len() >= count || last.elapsed() > ENOUGH) {
                 return read;
             }
@@ -91,7 +91,7 @@ pub fn name_of(topic: &str) -> String {
     format!("{}.fifo", topic.replace('.', "-"))
 }
 
-/// As a consumer is told to read it.
+/// Decodes a message as the manual describes.
 fn opened(message: Message) -> Opened {
     let attributes = message.message_attributes.unwrap_or_default().into_iter();
     let attributes = attributes.map(|(name, value)| (name, value.string_value.unwrap_or_default()));

@@ -5,12 +5,13 @@ use std::path::Path;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use tempfile::TempDir;
 
-/// An authority, `ca.pem`, and what it has signed for `localhost` and no other name: `server.pem`, with its key in
-/// `server.key`. For servers that want one file, `all.pem` has the key, the certificate and the authority.
+/// An authority, `ca.pem`, and what it has signed for `localhost` and no other name: `server.pem`,
+/// with its key in `server.key`. For servers that want one file, `all.pem` has the key, the
+/// certificate and the authority.
 pub fn certificates() -> TempDir {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-    // Two certificates with one name pass for one that has signed itself.
+    // A certificate with its issuer's name would look self-signed.
     params
         .distinguished_name
         .push(DnType::CommonName, "authority");

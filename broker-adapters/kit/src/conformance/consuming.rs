@@ -17,7 +17,7 @@ use crate::testing::pending;
 
 /// Keys of [`numbered`] messages.
 pub const KEYS: usize = 30;
-/// Nothing takes a third of it.
+/// Over three times the longest expected wait.
 const ENOUGH: Duration = Duration::from_secs(100);
 
 /// Key and number of each message, in the order in which they were applied.
@@ -88,7 +88,7 @@ pub fn effect_of(record: &Record) -> (String, usize) {
     (text(&record.key.clone().unwrap_or_default()), number)
 }
 
-/// Waits until so many messages are applied.
+/// Waits until `count` messages are applied.
 pub async fn applied(inbox: &Inbox, count: usize) {
     let waited = timeout(ENOUGH, inbox.until(|effects| effects.len() >= count)).await;
     let now = inbox.effects().len();

@@ -12,7 +12,8 @@ use tokio::time::timeout;
 
 use super::{PASSWORD, Stand, Weather, cases, logs};
 
-/// The runtime that server, clients and tests share: a client must not outlive the one it was made in.
+/// The runtime that server, clients and tests share: a client must not outlive the one it was made
+/// in.
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
@@ -20,13 +21,14 @@ static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {
     runtime.expect("a runtime can be started")
 });
 
-/// No test takes a third of it on two busy cores. One that waits for ever would keep the others from the server.
+/// Over three times the longest test on two busy cores. A hung test would block the others from the
+/// server.
 const ENOUGH: Duration = Duration::from_mins(5);
 
-/// A stand, started by the first test.
+/// The shared [`Stand`], which the first test starts.
 pub struct Ground<S> {
     stand: OnceCell<S>,
-    /// Whoever stops the server has it for himself.
+    /// A test that stops the server takes this exclusively.
     gate: RwLock<()>,
 }
 
@@ -39,7 +41,7 @@ impl<S: Stand> Ground<S> {
         }
     }
 
-    /// Runs one case, and looks through the log for secrets.
+    /// Runs one case, and searches the log output for secrets.
     pub fn run(&'static self, name: &str, case: impl AsyncFnOnce(&S)) {
         match cases::ALONE.contains(&name) {
             true => self.run_alone(case),
@@ -47,7 +49,7 @@ impl<S: Stand> Ground<S> {
         }
     }
 
-    /// Runs a test that leaves the server to others, too.
+    /// Runs a test that shares the server.
     pub fn run_among_others(&'static self, test: impl AsyncFnOnce(&S)) {
         logs::capture();
         RUNTIME.block_on(async {
@@ -58,7 +60,7 @@ impl<S: Stand> Ground<S> {
         logs::expect_without(PASSWORD);
     }
 
-    /// Runs a test that has the server for itself, and sets it right again.
+    /// Runs a test with exclusive use of the server, and restores the server afterwards.
     pub fn run_alone(&'static self, test: impl AsyncFnOnce(&S)) {
         logs::capture();
         RUNTIME.block_on(async {
@@ -77,7 +79,8 @@ impl<S: Stand> Ground<S> {
     }
 }
 
-/// What a task of the runtime said when it panicked has gone to the test that started the runtime.
+/// Prints a task's panic message again, because it was captured by the test that started the
+/// runtime.
 fn repeat(panic: &(dyn Any + Send)) {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     let text = text.or_else(|| panic.downcast_ref::<&str>().copied());

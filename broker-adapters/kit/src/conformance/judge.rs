@@ -1,4 +1,4 @@
-//! The ledger: what was sent beside what lies at the server.
+//! Compares what was sent with what the server stored.
 
 use std::collections::{HashMap, HashSet};
 
@@ -6,8 +6,8 @@ use outbox_core::Pending;
 
 use crate::Opened;
 
-/// Every message is there, nothing else is, and first appearances of a key are in order. `once`: nothing is
-/// there twice.
+/// Every message is there, nothing else is, and first appearances of a key are in order. `once`:
+/// nothing is there twice.
 pub fn judge(sent: &[Pending], stored: &[Opened], once: bool) {
     let seqs: HashMap<_, _> = sent.iter().map(|message| (message.id, message)).collect();
     let (mut seen, mut last, mut twice) = (HashSet::new(), HashMap::new(), 0);

@@ -1,4 +1,4 @@
-//! Everything that is logged, by whomever, in search of secrets.
+//! Captures all log output, to search it for secrets.
 
 use std::io;
 use std::sync::{Mutex, Once, PoisonError};
@@ -33,7 +33,7 @@ pub fn capture() {
     });
 }
 
-/// Shows the line that `secret` stands in.
+/// Fails with the line that contains `secret`, if any.
 pub fn expect_without(secret: &str) {
     let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
     let text = String::from_utf8_lossy(&logged).into_owned();

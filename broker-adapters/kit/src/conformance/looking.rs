@@ -1,4 +1,4 @@
-//! What somebody sees who only looks, as `outbox reconcile` does.
+//! Tests of reading without consuming, as `outbox reconcile` does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,9 +12,9 @@ use uuid::Uuid;
 use crate::testing::{batch, pending};
 use crate::{Adapter, Address};
 
-/// Nothing takes a third of it, also where the server is away.
+/// Over three times the longest expected wait, even if the server is unavailable.
 const ENOUGH: Duration = Duration::from_secs(60);
-/// How much later a place may be called whole than it is: clocks differ.
+/// The allowed clock skew in the time from which a target is reported complete.
 const CLOCKS_APART: TimeDelta = TimeDelta::seconds(10);
 
 /// The last of the messages that are published, or left out.
@@ -30,7 +30,7 @@ pub struct Seen {
 /// Looks for messages of `topics`.
 ///
 /// # Errors
-/// What the broker says, within a bounded time.
+/// The broker's error, within a bounded time.
 pub async fn look(
     adapter: &Adapter,
     address: &Address,
@@ -58,7 +58,8 @@ pub async fn look(
     Ok(Seen { times, log })
 }
 
-/// Publishes thousands of messages of `topics`, some twice and some not at all, and expects exactly those to be seen.
+/// Publishes thousands of messages of `topics`, some twice and some not at all, and expects exactly
+/// those to be seen.
 pub async fn expect_exactly_what_was_published(
     adapter: &Adapter,
     address: &Address,
@@ -153,7 +154,7 @@ impl Seen {
         })
     }
 
-    /// Of `topic` everything is known that was stored from `time` on, and nothing older; `None`: everything is.
+    /// Expects `topic` to be reported complete from `time` on, or entirely if `time` is `None`.
     pub fn expect_whole_since(&self, topic: &str, time: Option<DateTime<Utc>>) {
         let since = self.log.held_since(topic);
         let is_right = match (since, time) {

@@ -1,9 +1,9 @@
-//! What every adapter must do, tried in front of its real server.
+//! The conformance suite, which every adapter runs against its real server.
 //!
-//! An adapter's test binary has a [`Stand`]: how to start the server, how to look into it with a client that
-//! is not ours, and how to make it refuse. [`conformance!`](crate::conformance!) turns the [`cases`] into
-//! tests. A case that a kind of broker cannot pass is left out by name and with the reason; one that is
-//! neither run nor left out is a failure.
+//! An adapter's test binary implements [`Stand`], the fixture that starts the server, reads it with
+//! an independent client, and makes it reject messages. [`conformance!`](crate::conformance!) turns
+//! the [`cases`] into tests. A case that a broker cannot pass must be excluded by name with a
+//! reason, or the suite fails.
 //!
 //! ```text
 //! outbox_broker_kit::conformance! {
@@ -39,18 +39,18 @@ pub use process::Process;
 pub use proxy::{MARKER, Proxy, Weather};
 pub use relay::{Progress, Relay};
 
-/// The password of the user that a stand makes. No log line may hold it.
+/// The password of the fixture's user. No log line may contain it.
 pub const PASSWORD: &str = "hush-5f1c9e";
 
-/// An adapter and its real server.
+/// A test fixture: an adapter and its real server.
 ///
-/// One is started for each test binary, and used by many tests at a time, each with topics of its own; those
-/// that stop the server have it for themselves. All calls come from one runtime.
+/// One is started for each test binary, and used by many tests at a time, each with topics of its
+/// own; those that stop the server have it for themselves. All calls come from one runtime.
 #[async_trait]
 pub trait Stand: Send + Sync + Sized + 'static {
     /// A payload that the server must take.
     const LARGEST: usize = 1 << 20;
-    /// A payload that the server refuses, as it is set up here.
+    /// A payload that the server rejects, as it is set up here.
     const TOO_LARGE: usize = 4 << 20;
 
     /// Whether a timeout, a dropped connection or a missing target can also be the fault of one
@@ -58,16 +58,16 @@ pub trait Stand: Send + Sync + Sized + 'static {
     /// cases retry that like an outage.
     const HAS_AMBIGUOUS_FAILURES: bool = false;
 
-    /// Whether the server keeps the messages of a key in order when some of them come again to its consumers.
+    /// Whether the server keeps the messages of a key in order when some of them are redelivered.
     const CONSUMED_IN_ORDER: bool = true;
 
     /// Starts the server behind a [`Proxy`].
     async fn start() -> Self;
 
-    /// What is tried.
+    /// The adapter under test.
     fn adapter(&self) -> &'static Adapter;
 
-    /// What the adapter's connections go through: all of them.
+    /// The proxy for all of the adapter's connections.
     fn proxy(&self) -> &Proxy;
 
     /// The server's process.
@@ -76,16 +76,16 @@ pub trait Stand: Send + Sync + Sized + 'static {
     /// The address through the proxy, of a user whose right password is [`PASSWORD`].
     fn address(&self, password: &str) -> Address;
 
-    /// The address of the server's TLS listener under a name, with the authority that signed its certificate
-    /// for `localhost`, and for no other name.
+    /// The address of the server's TLS listener under a name, with the authority that signed its
+    /// certificate for `localhost`, and for no other name.
     async fn tls_address(&self, host: &str) -> Address {
         unreachable!("nobody made a TLS listener for {host}: leave the case out, with the reason")
     }
 
-    /// Makes the place where messages of `topic` go: a topic, a queue with its binding, a stream.
+    /// Creates the target of `topic`: a topic, a queue with its binding, or a stream.
     async fn create(&self, topic: &str);
 
-    /// The same for those who consume `topic` and want the messages of a key in order.
+    /// Creates the target for consumers that need per-key order.
     async fn create_for_consumers(&self, topic: &str) {
         self.create(topic).await;
     }
@@ -95,25 +95,26 @@ pub trait Stand: Send + Sync + Sized + 'static {
         unreachable!("nobody consumes {topic}: leave the case out, with the reason")
     }
 
-    /// What lies in the place of `topic`, in the server's order, by a client that is not ours: waits for at
-    /// least `count` different messages, and gives everything that is there. Called once for each topic.
+    /// Reads the target of `topic` in the server's order, with an independent client. Waits for at
+    /// least `count` distinct messages, and returns all that it has. Called once per topic.
     async fn read(&self, topic: &str, count: usize) -> Vec<Opened>;
 
-    /// Has the place of `topic` refuse messages. It was not created before when it is to be missing.
+    /// Makes the target of `topic` reject messages. For [`Refusal::Missing`], it has not been
+    /// created.
     async fn spoil(&self, topic: &str, refusal: Refusal) {
         unreachable!("{topic} cannot be made {refusal:?}: leave the case out, with the reason")
     }
 
-    /// Has it take messages again, or for the first time.
+    /// Makes the target accept messages.
     async fn mend(&self, topic: &str, refusal: Refusal) {
         unreachable!("{topic} cannot be {refusal:?}: leave the case out, with the reason")
     }
 }
 
-/// Why one place takes no messages while others do.
+/// Why one target rejects messages while others accept them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// There is no such place.
+    /// It does not exist.
     Missing,
     /// Our user may not write there.
     Forbidden,
@@ -127,14 +128,14 @@ pub trait Server: Send + Sync {
     fn kill(&self);
     /// Starts it again at the same port, and waits until it serves. Does nothing when it runs.
     fn restart(&self);
-    /// SIGSTOP: connections stay open, and nobody answers.
+    /// SIGSTOP: connections stay open, but the server does not respond.
     fn pause(&self);
     /// SIGCONT.
     fn resume(&self);
 }
 
-/// Makes a test of each case, in front of one server for all of them. The cases under `with_relay`
-/// are in the crate `outbox-test-pipeline`.
+/// Makes a test of each case, all against one server. The cases under `with_relay` are in the crate
+/// `outbox-test-pipeline`.
 #[macro_export]
 macro_rules! conformance {
     (

@@ -8,12 +8,12 @@ use super::Server;
 pub struct Process(Mutex<outbox_test_servers::Server>);
 
 impl Process {
-    /// It runs already.
+    /// Wraps a running server.
     pub fn new(server: outbox_test_servers::Server) -> Self {
         Self(Mutex::new(server))
     }
 
-    /// The server, to be asked something.
+    /// Locks the server.
     pub fn get(&self) -> MutexGuard<'_, outbox_test_servers::Server> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -37,7 +37,7 @@ impl Server for Process {
 
     fn resume(&self) {
         let server = self.get();
-        // One that was killed has nothing to go on with.
+        // A killed server cannot be resumed.
         if server.pid().is_some() {
             server.resume().expect("it goes on");
         }

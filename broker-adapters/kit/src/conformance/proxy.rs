@@ -19,22 +19,22 @@ pub const MARKER: &str = "q7Zk2Vw9Xr4Tm1Bn8Lc5Hd3Jf6Gs0P";
 /// Bytes that a slow link passes at a time.
 const SEGMENT: usize = 4_096;
 
-/// What becomes of connections, those that are open and new ones.
+/// The network condition, for open and new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Weather {
     /// Everything passes.
     Clear,
-    /// Everything passes, so much later, each way.
+    /// Traffic is delayed by this much in each direction.
     Late(Duration),
     /// Connections are accepted, and nothing passes.
     Silent,
     /// Connections are reset.
     Closed,
-    /// Connections are reset once so many bytes have passed to the server; then it is clear.
+    /// Connections are reset once this many bytes have passed to the server; then it is clear.
     CutAfter(usize),
 }
 
-/// What happens to bytes that go to the server in clear weather.
+/// What happens to bytes towards the server under [`Weather::Clear`].
 #[derive(Clone, Copy, Debug)]
 enum Uplink {
     Normal,
@@ -42,7 +42,7 @@ enum Uplink {
     ResetOnMarker,
 }
 
-/// Passes on what comes in at its address.
+/// A TCP proxy that injects faults.
 #[derive(Debug)]
 pub struct Proxy {
     proxy: outbox_test_servers::Proxy,
@@ -60,8 +60,8 @@ struct Shared {
 }
 
 impl Proxy {
-    /// A proxy on a free port of loopback. Its address is known before the server's, since some servers want
-    /// to be told under which one they are reached.
+    /// Starts a proxy on a free loopback port. It starts before the server, because some servers
+    /// must be configured with their advertised address.
     pub async fn start() -> Self {
         let shared = Arc::new(Shared {
             weather: watch::Sender::new(Weather::Clear),
@@ -80,7 +80,7 @@ impl Proxy {
         self.proxy.address()
     }
 
-    /// Where it leads.
+    /// Sets the upstream server.
     pub fn lead_to(&self, upstream: SocketAddr) {
         self.proxy.lead_to(upstream);
     }
@@ -107,7 +107,7 @@ impl Proxy {
         *lock(&self.shared.uplink) = Uplink::ResetOnMarker;
     }
 
-    /// Changes the weather, for open connections too.
+    /// Changes the network condition, for open connections too.
     pub fn set(&self, weather: Weather) {
         *lock(&self.shared.uplink) = Uplink::Normal;
         self.shared.weather.send_replace(weather);
@@ -116,7 +116,7 @@ impl Proxy {
 
 impl Shared {
     async fn pass(self: Arc<Self>, client: TcpStream, server: TcpStream) -> io::Result<()> {
-        // Whoever is dropped sends a reset, not an orderly end.
+        // Dropping the socket then sends a reset instead of closing gracefully.
         client.set_zero_linger()?;
         if *self.weather.borrow() == Weather::Closed {
             return Ok(());

@@ -1,4 +1,5 @@
-//! A relay without a store: it treats a broker as the real one does, and watches its manners.
+//! A relay without a store. It calls a broker as the real relay does, and checks the port's
+//! contract.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -14,10 +15,10 @@ use crate::testing::batch;
 
 /// Messages of a batch.
 const PAGE: usize = 500;
-/// After so long an adapter begins nothing new.
+/// An adapter starts no new request after this long.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// What it may take on top of that to see that nobody answers: some give a queue seven seconds, and the machine may be
-/// busy.
+/// Extra time to detect an unresponsive server. Some adapters give a queue seven seconds, and the
+/// machine may be busy.
 const RECOGNISED_WITHIN: Duration = Duration::from_secs(20);
 /// Between two tries while nothing gets through.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -27,7 +28,7 @@ const ENOUGH: Duration = Duration::from_secs(120);
 /// Publishes to one broker.
 pub struct Relay {
     broker: Arc<dyn Broker>,
-    /// Its own: a broker that fences would take two relays of one destination for rivals.
+    /// Unique, because two relays of one destination would fence each other.
     destination: String,
     epoch: i64,
     /// See [`Stand::HAS_AMBIGUOUS_FAILURES`].
@@ -42,11 +43,11 @@ pub struct Relay {
 pub struct Progress {
     /// Messages that were sent.
     pub sent: usize,
-    /// How often the whole broker was away.
+    /// How often the whole broker was unavailable.
     pub outages: usize,
-    /// How often one message's place took none.
+    /// How often a message was held because its target rejected it.
     pub held: usize,
-    /// What the broker said last when it did not take something.
+    /// The broker's last error.
     pub said: String,
 }
 
@@ -65,7 +66,7 @@ impl Relay {
         }
     }
 
-    /// A relay that leads by this epoch.
+    /// A relay that has this epoch.
     pub fn new(broker: Arc<dyn Broker>, epoch: i64) -> Self {
         Self {
             broker,
@@ -77,7 +78,7 @@ impl Relay {
         }
     }
 
-    /// Another process of the same relay, once this one is dead: it leads by the next epoch.
+    /// The relay that takes over from this one, with the next epoch.
     pub async fn successor(&self, stand: &impl Stand) -> Self {
         Self {
             destination: self.destination.clone(),
@@ -102,14 +103,15 @@ impl Relay {
         );
     }
 
-    /// Sends `messages`, however long their places or the whole broker are away, and gives back what failed
-    /// for another reason. The rest of a key goes on behind such a one.
+    /// Sends `messages`, retrying while their targets or the broker are unavailable. Returns those
+    /// that failed for another reason, which do not block their keys.
     pub async fn send(&self, mut messages: Vec<Pending>) -> Vec<(Pending, Failure)> {
         let (mut progressed, mut failed) = (Instant::now(), Vec::new());
         let last_seq = messages.iter().map(|message| message.seq).max();
         while !messages.is_empty() {
             let waiting = messages.len();
-            // A server that is killed thrice takes minutes to start on a busy machine: what counts is that it goes on.
+            // Three restarts take minutes on a busy machine, so only a lack of progress fails the
+            // test.
             assert!(
                 progressed.elapsed() < ENOUGH,
                 "{waiting} messages are not sent: {:?}",
@@ -119,8 +121,8 @@ impl Relay {
             let (kept, refused) = self.publish(messages, last_seq).await;
             failed.extend(refused);
             let nothing_went = kept.len() == waiting.min(PAGE);
-            // What waits is asked for again behind the others, as the real relay does, but for its key's sake
-            // it stays in front of what follows.
+            // Held messages are retried after the others, as in the real relay, but stay ahead of
+            // later messages with their key.
             messages = behind_the_free(kept, rest);
             match nothing_went {
                 true => sleep(PAUSE).await,
@@ -199,7 +201,7 @@ impl Relay {
     }
 }
 
-/// Half a page of what waits, and then what has not been tried, so that others go on.
+/// Half a page of held messages, then the untried ones, so that those make progress.
 fn behind_the_free(mut kept: Vec<Pending>, rest: Vec<Pending>) -> Vec<Pending> {
     let waiting = kept.split_off(kept.len().min(PAGE / 2));
     let held: HashSet<_> = waiting.iter().filter_map(Pending::key_ref).collect();

@@ -24,7 +24,7 @@ const APPEND_BYTES: usize = MIB;
 /// Bytes of a batch.
 const BATCH_BYTES: usize = 16 * 1024;
 const VALUE_BYTES: usize = 1024;
-/// Appends under way at a time.
+/// Appends in flight at a time.
 const IN_FLIGHT: usize = 8;
 
 fn main() -> Result<()> {

@@ -5,21 +5,21 @@
 //! - [`Log`]: the handle. Topics with partitions; [`Log::append`], [`Log::fetch`],
 //!   [`Log::commit`].
 //! - [`batch`]: Kafka's record batches, version 2: what is appended and fetched.
-//! - `log`: what the handle can do: topics, appends, reads, groups, transactions, publishers.
-//! - `tables`: everything that is durable, in memory; it changes by entries of durable frames alone. What a
-//!   topic is, who published ([`Publication`]) or produced ([`Producer`]), which transactions are open.
-//! - `writer`: the one thread that writes: segments, then one WAL frame, then one sync. Beside it the
-//!   keeper, with checkpoints and retention.
-//! - `wal`: frames, the files they stand in, and how a torn end is told from a corrupt middle.
-//! - `segment`: the files of records: written, indexed, read, checked, and sent as they are.
+//! - `log`: the handle's methods for topics, appends, reads, groups, transactions and publishers.
+//! - `tables`: the durable state, in memory: topics, publishers ([`Publication`]), producers
+//!   ([`Producer`]) and open transactions. Only entries of durable WAL frames change it.
+//! - `writer`: the only thread that writes: segments, then one WAL frame, then one sync. Its
+//!   maintenance thread runs checkpoints and retention.
+//! - `wal`: frames, their files, and the scan that distinguishes a torn tail from corruption.
+//! - `segment`: writing, indexing and reading the files that hold the records.
 //! - `compact`: compaction by key, and expiry.
-//! - `recovery`: what happens when a log is opened, also one that somebody else has open; its repair,
-//!   [`repair`], and a look at every byte of it, [`verify`].
-//! - `base`: errors, names of files, formats, checksums, and [`Storage`]: the port to the disk, so that tests can cut
-//!   the power.
+//! - `recovery`: opening a log, viewing one that another process has open, [`repair`] and
+//!   [`verify`].
+//! - `base`: errors, names of files, formats, checksums, and [`Storage`]: the port to the disk, so
+//!   that tests can cut the power.
 //!
-//! It knows nothing of an outbox, and nothing of a network: a server for Kafka's protocol can be
-//! put on top, for appends take, and fetches give, the bytes of that protocol.
+//! The crate is independent of the outbox and has no network code. Appends and fetches use the
+//! bytes of Kafka's protocol, so a server for it can be built on top.
 
 pub mod batch;
 pub mod limits;

@@ -1,4 +1,4 @@
-//! A real Mosquitto behind a proxy, looked at with subscribers that were there before.
+//! A real Mosquitto behind a proxy, read by subscribers that are created in advance.
 
 use std::collections::HashSet;
 use std::net::SocketAddr;
@@ -17,9 +17,9 @@ use rumqttc::{
 };
 use tokio::time::timeout;
 
-/// A message that is there comes sooner.
+/// Longer than any stored message takes to arrive.
 const ENOUGH: Duration = Duration::from_secs(30);
-/// What we send ourselves behind everything else.
+/// The sentinel message that is sent last.
 const END: &[u8] = b"that was all";
 /// Attributes, which have no prefix in MQTT; other names are headers.
 const ATTRIBUTES: [&str; 9] = [
@@ -34,7 +34,7 @@ const ATTRIBUTES: [&str; 9] = [
     "partitionkey",
 ];
 
-/// One server, with what it shows to those who speak TLS.
+/// One server, with its TLS certificates.
 pub struct MqttStand {
     node: Process,
     proxy: Proxy,
@@ -58,7 +58,7 @@ impl MqttStand {
         }
     }
 
-    /// A server that has on its disk what it has acknowledged. It speaks no TLS and knows no rights.
+    /// A server that persists what it acknowledges. It has no TLS or ACLs.
     pub async fn durable() -> Self {
         let server = tokio::task::block_in_place(|| artemis::start_with(PASSWORD, "", ""));
         Self::of(server.expect("Artemis starts"), 0, certificates()).await
@@ -112,7 +112,7 @@ impl Stand for MqttStand {
 
     async fn create(&self, topic: &str) {
         let server = self.node.get().address();
-        // What is already sent to us meanwhile is left for whoever reads.
+        // Messages that arrive meanwhile stay unacknowledged for the reader.
         let (client, mut events) = subscriber(&server, topic, AckMode::Manual);
         client
             .subscribe(topic, QoS::AtLeastOnce)
@@ -127,7 +127,7 @@ impl Stand for MqttStand {
         let server = self.node.get().address();
         let (_client, mut events) = subscriber(&server, topic, AckMode::Automatic);
         let (mut stored, mut ids) = (Vec::new(), HashSet::new());
-        // What does not come in time is lost: the judge names it.
+        // A message that does not arrive in time is lost, which `judge` reports.
         while let Ok(packet) = timeout(ENOUGH, next(&mut events)).await {
             let Packet::Publish(message) = packet else {
                 continue;
@@ -177,7 +177,7 @@ fn settings(server: &str, name: String) -> MqttOptions {
     options
 }
 
-/// Whoever subscribes to `topic` under a name of its own, which the server remembers.
+/// A subscriber to `topic` with a persistent session.
 fn subscriber(server: &str, topic: &str, acknowledges: AckMode) -> (AsyncClient, EventLoop) {
     let mut options = settings(server, format!("reads-{topic}"));
     options

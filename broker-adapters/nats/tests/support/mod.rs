@@ -1,4 +1,4 @@
-//! A look into streams by the bare client.
+//! Reads streams with the plain client.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -19,7 +19,7 @@ pub fn name(topic: &str) -> String {
     topic.replace('.', "-")
 }
 
-/// A stream for one topic that refuses what it has no room for.
+/// A stream for one topic that rejects what it has no room for.
 pub fn config(topic: &str, max_bytes: i64) -> stream::Config {
     stream::Config {
         name: name(topic),
@@ -44,7 +44,7 @@ pub async fn read(streams: &jetstream::Context, stream: &str, count: usize) -> V
             .await
         {
             Ok(reader) => break reader,
-            // A cluster whose leader was killed answers when it has another one.
+            // A cluster whose leader was killed responds once it has a new one.
             Err(error)
                 if error.kind() == ConsumerErrorKind::TimedOut
                     && began.elapsed() < THERE_WITHIN => {}

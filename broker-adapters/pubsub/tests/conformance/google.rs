@@ -1,4 +1,4 @@
-//! Whoever gives out tokens at Google, on loopback.
+//! A mock of Google's token endpoint, on loopback.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -16,27 +16,27 @@ use ring::signature::{KeyPair, RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedP
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-/// A service account's key. It opens nothing.
+/// A service account's test key, which grants no access.
 const KEY: &[u8] = include_bytes!("account.der");
 const EMAIL: &str = "relay@shop.iam.gserviceaccount.com";
 
-/// Its clones are the same.
+/// Clones share their state.
 #[derive(Clone)]
 pub struct Google {
     pub token_uri: String,
     state: Arc<Mutex<Given>>,
 }
 
-/// What is given out.
+/// The mock's settings and request count.
 #[derive(Default)]
 pub struct Given {
     /// The refresh token that a user must have.
     pub password: String,
     /// Tokens, in their order; the last one again and again.
     pub tokens: Vec<String>,
-    /// How long each holds.
+    /// The lifetime of each token.
     pub seconds: u64,
-    /// How often somebody has asked.
+    /// The number of requests.
     pub asked: usize,
 }
 
@@ -117,7 +117,7 @@ async fn token(State(google): State<Google>, form: String) -> (StatusCode, Json<
     (StatusCode::OK, Json(answer))
 }
 
-/// By Google's rules: RS256, for this endpoint and one right, for an hour at most.
+/// By Google's rules: RS256, for this endpoint and one scope, for an hour at most.
 fn is_signed(assertion: &str, token_uri: &str) -> bool {
     let (said, signature) = assertion.rsplit_once('.').expect("three parts");
     let (header, claims) = said.split_once('.').expect("three parts");

@@ -1,4 +1,4 @@
-//! The adapter in front of Google's own fake of Pub/Sub.
+//! The adapter against Google's own fake of Pub/Sub.
 
 mod consuming;
 mod google;
@@ -63,7 +63,7 @@ async fn broker(stand: &PubsubStand, credentials: &Path, options: &str) -> Arc<d
     endpoint.broker().await.expect("a broker")
 }
 
-/// A killed server has forgotten its topics too: messages wait until somebody makes them again.
+/// A killed server also loses its topics, so messages wait until they are recreated.
 #[test]
 fn a_killed_server_is_an_outage_that_passes_by_itself() {
     GROUND.run_alone(async |stand: &PubsubStand| {
@@ -86,7 +86,7 @@ fn a_killed_server_is_an_outage_that_passes_by_itself() {
     });
 }
 
-/// Google refuses the whole request for it, and does not say which one it is.
+/// Google rejects the whole request for it, and does not say which one it is.
 #[test]
 fn of_many_messages_the_one_that_google_does_not_take_is_found() {
     GROUND.run_among_others(async |stand: &PubsubStand| {
@@ -110,7 +110,7 @@ fn of_many_messages_the_one_that_google_does_not_take_is_found() {
                     assert_eq!(failure.class, Class::Permanent, "{failure}");
                     assert!(failure.text.contains("baggage"), "{failure}");
                 }
-                // Of its key nothing is tried behind it.
+                // Later messages with its key are not tried.
                 (334.., Outcome::Untried) => {}
                 (_, Outcome::Sent { .. }) => stored.push(message),
                 (seq, outcome) => panic!("{seq} is {outcome:?}"),
@@ -155,7 +155,7 @@ fn a_check_tells_of_a_topic_that_is_missing_or_forbidden() {
     });
 }
 
-/// The token endpoint looks at the signature.
+/// The token endpoint verifies the signature.
 #[test]
 fn a_service_account_signs_for_its_tokens_and_renews_them_before_their_end() {
     GROUND.run_among_others(async |stand: &PubsubStand| {
@@ -201,7 +201,7 @@ fn a_token_that_is_refused_is_replaced_and_one_that_cannot_be_renewed_is_used_to
         for _ in 0..2 {
             let answer = broker.publish(&batch).await;
             assert_eq!(answer.outcomes, [Outcome::Sent { duplicate: false }]);
-            // From now on it gives out nothing.
+            // From now on it issues nothing.
             google.given().password = "another".to_owned();
         }
         assert_eq!(google.given().asked, 3);

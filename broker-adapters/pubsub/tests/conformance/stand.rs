@@ -1,4 +1,4 @@
-//! Google's own fake of Pub/Sub behind a proxy, looked at past every client.
+//! Google's own fake of Pub/Sub behind a proxy, inspected without a client.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -41,13 +41,13 @@ pub fn topic(name: &str) -> String {
 }
 
 impl PubsubStand {
-    /// Has the server do or show something.
+    /// Sends a control command to the server.
     pub fn ask(&self, command: &str) -> String {
         let answer = block_in_place(|| pubsub::ask(&self.process.get(), command));
         answer.expect("it answers")
     }
 
-    /// The address of somebody with such credentials.
+    /// An address with these credentials.
     pub fn address_with(&self, credentials: &std::path::Path, options: &str) -> Address {
         let (proxy, credentials) = (self.proxy.address(), credentials.display());
         let options = format!("credentials={credentials}{options}");
@@ -104,7 +104,7 @@ impl Stand for PubsubStand {
         self.address_with(&credentials, "")
     }
 
-    /// The fake has no TLS, so it gets some before it.
+    /// The fake has no TLS, so a proxy terminates it.
     async fn tls_address(&self, host: &str) -> Address {
         let own = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("made");
         let ca = self.folder.path().join(format!("{host}.pem"));
@@ -123,7 +123,7 @@ impl Stand for PubsubStand {
         let server = self.proxy.address();
         tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                // Whoever does not trust us goes away.
+                // A client that distrusts the certificate disconnects.
                 if let Ok(mut client) = acceptor.accept(client).await {
                     let mut server = TcpStream::connect(server).await.expect("it is there");
                     tokio::spawn(async move { copy_bidirectional(&mut client, &mut server).await });
@@ -155,7 +155,7 @@ impl Stand for PubsubStand {
         self.address_with(&right, &format!("&subscription={name}"))
     }
 
-    /// What was acknowledged is there: nobody waits.
+    /// Acknowledged messages are already stored, so this need not wait.
     async fn read(&self, name: &str, _count: usize) -> Vec<Opened> {
         let shown = self.ask(&format!("messages {}", topic(name)));
         let stored: Option<Vec<Stored>> = serde_json::from_str(&shown).expect("messages");

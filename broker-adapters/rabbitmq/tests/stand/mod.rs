@@ -1,4 +1,4 @@
-//! A real RabbitMQ behind a proxy, looked at with a client of its own.
+//! A real RabbitMQ behind a proxy, read with an independent client.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use outbox_rabbitmq::ADAPTER;
 use outbox_test_servers::{USER, free_port, rabbitmq};
 use tokio::time::timeout;
 
-/// A message that is there comes sooner.
+/// Longer than any stored message takes to arrive.
 const ENOUGH: Duration = Duration::from_secs(30);
 
 /// The exchange of [`Way::Topics`].
@@ -36,7 +36,7 @@ pub enum Way {
     Topics,
 }
 
-/// One server, which may be looked at in several ways.
+/// One server, which can be used with each kind of routing.
 #[derive(Clone)]
 pub struct RabbitStand {
     way: Way,
@@ -51,7 +51,7 @@ struct Running {
 }
 
 impl RabbitStand {
-    /// The same server, with messages that take another way.
+    /// The same server with another kind of routing.
     pub fn by(&self, way: Way) -> Self {
         Self {
             way,
@@ -59,7 +59,7 @@ impl RabbitStand {
         }
     }
 
-    /// Has the server do something.
+    /// Runs `rabbitmqctl`.
     pub fn ctl(&self, arguments: &[&str]) {
         let done =
             tokio::task::block_in_place(|| rabbitmq::ctl(&self.running.node.get(), arguments));
@@ -75,7 +75,7 @@ impl RabbitStand {
         tokio::task::spawn_blocking(run).await.expect("no panic");
     }
 
-    /// A queue for `topic`, and the way to it.
+    /// Declares a queue for `topic`, and its binding.
     async fn declare(&self, topic: &str, arguments: FieldTable) {
         let (_connection, channel) = self.channel().await;
         let queue: ShortString = topic.into();
@@ -248,7 +248,7 @@ pub async fn read(channel: &Channel, queue: &str, count: usize) -> Vec<Opened> {
     let mut consumer = consumer.await.expect("a consumer");
     let (mut stored, mut ids) = (Vec::new(), HashSet::new());
     while ids.len() < count || left(channel, queue).await > 0 {
-        // What does not come by then is lost: the judge names it.
+        // A message that has not arrived by then is lost, which `judge` reports.
         let Ok(delivery) = timeout(ENOUGH, consumer.next()).await else {
             break;
         };
@@ -266,7 +266,7 @@ pub async fn read(channel: &Channel, queue: &str, count: usize) -> Vec<Opened> {
     stored
 }
 
-/// Messages that nobody was given yet.
+/// The number of undelivered messages.
 async fn left(channel: &Channel, queue: &str) -> u32 {
     let look = QueueDeclareOptions {
         passive: true,

@@ -101,7 +101,7 @@ fn node(node: &Value, asked: &str) -> Option<(String, String)> {
     Some((address, rest.first().and_then(text).unwrap_or_default()))
 }
 
-/// The hash slot of a key: of what stands between its first braces, if anything does.
+/// The hash slot of a key, or of its `{hash tag}` if it has a non-empty one.
 fn slot(key: &[u8]) -> u16 {
     const SLOTS: u16 = 16_384;
     let position = |bytes: &[u8], byte| bytes.iter().position(|b| *b == byte);

@@ -22,11 +22,11 @@ const OTHER_MASTERS_MAX: usize = 3;
 /// A lookup ends the connections, after which unconfirmed messages are stored again. So servers
 /// that only fail to respond cause one at most this often.
 const UNCONFIRMED_FOR: Duration = Duration::from_secs(15);
-/// After something went wrong they are looked up again, but not more often, and not for longer than they
-/// are used.
+/// The shortest interval between lookups after an error. Lookups also never take more time than
+/// their result is used for.
 const LOOKED_UP_EVERY: Duration = Duration::from_secs(1);
 
-/// The masters, as they were when somebody looked.
+/// The masters as of the last lookup.
 pub(crate) struct Masters {
     /// Each with its connection, or why there is none.
     pub servers: Vec<Result<Server, String>>,
@@ -45,7 +45,8 @@ pub(crate) struct Masters {
 }
 
 impl Masters {
-    /// Those in `known`, or new ones if something is wrong with them: then their old connections end first.
+    /// Those in `known`, or new ones if something is wrong with them: then their old connections
+    /// end first.
     pub async fn found<'a>(
         known: &'a mut Option<Self>,
         options: &Options,
@@ -64,7 +65,7 @@ impl Masters {
     }
 
     /// # Errors
-    /// When nobody knows them, or none lets us in.
+    /// If no master can be found, or none accepts the login.
     pub async fn look_up(options: &Options) -> Result<Self, String> {
         Self::look_up_from(options, None).await
     }
@@ -106,7 +107,7 @@ impl Masters {
     }
 
     /// # Errors
-    /// When none of them is there, with what the first one's problem is.
+    /// If no master is connected, with the first one's error.
     pub fn expect_any(&self) -> Result<(), String> {
         match self.servers.iter().any(|server| there(server).is_ok()) {
             true => Ok(()),
@@ -114,7 +115,7 @@ impl Masters {
         }
     }
 
-    /// Whether something has gone wrong, and it is time to look again.
+    /// Whether an error has made a new lookup due.
     pub fn are_over(&self) -> bool {
         let is_stale = self.is_stale.load(Ordering::Relaxed);
         let is_stale = is_stale || self.servers.iter().any(|server| there(server).is_err());
@@ -128,12 +129,12 @@ impl Masters {
     /// The one that has `stream`.
     ///
     /// # Errors
-    /// When it is away.
+    /// When it is unavailable.
     pub fn of(&self, stream: &str) -> Result<&Server, String> {
         there(&self.servers[self.number_of(stream)])
     }
 
-    /// Its place among the servers.
+    /// The index of the server that has `stream`.
     pub fn number_of(&self, stream: &str) -> usize {
         self.topology.number_of(stream)
     }
@@ -226,7 +227,8 @@ impl Masters {
         }
     }
 
-    /// A server takes nothing for now. One of many holds up its own streams, and the only one everything.
+    /// The outcome for an unavailable server. In a cluster it holds only that server's streams, and
+    /// otherwise stops the batch.
     pub fn outage(&self, text: String) -> Result<Outcome, Stopped> {
         match self.servers.len() {
             1 => Err(Stopped::Outage(text)),

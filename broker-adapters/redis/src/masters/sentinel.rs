@@ -56,7 +56,7 @@ fn decision(answer: Value) -> Result<(u64, Option<String>), String> {
     let (Ok(epoch), Ok(port)) = (epoch, port) else {
         return Err(format!("unexpected response {master:?}"));
     };
-    // One that is replacing it has the next decision.
+    // A sentinel that is running a failover will have the next epoch.
     match ["o_down", "failover_in_progress"]
         .iter()
         .any(|flag| value("flags").contains(flag))

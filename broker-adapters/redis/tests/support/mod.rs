@@ -1,4 +1,4 @@
-//! A look into streams by the bare client.
+//! Reads streams with the plain client.
 
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ pub async fn connect(url: &str) -> MultiplexedConnection {
         .expect("the server lets us in")
 }
 
-/// Has a server do something; the command's words hold no spaces.
+/// Runs a command, whose arguments contain no spaces.
 pub async fn tell(url: &str, command: &str) {
     let (name, arguments) = command.split_once(' ').expect("a command with arguments");
     let mut told = cmd(name);

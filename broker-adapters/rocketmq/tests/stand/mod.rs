@@ -1,4 +1,5 @@
-//! A real RocketMQ behind a proxy of ours, looked at by its older protocol, which the adapter does not speak.
+//! A real RocketMQ behind a proxy of ours, read through its older protocol, which the adapter does
+//! not speak.
 
 mod remoting;
 
@@ -16,7 +17,7 @@ use tokio::time::{Instant, sleep};
 
 use remoting::Broker;
 
-/// A message that is there comes sooner.
+/// Longer than any stored message takes to arrive.
 const ENOUGH: Duration = Duration::from_secs(30);
 /// Of each topic.
 const QUEUES: u32 = 4;
@@ -154,7 +155,7 @@ impl Stand for RocketStand {
                 stored.extend(broker.read(&name, queue).await);
             }
             let ids: HashSet<_> = stored.iter().map(|message| message.id).collect();
-            // What does not come by then is lost: the judge names it.
+            // A message that has not arrived by then is lost, which `judge` reports.
             if ids.len() >= count || began.elapsed() > ENOUGH {
                 return stored;
             }
@@ -166,7 +167,7 @@ impl Stand for RocketStand {
         match refusal {
             Refusal::Missing => {}
             Refusal::Forbidden => self.permit(topic, false),
-            // Nothing is ever full. But an operator may let a topic run dry.
+            // A topic is never full, but an operator can make it read-only.
             Refusal::Full => {
                 self.broker()
                     .await

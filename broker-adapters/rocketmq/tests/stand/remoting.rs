@@ -1,4 +1,4 @@
-//! A few words of the protocol that brokers have spoken since RocketMQ 3.
+//! A minimal client of the protocol that brokers have used since RocketMQ 3.
 
 use std::collections::HashMap;
 
@@ -41,7 +41,7 @@ impl Broker {
         stored
     }
 
-    /// Whether a topic takes messages, or only gives them.
+    /// Makes a topic writable or read-only.
     pub async fn set_writable(&mut self, topic: &str, may: bool) {
         let rights = if may { 6 } else { 4 };
         let asked = format!(
@@ -53,7 +53,7 @@ impl Broker {
         assert!(head.contains("\"code\":0,"), "{head}");
     }
 
-    /// The head of the answer, in JSON, and its body.
+    /// The head of the response, in JSON, and its body.
     async fn ask(&mut self, code: u32, fields: &str) -> (String, Bytes) {
         let head = format!(
             "{{\"code\":{code},\"flag\":0,\"language\":\"JAVA\",\"opaque\":1,\
@@ -67,7 +67,7 @@ impl Broker {
         let mut answer = vec![0; length as usize];
         self.0.read_exact(&mut answer).await.expect("all of it");
         let mut answer = Bytes::from(answer);
-        // Its first byte says in what the head is written.
+        // The first byte gives the header's encoding.
         let head = answer.get_u32() & 0x00ff_ffff;
         let head = answer.split_to(head as usize).to_vec();
         (String::from_utf8(head).expect("JSON"), answer)

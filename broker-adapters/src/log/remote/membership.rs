@@ -1,8 +1,8 @@
 //! Keeps this process a member of its group.
 //!
-//! The partitions of a member that goes are read by others at once, from the committed offsets on.
-//! What the old one still applies then is applied twice by nobody: both use one inbox, and the
-//! second to accept a message waits for the first.
+//! When a member leaves, others read its partitions at once, from the committed offsets. Nothing
+//! that the old member still handles is applied twice: both use one inbox, and the second to accept
+//! a message waits for the first.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,9 +16,9 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
-/// A member that is silent for so long is taken for gone, and its partitions go to others.
+/// After this long without a heartbeat, a member's partitions go to others.
 pub(super) const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a member says that it is there: three may be lost.
+/// The heartbeat interval. Three heartbeats may be lost.
 pub(super) const HEARTBEAT: Duration = Duration::from_secs(3);
 /// Longest time that a rebalance waits for one member.
 pub(super) const REBALANCE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -28,18 +28,18 @@ const TOPICS_INTERVAL: Duration = Duration::from_secs(5);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 /// Longest pause.
 const PAUSE_MAX: Duration = Duration::from_secs(5);
-/// How long a goodbye may take.
+/// The timeout for leaving the group.
 const LEAVE_MAX: Duration = Duration::from_secs(1);
 
-/// What is known of this process' part in the group.
+/// This process's state in the group.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Standing {
-    /// Who it is, while it is a member.
+    /// Its identity, while it is a member.
     pub member: Option<Member>,
     /// How many assignments there have been.
     pub assignments: u64,
-    /// Its partitions by the newest assignment, each with the number of the assignment since which it
-    /// has been this member's without a break.
+    /// Its partitions by the newest assignment, each with the number of the assignment since which
+    /// it has been this member's without a break.
     pub partitions: BTreeMap<TopicPartition, u64>,
     /// Why there is no newer one.
     pub problem: Option<String>,
@@ -69,7 +69,7 @@ impl Membership {
         let token = stop.clone();
         tokio::spawn(async move {
             task.run(&token).await;
-            // Whoever waits for it may have given up.
+            // The receiver may have stopped waiting.
             let _ = leaving.send(true);
         });
         Self {
@@ -80,7 +80,7 @@ impl Membership {
         }
     }
 
-    /// Other topics from the next look on.
+    /// Changes the subscription, from the next topic lookup on.
     pub fn subscribe(&self, patterns: &[TopicPattern]) {
         let mut now = self.patterns.lock().unwrap_or_else(PoisonError::into_inner);
         if *now != patterns {
@@ -95,7 +95,7 @@ impl Membership {
         known.await.map(|s| s.clone()).unwrap_or_default()
     }
 
-    /// Tells of every change from now on.
+    /// Subscribes to later changes.
     pub fn watch(&self) -> watch::Receiver<Standing> {
         self.standing.clone()
     }
@@ -132,7 +132,7 @@ enum Ended {
 
 impl Task {
     async fn run(self, stop: &CancellationToken) {
-        // What is dropped here is a request under way; the goodbye goes over a new connection.
+        // Cancelling drops a request in flight. The leave request uses a new connection.
         tokio::select! {
             () = stop.cancelled() => {}
             () = self.stay() => {}
@@ -166,7 +166,7 @@ impl Task {
                     if error.is_forgotten() {
                         known = None;
                     }
-                    // A rebalance that another one overtakes is nothing to speak of.
+                    // A rebalance that another one interrupts is not worth reporting.
                     if !error.is_rebalance() {
                         self.failed(&error);
                     }

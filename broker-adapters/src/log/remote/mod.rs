@@ -1,10 +1,10 @@
-//! The bundled log behind an address: consuming from a broker over the network.
+//! Consumes from the bundled broker over the network.
 //!
 //! A tour, in reading order:
 //!
 //! - [`RemoteLogSource`]: the source. Several processes with the same group share the partitions.
-//! - [`Onlooker`]: the source of whoever only looks, and is in no group.
-//! - [`Drain`]: a group's backlog on its way to a wider topic.
+//! - [`Onlooker`]: a read-only source without a group.
+//! - [`Drain`]: moves a group's backlog to a topic with more partitions.
 //! - `membership`: one task that keeps this process a member of its group.
 //! - `readahead`: what was fetched and not yet asked for; one request reads all partitions.
 

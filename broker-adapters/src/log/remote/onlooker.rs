@@ -1,4 +1,4 @@
-//! A served log as seen by somebody who only looks.
+//! Reads a served log without joining a group.
 
 use async_trait::async_trait;
 use outbox_broker::client::{Client, ClientOptions};
@@ -6,7 +6,8 @@ use outbox_core::{Source, SourceError, Stretch, TopicPartition, TopicPattern};
 
 use super::source::{RemoteLogSource, outage};
 
-/// Reads every partition from its first record on. It is in no group, and leaves nothing behind at the broker.
+/// Reads every partition from its first record on. It is in no group, and leaves nothing behind at
+/// the broker.
 pub struct Onlooker {
     client: Client,
     source: RemoteLogSource,

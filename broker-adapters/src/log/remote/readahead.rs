@@ -1,8 +1,8 @@
 //! What was fetched and not yet asked for.
 //!
-//! A consumer asks for one partition after the other; a broker answers for all of them at once. So
-//! the first question of a round fetches for every partition that has nothing left, and the others
-//! are answered from what came. While there is nothing, a long poll waits for all partitions.
+//! A consumer reads one partition at a time, but one fetch can cover all. So the first read of a
+//! round fetches every partition with an empty buffer, and the others use that response. When idle,
+//! one long poll waits on all partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,33 +12,34 @@ use outbox_broker::client::{FetchWish, FetchedRange};
 use outbox_core::TopicPartition;
 use uuid::Uuid;
 
-/// Most bytes of one answer to a fetch of several partitions (4 MiB); each partition that is read
+/// Most bytes of one response to a fetch of several partitions (4 MiB); each partition that is read
 /// holds at most as much as was asked for it.
 pub(super) const ROUND_BYTES: usize = 4 * 1024 * 1024;
 
-/// One place for each partition.
+/// One buffer for each partition.
 #[derive(Debug, Default)]
 pub(super) struct Readahead {
     slots: BTreeMap<TopicPartition, Slot>,
-    /// The ids of topics that were looked up lately: a wide one is not looked up for each partition.
+    /// The ids of topics that were looked up recently: a wide one is not looked up for each
+    /// partition.
     ids: BTreeMap<Arc<str>, Uuid>,
 }
 
 #[derive(Debug)]
 struct Slot {
-    /// The topic that the offsets are of: one that is made again has the same name, and another id.
+    /// The topic that the offsets are of: one that is recreated has the same name, and another id.
     topic_id: Uuid,
-    /// Where to go on reading.
+    /// The next offset to read.
     at: i64,
     bytes_max: usize,
     /// What was fetched from `at` on, until it is taken.
     fetched: Option<Fetched>,
 }
 
-/// What a broker said of one partition.
+/// The broker's response for one partition.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Fetched {
-    /// The partition ended there. That an answer has no records does not say so.
+    /// The partition ends there. An empty response alone does not prove that.
     End,
     /// Batches, and the (producer id, first offset) of aborted transactions in them.
     Batches(Bytes, Vec<(i64, i64)>),
@@ -59,12 +60,12 @@ impl Readahead {
         self.ids.insert(of.topic.clone(), topic_id);
     }
 
-    /// The topic that is read; `None` for a partition that nobody has begun with.
+    /// The topic that is read; `None` for a partition that has not been started.
     pub fn topic_read(&self, of: &TopicPartition) -> Option<Uuid> {
         self.slots.get(of).map(|slot| slot.topic_id)
     }
 
-    /// The id of a topic, if it was looked up lately.
+    /// The id of a topic, if it was looked up recently.
     pub fn known_id(&self, topic: &str) -> Option<Uuid> {
         self.ids.get(topic).copied()
     }
@@ -76,7 +77,7 @@ impl Readahead {
     }
 
     /// Takes what was fetched for a consumer that asks for `offset`, if anything was. What was
-    /// fetched for another offset is dropped, for the consumer has gone elsewhere.
+    /// fetched for another offset is dropped, because the consumer has moved.
     pub fn take(&mut self, of: &TopicPartition, offset: i64, bytes_max: usize) -> Option<Fetched> {
         let slot = self.slots.get_mut(of)?;
         slot.bytes_max = bytes_max;
@@ -91,9 +92,8 @@ impl Readahead {
         }
     }
 
-    /// What to fetch: every partition with nothing left, the wanted one first, for an answer has
-    /// room for its first partitions at least. Those that are known to be at their end are asked
-    /// again only by a long poll.
+    /// The partitions to fetch: all with an empty buffer. `first` leads, because a response always
+    /// has room for its first partitions. Partitions at their end are included only in a long poll.
     pub fn wishes(&self, first: Option<&TopicPartition>, poll: bool) -> Vec<FetchWish> {
         let due = |slot: &Slot| match &slot.fetched {
             None => true,
@@ -119,8 +119,8 @@ impl Readahead {
         wishes
     }
 
-    /// Keeps an answer. Answers for how many partitions there is something in it for the consumer. Those
-    /// that it left out, for others used it up, are asked for again.
+    /// Stores a response, and returns how many partitions have something for the consumer.
+    /// Partitions that did not fit are fetched again.
     pub fn keep(&mut self, wishes: &[FetchWish], ranges: Vec<FetchedRange>) -> usize {
         let asked: BTreeMap<(&str, u32), (Uuid, i64)> = wishes
             .iter()
@@ -136,7 +136,8 @@ impl Readahead {
             let Some(slot) = self.slots.get_mut(&of) else {
                 continue;
             };
-            // Somebody may have asked for another place meanwhile, or have got an answer.
+            // Meanwhile the consumer may have moved to another offset, or another response may have
+            // arrived.
             let open = matches!(slot.fetched, None | Some(Fetched::End));
             if Some((slot.topic_id, slot.at)) != place || !open {
                 continue;
@@ -228,7 +229,7 @@ mod tests {
         ahead.take(&of(0), 5, 10);
         assert_eq!(ahead.keep(&wishes, vec![range(0, b"old")]), 0);
         assert_eq!(ahead.take(&of(0), 5, 10), None);
-        // Nor is one for the topic before it, at the same offset.
+        // The same holds for a response about the topic's predecessor, at the same offset.
         let wishes = ahead.wishes(None, true);
         ahead.begin(&of(0), Uuid::max(), 5);
         assert_eq!(ahead.keep(&wishes, vec![range(0, b"old")]), 0);

@@ -18,8 +18,8 @@ use super::super::records::decode;
 use super::membership::{Membership, Standing};
 use super::readahead::{Fetched, ROUND_BYTES, Readahead};
 
-/// Longest time that the broker holds a long poll back. A partition that comes to be read while one
-/// is under way waits so long for its news at most.
+/// The longest wait of a long poll. A partition that is added during one waits at most this long
+/// for new records.
 const POLL_WAIT: Duration = Duration::from_millis(500);
 /// Pause after a long poll that failed.
 const POLL_PAUSE: Duration = Duration::from_millis(500);
@@ -28,7 +28,7 @@ const REBALANCE_WAIT: Duration = Duration::from_secs(10);
 /// Rebalances in a row that one commit outlives.
 const COMMIT_TRIES: u32 = 3;
 
-/// Kafka's error codes that need an answer of their own.
+/// Kafka's error codes that need special handling.
 pub(super) const OFFSET_OUT_OF_RANGE: i16 = 1;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 pub(super) const UNKNOWN_TOPIC_ID: i16 = 100;
@@ -43,26 +43,26 @@ pub struct RemoteLogSource {
     group: String,
     membership: OnceLock<Membership>,
     polling: OnceLock<DropGuard>,
-    /// The news that [`Source::changed`] has told of.
+    /// The change count that [`Source::changed`] last reported.
     seen: AtomicU64,
-    /// What [`Source::partitions`] has told.
+    /// What [`Source::partitions`] last returned.
     told: Mutex<Told>,
 }
 
 /// What the consumer knows of the assignments.
 #[derive(Default)]
 struct Told {
-    /// The number of the last one that it was told of.
+    /// The number of the last assignment that it received.
     assignment: u64,
     partitions: BTreeSet<TopicPartition>,
-    /// Something was held back, and it is to ask again.
+    /// A partition was withheld, so the consumer must ask again.
     more: bool,
 }
 
 impl Told {
-    /// The partitions of `standing`, but for those that went and came back since the last time: the
-    /// consumer has to forget them once, for somebody else may have read on meanwhile, and what it knows
-    /// of their offsets is old.
+    /// Returns the assigned partitions, except those that were revoked and reassigned since the
+    /// last call. The consumer must drop those once, because another member may have advanced their
+    /// offsets.
     fn tell(&mut self, standing: Standing) -> BTreeSet<TopicPartition> {
         let (last, assigned) = (self.assignment, standing.partitions.len());
         let own = standing.partitions.into_iter();
@@ -78,10 +78,10 @@ impl Told {
 struct Reading {
     client: Client,
     ahead: Mutex<Readahead>,
-    /// Somebody waits for news.
+    /// Notified when the consumer waits for new records.
     wanted: Notify,
-    /// Counts how often there was some. Not per partition: what lies here because the consumer has
-    /// no room for it is no news.
+    /// Counts arrivals of new records. It is not per partition, so records that stay buffered
+    /// because the consumer is full do not count again.
     news: watch::Sender<u64>,
 }
 
@@ -155,8 +155,8 @@ impl RemoteLogSource {
         }
     }
 
-    /// What of `next` is this member's to commit. Partitions that are another member's now have their offsets committed by
-    /// that one.
+    /// What of `next` is this member's to commit. Partitions that are another member's now have
+    /// their offsets committed by that one.
     fn own(
         &self,
         next: &[(TopicPartition, i64)],
@@ -171,14 +171,15 @@ impl RemoteLogSource {
         .collect()
     }
 
-    /// Where to begin with a partition: behind what `group` has committed, or at its first record. The topic that is there now
-    /// is read from then on, and none that is made again under its name.
+    /// Returns where to start a partition: at the committed offset of `group`, or at its first
+    /// record. It also pins the topic's id, so a recreated topic is not read by mistake.
     pub(super) async fn begin(
         &self,
         of: &TopicPartition,
         group: Option<&str>,
     ) -> Result<i64, SourceError> {
-        // Before its offsets are looked up: they are of this topic then, or of one that is found out to be newer.
+        // Read the id before the offsets. They then belong to this topic, or to a newer one, which
+        // is detected.
         let id = self.reading.topic_id(of).await?;
         let client = &self.reading.client;
         let place = (of.topic.clone(), of.partition as u32);
@@ -206,7 +207,8 @@ impl Source for RemoteLogSource {
         let membership = self.membership.get_or_init(start);
         membership.subscribe(topics);
         let standing = membership.first().await;
-        // An assignment holds until there is another one, even if the broker is away meanwhile.
+        // An assignment holds until there is another one, even if the broker is unavailable
+        // meanwhile.
         if let (None, Some(problem)) = (&standing.member, &standing.problem) {
             return Err(SourceError::Outage(problem.clone()));
         }
@@ -226,7 +228,7 @@ impl Source for RemoteLogSource {
         max_bytes: usize,
     ) -> Result<Stretch, SourceError> {
         if self.reading.ahead().topic_read(from).is_none() {
-            // Nobody has asked where to begin.
+            // The consumer never asked for a starting offset.
             let id = self.reading.topic_id(from).await?;
             self.reading.ahead().begin(from, id, offset);
         }
@@ -271,8 +273,8 @@ impl Source for RemoteLogSource {
                 None => std::future::pending().await,
             }
         };
-        // Both only say that there may be something new: dropping either loses nothing, for the
-        // count of the news stays, and the partitions are looked at regularly.
+        // Both only signal possible changes, so dropping either loses nothing: the change count
+        // persists, and the partitions are polled regularly.
         tokio::select! {
             now = news.wait_for(|&now| now > seen) => {
                 if let Ok(now) = now {
@@ -313,7 +315,7 @@ impl Source for RemoteLogSource {
             }
             let (client, member) = (&self.reading.client, now.member.as_ref());
             match client.commit(&self.group, member, &own).await {
-                // The next assignment tells whose the partitions are.
+                // The next assignment shows who owns the partitions.
                 Err(error) if error.is_rebalance() && tries < COMMIT_TRIES => {
                     tries += 1;
                     let changed = timeout(REBALANCE_WAIT, standing.changed()).await;
@@ -353,8 +355,9 @@ impl Reading {
         id.map_err(|e| outage(&e))?.ok_or_else(|| gone(of))
     }
 
-    /// What follows in one partition: from what was fetched ahead, or else from the broker, together
-    /// with all other partitions that have nothing left. `None` when the broker did not say.
+    /// What follows in one partition: from what was fetched ahead, or else from the broker,
+    /// together with all other partitions that have nothing left. `None` when the response omits
+    /// it.
     async fn next(
         &self,
         from: &TopicPartition,
@@ -373,8 +376,8 @@ impl Reading {
         let mut ahead = self.ahead();
         let news = ahead.keep(&wishes, ranges.map_err(|e| outage(&e))?);
         let fetched = ahead.take(from, offset, bytes_max);
-        // The consumer may have asked for the others in this round already: without a word it would
-        // wait for what lies here.
+        // The consumer may already have read the other partitions in this round. Without a wake-up
+        // it would not see their buffered records.
         if news > usize::from(!matches!(fetched, None | Some(Fetched::End))) {
             self.news.send_modify(|n| *n += 1);
         }
@@ -385,12 +388,12 @@ impl Reading {
         self.ahead.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for news at the broker whenever somebody waits here.
+    /// Long-polls the broker whenever the consumer waits.
     async fn poll(&self, client: &Client) {
         loop {
             self.wanted.notified().await;
             let wishes = self.ahead().wishes(None, true);
-            // When everything that is read has something in hand there is nothing to wait for.
+            // If every partition has buffered data, there is nothing to wait for.
             if !wishes.is_empty() {
                 self.poll_for(client, &wishes).await;
             }
@@ -401,20 +404,20 @@ impl Reading {
         match client.fetch(wishes, ROUND_BYTES, POLL_WAIT).await {
             Ok(ranges) => {
                 if self.ahead().keep(wishes, ranges) == 0 {
-                    // Whoever waited still does.
+                    // The consumer is still waiting.
                     self.wanted.notify_one();
                     return;
                 }
             }
-            // The next fetch of the consumer says what is wrong.
+            // The consumer's next fetch reports the error.
             Err(_) => sleep(POLL_PAUSE).await,
         }
         self.news.send_modify(|n| *n += 1);
     }
 }
 
-/// Why the broker has refused `offset`, by what the partition holds by now. Where that was behind its end, for the log was
-/// restored, it may have grown beyond it since, by records that nobody has read.
+/// Explains why the broker rejected `offset`, from the partition's current range. If a restore left
+/// `offset` beyond the end, the partition may since have grown past it with unread records.
 fn out_of_range(offset: i64, held: PartitionOffsets) -> SourceError {
     let end = match held.first > offset {
         true => held.end,

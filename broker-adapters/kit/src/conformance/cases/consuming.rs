@@ -1,4 +1,4 @@
-//! Whoever consumes: each message is applied once, and those of a key in order.
+//! Consumers apply each message once, and in order per key.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use crate::conformance::{Stand, Weather};
 const COUNT: usize = 3_000;
 const WORKERS: usize = 4;
 
-/// The server is killed, the network is cut, one consumer dies, and another one stops in good order.
+/// The server is killed, the network is cut, one consumer dies, and another one stops gracefully.
 pub async fn consumers_apply_each_message_once_and_in_order<S: Stand>(stand: &S) {
     let topic = fresh("consumed");
     stand.create_for_consumers(&topic).await;
@@ -27,7 +27,7 @@ pub async fn consumers_apply_each_message_once_and_in_order<S: Stand>(stand: &S)
     stand.server().kill();
     tokio::task::block_in_place(|| stand.server().restart());
     applied(&inbox, COUNT / 5).await;
-    // So many bytes take some acknowledgements.
+    // Enough bytes for a few acknowledgements.
     stand.proxy().set(Weather::CutAfter(1_000));
     applied(&inbox, COUNT / 2).await;
     let second_stop = CancellationToken::new();
@@ -38,8 +38,8 @@ pub async fn consumers_apply_each_message_once_and_in_order<S: Stand>(stand: &S)
     second_stop.cancel();
     second.await.expect("no panic").expect("it stops");
     applied(&inbox, COUNT).await;
-    // What was applied before its acknowledgement got lost comes again, and may still be on its way. One more of each key
-    // is applied behind it.
+    // A message whose acknowledgement was lost is redelivered, and may still be in flight. One more
+    // message per key is applied after it.
     let last = COUNT + KEYS;
     publish(stand, &topic, COUNT + 1..=last).await;
     applied(&inbox, last).await;
@@ -53,7 +53,7 @@ pub async fn consumers_apply_each_message_once_and_in_order<S: Stand>(stand: &S)
     nothing_is_left(stand, &topic, last).await;
 }
 
-/// Whoever comes after the others gets what is new, and nothing that they have applied.
+/// A later consumer gets the new messages, and none that were already applied.
 async fn nothing_is_left<S: Stand>(stand: &S, topic: &str, last: usize) {
     let (inbox, stop) = (Inbox::new(), CancellationToken::new());
     let late = consume(stand, topic, &inbox, &stop).await;
@@ -65,13 +65,15 @@ async fn nothing_is_left<S: Stand>(stand: &S, topic: &str, last: usize) {
     assert_eq!(numbers, [last + 1], "all others are acknowledged");
 }
 
-/// One message fails until those of all other workers are applied. Its own worker falls behind meanwhile, and catches up.
+/// One message fails until those of all other workers are applied. Its own worker falls behind
+/// meanwhile, and catches up.
 pub async fn a_failing_message_stops_no_other_worker<S: Stand>(stand: &S) {
     const COUNT: usize = 2_000;
     let topic = fresh("failing");
     stand.create_for_consumers(&topic).await;
     let large = |message: Pending| Pending {
-        // A worker's share has more bytes than its queue holds, and fewer messages than may be on their way.
+        // A worker's share has more bytes than its queue holds, and fewer messages than may be in
+        // flight.
         payload: format!("{:24000}", message.seq).into(),
         ..message
     };

@@ -10,7 +10,7 @@ use crate::conformance::{Relay, Stand, judge};
 use crate::testing::{batch, pending};
 use crate::{Format, Opened};
 
-/// Any bytes, none, the largest payload, 64 headers, other scripts.
+/// Arbitrary bytes, an empty payload, the largest payload, 64 headers, and non-Latin text.
 pub async fn bytes_headers_and_id_arrive_unchanged<S: Stand>(stand: &S) {
     let topic = created(stand, "bytes").await;
     let many = (0..60).map(|n| {
@@ -77,8 +77,8 @@ fn expect_same(message: &Pending, stored: &Opened) {
     );
 }
 
-/// Two messages with one id are two. A header is for readers: no server obeys it, and no reader takes it for what the
-/// outbox itself says. A key may be any text.
+/// Two messages with the same id are both delivered. A user's header neither controls the server
+/// nor overrides the outbox's attributes. A key may be any text.
 pub async fn what_a_writer_chooses_changes_no_delivery<S: Stand>(stand: &S) {
     const HEADERS: [&str; 12] = [
         "CC",
@@ -113,7 +113,7 @@ pub async fn what_a_writer_chooses_changes_no_delivery<S: Stand>(stand: &S) {
         message.key = Some(key.into());
     }
     assert_eq!(Relay::to(stand).await.send(sent.clone()).await, []);
-    // Whoever reads counts ids.
+    // `read` counts distinct ids.
     let stored = stand.read(&topic, sent.len() - 1).await;
     for message in &sent {
         let found = stored

@@ -1,4 +1,5 @@
-//! Server and network fail under load: it is seen within seconds, nothing is lost, and it goes on by itself.
+//! Server and network faults under load are detected within seconds. Nothing is lost, and delivery
+//! resumes by itself.
 
 use std::panic::resume_unwind;
 use std::sync::Arc;
@@ -11,12 +12,13 @@ use crate::conformance::{Relay, Stand, Weather, judge};
 
 const COUNT: usize = 4_000;
 
-/// Sends while `trouble` goes on, and looks at the ledger.
+/// Sends while `trouble` runs, then compares what was sent and stored.
 async fn under_load<S: Stand>(stand: &S, name: &str, trouble: impl AsyncFnOnce(&Relay)) {
     let topic = created(stand, name).await;
     let relay = Arc::new(Relay::to(stand).await);
     let sent = messages(&topic, 1, COUNT, 40);
-    // A task of its own: some servers take longer to start again than a relay may take to hear an answer.
+    // A separate task, because some servers take longer to restart than the relay's response
+    // timeout.
     let sending = tokio::spawn({
         let (relay, sent) = (relay.clone(), sent.clone());
         async move { relay.send(sent).await }
@@ -49,7 +51,7 @@ pub async fn a_killed_server_loses_nothing<S: Stand>(stand: &S) {
     .await;
 }
 
-/// SIGSTOP: the connection is there, and nobody answers.
+/// SIGSTOP: the connection stays open, but the server does not respond.
 pub async fn a_frozen_server_is_recognised<S: Stand>(stand: &S) {
     under_load(stand, "frozen", async |relay| {
         relay.until(|now| now.sent >= COUNT / 4).await;
@@ -71,7 +73,7 @@ pub async fn a_cut_in_a_batch_loses_nothing<S: Stand>(stand: &S) {
     .await;
 }
 
-/// Nothing passes, and nobody says so; then connections are reset.
+/// The network silently drops all traffic, then resets the connections.
 pub async fn a_network_that_is_silent_or_resets_loses_nothing<S: Stand>(stand: &S) {
     under_load(stand, "network", async |relay| {
         for (weather, part) in [(Weather::Silent, 1), (Weather::Closed, 2)] {
@@ -84,7 +86,7 @@ pub async fn a_network_that_is_silent_or_resets_loses_nothing<S: Stand>(stand: &
     .await;
 }
 
-/// A relay dies somewhere in each batch, and the next one sends what it did not live to settle: all of it.
+/// A relay dies during each batch, and its successor resends the whole unsettled batch.
 pub async fn a_relay_that_dies_loses_nothing<S: Stand>(stand: &S) {
     const BATCH: usize = 200;
     let topic = created(stand, "dying").await;
@@ -92,7 +94,7 @@ pub async fn a_relay_that_dies_loses_nothing<S: Stand>(stand: &S) {
     let mut relay = Relay::to(stand).await;
     for (number, batch) in sent.chunks(BATCH).enumerate() {
         let life = Duration::from_millis(4 * number as u64);
-        // It is of no interest how far it came.
+        // Its progress does not matter.
         let _ = timeout(life, relay.send(batch.to_vec())).await;
         relay = relay.successor(stand).await;
         assert_eq!(relay.send(batch.to_vec()).await, []);

@@ -52,8 +52,8 @@ pub const ALL: &[&str] = &[
     "long_message_that_ends_connections_fails_alone",
 ];
 
-/// Those that have the server for themselves: they stop it, or change what everybody's user may do, for which some
-/// servers end all connections of that user.
+/// The cases that need the server exclusively. They stop it or change the shared user's
+/// permissions, which makes some servers close that user's connections.
 pub const ALONE: &[&str] = &[
     "a_forbidden_place_holds_up_its_own_messages_only",
     "forbidden_target_uses_no_attempts",
@@ -69,7 +69,7 @@ pub const ALONE: &[&str] = &[
     "long_message_that_ends_connections_fails_alone",
 ];
 
-/// A topic of this name that no other test has, with its place.
+/// Creates a unique topic with this name, and its target.
 pub async fn created(stand: &impl Stand, name: &str) -> String {
     let topic = fresh(name);
     stand.create(&topic).await;

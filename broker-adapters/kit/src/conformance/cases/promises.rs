@@ -1,4 +1,4 @@
-//! What a broker says that it can do beyond the ordinary.
+//! The optional capabilities that an adapter declares.
 
 use outbox_core::{Outcome, Stopped};
 
@@ -6,7 +6,7 @@ use super::{created, messages};
 use crate::conformance::{Relay, Stand, judge};
 use crate::testing::batch;
 
-/// For adapters that drop duplicates: also by another relay than the one that died.
+/// For adapters that deduplicate, even when a different relay resends.
 pub async fn a_repeated_message_is_stored_once<S: Stand>(stand: &S) {
     let topic = created(stand, "repeated").await;
     let sent = messages(&topic, 1, 300, 7);
@@ -50,7 +50,7 @@ pub async fn an_older_epoch_is_shut_out<S: Stand>(stand: &S) {
         .await;
     assert_eq!(second.stopped, None);
     for _ in 0..2 {
-        // It does not get in by asking again, nor by connecting again.
+        // Neither a retry nor a new connection gets past the epoch fence.
         for broker in [old.broker(), Relay::to(stand).await.broker()] {
             let refused = broker.publish(&batch("fenced", 1, late.clone())).await;
             assert!(

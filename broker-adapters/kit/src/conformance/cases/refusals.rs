@@ -1,4 +1,4 @@
-//! What is refused holds up itself, and nothing else.
+//! A rejected message delays no other.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use crate::Address;
 use crate::conformance::{PASSWORD, Refusal, Relay, Stand, judge};
 use crate::testing::batch;
 
-/// How long a broker may take to say that it lets nobody in.
+/// How long a broker may take to reject a login.
 const TOLD_WITHIN: Duration = Duration::from_secs(12);
 
 /// A thousand messages of twenty keys, with some in the middle that no server takes.
@@ -29,7 +29,7 @@ pub async fn messages_of_a_key_keep_their_order<S: Stand>(stand: &S) {
     judge(&sent, &stored, true);
 }
 
-/// It will never pass: it fails for good, in the server's words.
+/// It fails permanently, with the server's error text.
 pub async fn a_message_too_large_fails_alone<S: Stand>(stand: &S) {
     let topic = created(stand, "large").await;
     let mut sent = messages(&topic, 1, 10, 10);
@@ -51,17 +51,17 @@ pub async fn a_message_too_large_fails_alone<S: Stand>(stand: &S) {
     judge(&sent, &stand.read(&topic, sent.len()).await, true);
 }
 
-/// A typing error, or a topic that somebody makes later.
+/// A typo, or a topic that is created later.
 pub async fn a_missing_place_holds_up_its_own_messages_only<S: Stand>(stand: &S) {
     holds_up_its_own_messages_only(stand, Refusal::Missing).await;
 }
 
-/// A right that somebody grants later.
+/// A permission that is granted later.
 pub async fn a_forbidden_place_holds_up_its_own_messages_only<S: Stand>(stand: &S) {
     holds_up_its_own_messages_only(stand, Refusal::Forbidden).await;
 }
 
-/// A queue that nobody empties, a partition without a leader.
+/// A full queue, or a partition without a leader.
 pub async fn a_full_place_holds_up_its_own_messages_only<S: Stand>(stand: &S) {
     holds_up_its_own_messages_only(stand, Refusal::Full).await;
 }
@@ -114,7 +114,7 @@ async fn holds_up_its_own_messages_only<S: Stand>(stand: &S, refusal: Refusal) {
     let free = messages(&well, 51, outbox_test_servers::depth(200, 2_000), 20);
     let mixed: Vec<Pending> = held.iter().chain(&free).cloned().collect();
     let mending = async {
-        // All others pass while it is spoilt.
+        // All other messages are delivered while this target rejects its own.
         relay
             .until(|now| now.sent == free.len() && now.held > 0)
             .await;
@@ -127,8 +127,7 @@ async fn holds_up_its_own_messages_only<S: Stand>(stand: &S, refusal: Refusal) {
     judge(&held, &stand.read(&spoilt, held.len()).await, true);
 }
 
-/// The broker says that it lets us not in, also where the login is missing altogether; whoever reads that does
-/// not learn the password.
+/// A wrong or missing login is reported, and the error does not reveal the password.
 pub async fn a_wrong_password_is_told_and_not_shown<S: Stand>(stand: &S) {
     const WRONG: &str = "wrong-77aa01";
     let topic = created(stand, "password").await;
@@ -145,7 +144,7 @@ pub async fn a_wrong_password_is_told_and_not_shown<S: Stand>(stand: &S) {
         .expect("the right one is let in");
 }
 
-/// What a check and a message are told by a server that lets nobody in from `address`.
+/// The errors of a check and of a publish when the server rejects the login in `address`.
 async fn refusals<S: Stand>(stand: &S, address: &Address, topic: &str) -> [String; 2] {
     let endpoint = (stand.adapter().configure)(address).expect("a right address");
     let broker = endpoint
@@ -168,7 +167,7 @@ async fn refusals<S: Stand>(stand: &S, address: &Address, topic: &str) -> [Strin
     [error.to_string(), reason]
 }
 
-/// Whoever answers under another name is not the broker.
+/// A server with a certificate for another name is not trusted.
 pub async fn a_certificate_of_another_name_is_refused<S: Stand>(stand: &S) {
     for (host, is_right) in [("localhost", true), ("127.0.0.1", false)] {
         let address = stand.tls_address(host).await;

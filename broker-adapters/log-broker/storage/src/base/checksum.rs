@@ -1,18 +1,19 @@
-//! CRC-32C (Castagnoli; RFC 3720, appendix B.4): of record batches, and of what the log itself writes.
+//! CRC-32C (Castagnoli; RFC 3720, appendix B.4): of record batches, and of what the log itself
+//! writes.
 //!
-//! Every byte is checked when it comes, when it is read for somebody and when it is read back, so that
-//! its cost is part of every figure: vector instructions where the machine has them.
+//! Every byte is checked on append, on fetch and on recovery, so the checksum's cost affects every
+//! benchmark. It uses vector instructions where the CPU has them.
 
 use crc_fast::{CrcAlgorithm, Digest};
 
-/// That of `bytes`.
+/// Returns the checksum of `bytes`.
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
     crc_fast::crc32_iscsi(bytes)
 }
 
-/// That of what `crc` is the checksum of, with `bytes` behind it.
+/// Extends the checksum `crc` with `bytes`.
 pub(crate) fn crc32c_append(crc: u32, bytes: &[u8]) -> u32 {
-    // A checksum is its state with all bits turned.
+    // A checksum is the digest's state with all bits inverted.
     let mut digest = Digest::new_with_init_state(CrcAlgorithm::Crc32Iscsi, u64::from(!crc));
     digest.update(bytes);
     digest.finalize() as u32

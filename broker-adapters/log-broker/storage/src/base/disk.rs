@@ -15,7 +15,7 @@ use rustix::io::Errno;
 use crate::base::storage::{File, Mode, Storage};
 use crate::limits;
 
-/// Records are for whoever runs the log, and for nobody else on the machine.
+/// Only the OS user that runs the log may access its records.
 const FILE_MODE: u32 = 0o600;
 const DIR_MODE: u32 = 0o700;
 
@@ -93,8 +93,8 @@ impl Storage for Disk {
             .mode(FILE_MODE)
             .truncate(false)
             .open(path)?;
-        // The lock goes with the descriptor: a second open in this process conflicts as well, and a killed process
-        // leaves nothing behind, once the system has cleared it away.
+        // The lock belongs to the descriptor, so a second open in this process conflicts too. The
+        // OS releases a killed process's lock, after a short delay.
         let until = Instant::now() + limits::LOCK_WAIT;
         loop {
             match flock(&file, FlockOperation::NonBlockingLockExclusive) {

@@ -12,11 +12,11 @@ pub use crate::tables::transaction::TransactionError;
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{operation} {path}: {source}")]
 pub struct DiskError {
-    /// What was done.
+    /// The operation.
     pub operation: &'static str,
-    /// To which file or folder.
+    /// Its file or directory.
     pub path: PathBuf,
-    /// What the system said.
+    /// The OS error.
     #[source]
     pub source: Arc<io::Error>,
 }
@@ -30,12 +30,12 @@ impl DiskError {
         }
     }
 
-    /// Whether there was no room: it may pass.
+    /// Whether the disk was full, which may be temporary.
     pub fn is_full(&self) -> bool {
         crate::base::storage::is_full(&self.source)
     }
 
-    /// Whether no further file could be opened: it may pass.
+    /// Whether the open-file limit was reached, which may be temporary.
     pub fn is_out_of_files(&self) -> bool {
         crate::base::storage::is_out_of_files(&self.source)
     }
@@ -46,7 +46,7 @@ impl DiskError {
     }
 }
 
-/// Adds what was done, and to which file, to an error of the system.
+/// Adds the operation and the path to an OS error.
 pub(crate) trait Context<T> {
     fn during(self, operation: &'static str, path: &Path) -> Result<T, DiskError>;
 }
@@ -73,14 +73,14 @@ pub struct Damage {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenError {
-    /// Somebody else has it open.
+    /// The log is already open, in this or another process.
     #[error(
         "open the log {dir}: it is already open in this or another process. Hint: stop the other \
          process, or share the log: serve it with `outbox broker` and set broker = \
          \"log://host:port\" everywhere else"
     )]
     Locked {
-        /// The folder.
+        /// The directory.
         dir: PathBuf,
     },
     /// An option is out of bounds.
@@ -93,13 +93,13 @@ pub enum OpenError {
         /// What it must be.
         must: String,
     },
-    /// The folder has nothing of a log, where one is to be looked at.
+    /// An existing log was expected, but the directory has none.
     #[error(
         "open the log {dir}: this directory contains no broker log. Hint: pass the broker's \
          data_dir, which contains `state` and `wal`"
     )]
     NoLog {
-        /// The folder.
+        /// The directory.
         dir: PathBuf,
     },
     /// A newer release wrote the log.
@@ -131,19 +131,19 @@ pub enum OpenError {
         /// The newest format that this binary supports.
         supported: u32,
     },
-    /// The checkpoint is missing or damaged, so that nothing can be told about the rest.
+    /// The checkpoint is missing or corrupt, so the other files cannot be interpreted.
     #[error(
         "open the log {dir}: {problem}. Nothing was changed. Hint: restore the directory from a \
          backup, or recover its records with `outbox log repair --dir {dir}`. If you do not need \
          them, move the directory away and start with an empty one"
     )]
     State {
-        /// The folder.
+        /// The directory.
         dir: PathBuf,
         /// What was found.
         problem: String,
     },
-    /// The file system said no.
+    /// A file operation failed.
     #[error("open the log: {0}")]
     Disk(#[from] DiskError),
 }
@@ -163,10 +163,10 @@ pub enum AppendError {
         #[source]
         source: BatchError,
     },
-    /// The request itself makes no sense.
+    /// The request is invalid.
     #[error("append: {0}")]
     Invalid(String),
-    /// More than one frame holds.
+    /// The append does not fit in one WAL frame.
     #[error(
         "append: {bytes} bytes exceed the limit of {limit}. Hint: split the data into several \
          appends"
@@ -185,7 +185,7 @@ pub enum AppendError {
         /// The partition.
         partition: u32,
     },
-    /// A batch is larger than its topic takes.
+    /// A batch exceeds its topic's size limit.
     #[error(
         "append to {topic}-{partition}: a batch of {bytes} bytes exceeds the topic's \
          max_message_bytes of {limit}. Hint: send smaller batches, or raise the limit"
@@ -223,7 +223,7 @@ pub enum AppendError {
         offset: i64,
         /// The first offset held.
         first: i64,
-        /// The offset behind the last.
+        /// The offset after the last record.
         end: i64,
     },
     /// A newer epoch of this publisher has appended.
@@ -248,7 +248,7 @@ pub enum AppendError {
         /// The publisher.
         publisher: Arc<str>,
     },
-    /// There are as many publishers as there may be, in all or of this user.
+    /// The total or per-user limit of publishers is reached.
     #[error(
         "append as a new publisher: the limit of {limit} publishers is reached. Hint: delete \
          unused ones with `outbox publisher forget`"
@@ -257,7 +257,7 @@ pub enum AppendError {
         /// The limit.
         limit: usize,
     },
-    /// The groups, or those of one user, have committed as much as there is room for.
+    /// The total or per-user limit of committed offsets is reached.
     #[error(
         "commit offsets: {whose} have reached their limit, with {} offsets that take {} bytes of \
          each checkpoint. Hint: delete unused groups, or commit less metadata with each offset",
@@ -270,7 +270,7 @@ pub enum AppendError {
         /// Their offsets.
         taken: crate::Taken,
     },
-    /// Another history of the publisher's numbers has appended under its name: it was set back, or
+    /// The publisher reuses seqs for other records, because its store was restored from backup or
     /// copied.
     #[error(
         "append as {publisher:?}: seq {seq} is already stored for a different record: the \
@@ -279,10 +279,10 @@ pub enum AppendError {
     Forked {
         /// The publisher.
         publisher: Arc<str>,
-        /// The number.
+        /// The seq.
         seq: i64,
     },
-    /// Some of the records are stored already, durably: send the others alone.
+    /// Some of the records are already durable. Send only the others.
     #[error("append: {} of the records are already stored", indexes.len())]
     Duplicates {
         /// Indexes into [`crate::Publication::sequences`], in order.
@@ -302,7 +302,7 @@ pub enum AppendError {
         producer: Producer,
         /// The batch's first sequence.
         found: i32,
-        /// The one that is due.
+        /// The expected sequence.
         expected: i32,
     },
     /// The batch was stored, durably, so long ago that its offset is forgotten.
@@ -340,7 +340,7 @@ pub enum AppendError {
         topic: Arc<str>,
         /// The partition.
         partition: u32,
-        /// Who appends.
+        /// The producer's transactional id.
         transactional_id: Arc<str>,
     },
     /// The batch is part of a transaction, and its producer has no transactional id here.
@@ -356,8 +356,8 @@ pub enum AppendError {
         /// The producer.
         producer: Producer,
     },
-    /// Nothing is known of the producer, here or at all: it was idle for too long, or is another
-    /// log's.
+    /// The partition or the log does not know the producer: it has expired, or belongs to another
+    /// log.
     #[error(
         "append to {topic}-{partition} as producer {producer:?}: the producer is unknown. Hint: \
          restart from sequence 0 with a new epoch or producer id"
@@ -370,7 +370,7 @@ pub enum AppendError {
         /// The producer.
         producer: Producer,
     },
-    /// The first batch of a transaction has numbers that the producer has used in one that has ended.
+    /// The first batch of a transaction reuses sequence numbers of a finished transaction.
     #[error(
         "append to {topic}-{partition} as producer {producer:?}: sequence {found} was already \
          used in a finished transaction. Hint: abort this transaction and start again with a new \
@@ -386,18 +386,18 @@ pub enum AppendError {
         /// The batch's first sequence.
         found: i32,
     },
-    /// There is no room. Reads go on, and appends pass again when there is room.
+    /// The disk is full. Reads continue, and appends resume when there is space.
     #[error("append: the disk is full: {0}. Hint: free disk space, or shorten the retention")]
     Full(DiskError),
-    /// No further file can be opened. Reads may fail as well, and appends pass again when others have
-    /// closed theirs.
+    /// The open-file limit is reached. Reads may fail too. Appends resume once other files are
+    /// closed.
     #[error(
         "append: too many open files: {0}. Hint: raise the open-file limit (ulimit -n, or \
          LimitNOFILE in the systemd unit)"
     )]
     OutOfFiles(DiskError),
-    /// The WAL is as large as it may be, and no checkpoint can be made that could be read again. Reads go on,
-    /// and nothing is lost: the last checkpoint stays.
+    /// The WAL is at its size limit, and a new checkpoint would be unreadable. Reads continue and
+    /// nothing is lost, because the last checkpoint is kept.
     #[error(
         "append: cannot write a checkpoint: {0}. Hint: delete unused consumer groups, publishers \
          and topics"
@@ -417,7 +417,7 @@ pub enum AppendError {
 }
 
 impl AppendError {
-    /// The error of a disk that may do better the next time ([`DiskError::may_pass`]).
+    /// Wraps a transient disk error ([`DiskError::may_pass`]).
     pub(crate) fn passing(error: DiskError) -> Self {
         match error.is_out_of_files() {
             true => Self::OutOfFiles(error),
@@ -449,10 +449,10 @@ pub enum FetchError {
         offset: i64,
         /// The first offset held.
         first: i64,
-        /// The offset behind the last.
+        /// The offset after the last record.
         end: i64,
     },
-    /// A stored batch does not read as it was written. It is not served.
+    /// A stored batch is corrupt. It is not served.
     #[error(
         "read {topic}-{partition} at offset {offset}: {damage}. Hint: stop the process that has \
          the log open. `outbox log verify` lists the corrupt data, and `outbox log repair` \
@@ -465,10 +465,10 @@ pub enum FetchError {
         partition: u32,
         /// The offset asked for.
         offset: i64,
-        /// Where, and what.
+        /// The position and kind of the corruption.
         damage: Damage,
     },
-    /// The file system said no.
+    /// A file operation failed.
     #[error("read: {0}")]
     Disk(#[from] DiskError),
 }
@@ -477,13 +477,13 @@ pub enum FetchError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum CompactError {
-    /// The file system said no.
+    /// A file operation failed.
     #[error("compact: {0}")]
     Disk(#[from] DiskError),
-    /// A segment does not read as it was written.
+    /// A segment is corrupt.
     #[error("compact: {0}")]
     Damaged(Damage),
-    /// The log does not take the result.
+    /// The log rejected the result.
     #[error("compact: {0}")]
     Append(#[from] AppendError),
 }
@@ -492,12 +492,12 @@ pub enum CompactError {
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TopicError {
-    /// The name cannot be.
+    /// The name is invalid.
     #[error("create topic {name:?}: the name {reason}")]
     Name {
         /// The name.
         name: String,
-        /// Why not.
+        /// The reason.
         reason: String,
     },
     /// An option is out of bounds.
@@ -507,18 +507,18 @@ pub enum TopicError {
         option: &'static str,
         /// Its value.
         value: u64,
-        /// The least.
+        /// The minimum.
         min: u64,
-        /// The most.
+        /// The maximum.
         max: u64,
     },
-    /// There is one of that name.
+    /// A topic with this name exists.
     #[error("create topic {name:?}: it already exists")]
     Exists {
         /// The name.
         name: Arc<str>,
     },
-    /// There is none of that name.
+    /// No topic has this name.
     #[error("find topic {name:?}: it does not exist")]
     Unknown {
         /// The name.
@@ -549,7 +549,8 @@ pub enum TopicError {
         /// The limit.
         limit: u32,
     },
-    /// Topics that are made because somebody names them would take the room of all others.
+    /// The topics that were auto-created for one user would exceed that user's share of the
+    /// partitions.
     #[error(
         "create {wanted} partitions for {made_for}: the topics created for it already have \
          {partitions}, and the limit is {limit}. Hint: check whether it generates topic names. \
@@ -557,7 +558,7 @@ pub enum TopicError {
          from this limit"
     )]
     FullFor {
-        /// Who named them.
+        /// The user for which they were created.
         made_for: Arc<str>,
         /// Partitions of its topics.
         partitions: u32,
@@ -566,7 +567,7 @@ pub enum TopicError {
         /// The limit.
         limit: u32,
     },
-    /// The log does not take it.
+    /// The log rejected the write.
     #[error(transparent)]
     Append(#[from] AppendError),
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 /// A set of `i64` as disjoint, non-adjacent ranges with both ends included.
 ///
-/// Cost follows the number of ranges, never the number of members: inserting a range of any width
-/// is one look-up plus the ranges it swallows.
+/// Cost depends on the number of ranges, not of members. An insert takes one lookup, plus the
+/// ranges that it merges.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IntervalSet {
     /// Low end → high end.
@@ -71,7 +71,7 @@ impl IntervalSet {
         lo <= hi && matches!(self.ranges.range(..=hi).next_back(), Some((_, &end)) if end >= lo)
     }
 
-    /// Forgets every member below `bound`.
+    /// Removes every member below `bound`.
     pub fn forget_below(&mut self, bound: i64) {
         if bound == i64::MIN {
             return;
@@ -87,7 +87,7 @@ impl IntervalSet {
         }
     }
 
-    /// Forgets the lowest ranges until at most `ranges` are left.
+    /// Removes the lowest ranges until at most `ranges` are left.
     pub fn forget_lowest(&mut self, ranges: usize) {
         while self.ranges.len() > ranges {
             self.ranges.pop_first();

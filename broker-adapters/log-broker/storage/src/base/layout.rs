@@ -1,16 +1,16 @@
-//! Where everything lies in the log's folder.
+//! The paths of the files in the log's directory.
 
 use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-/// Bytes of a topic's name that are in its folder's: with the id it has to be a name of at most 255.
+/// Most bytes of a topic's name in its directory's name, which with the id must fit in 255 bytes.
 const NAME_BYTES_MAX: usize = 200;
 
-/// The names of files and folders.
+/// The names of files and directories.
 #[derive(Clone, Debug)]
 pub(crate) struct Layout {
-    /// The log's folder.
+    /// The log's directory.
     pub dir: PathBuf,
 }
 
@@ -30,7 +30,7 @@ impl Layout {
         self.dir.join("state.next")
     }
 
-    /// Room for the next checkpoint on a disk that is full.
+    /// Space reserved for the next checkpoint, in case the disk fills up.
     pub fn reserve(&self) -> PathBuf {
         self.dir.join("reserve")
     }
@@ -40,7 +40,7 @@ impl Layout {
         self.dir.join("state.damaged")
     }
 
-    /// What repairs gave up.
+    /// The record of what repairs discarded.
     pub fn repairs(&self) -> PathBuf {
         self.dir.join("repairs")
     }
@@ -50,7 +50,7 @@ impl Layout {
         self.dir.join("wal")
     }
 
-    /// One that is being made.
+    /// The WAL file that is being created.
     pub fn wal_next(&self) -> PathBuf {
         self.wal().join("next")
     }
@@ -65,16 +65,16 @@ impl Layout {
         self.dir.join("topics")
     }
 
-    /// One topic. Its id is part of the name, so that one that is created again under an old name
-    /// never meets the files of the old one.
+    /// A topic's directory. Its name includes the id, so a recreated topic never sees the old
+    /// topic's files.
     pub fn topic(&self, name: &str, id: Uuid) -> PathBuf {
         // The names of topics are ASCII.
         let name = name.get(..NAME_BYTES_MAX).unwrap_or(name);
         self.topics().join(format!("{name}.{}", id.simple()))
     }
 
-    /// Every folder from the log's own down to `dir`: all of them must be synced before a file in
-    /// `dir` is sure to be found.
+    /// Every directory from the log's own down to `dir`: all of them must be synced before a file
+    /// in `dir` is sure to be found.
     pub fn with_parents<'a>(&'a self, dir: &'a Path) -> impl Iterator<Item = &'a Path> {
         dir.ancestors()
             .take_while(move |at| at.starts_with(&self.dir))
@@ -86,7 +86,7 @@ pub(crate) fn wal_name(number: u64) -> String {
     format!("{number:016x}.wal")
 }
 
-/// Number of a WAL file; `None` when the name is none.
+/// Parses the number from a WAL file's name. Returns `None` for any other name.
 pub(crate) fn wal_number(name: &str) -> Option<u64> {
     let number = u64::from_str_radix(name.strip_suffix(".wal")?, 16).ok()?;
     (wal_name(number) == name).then_some(number)

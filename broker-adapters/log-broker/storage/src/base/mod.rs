@@ -1,4 +1,4 @@
-//! What everything else stands on: errors, names of files, checksums, and the port to the disk.
+//! The lowest layer: errors, file names, checksums, and the port to the disk.
 
 pub(crate) mod checksum;
 pub(crate) mod disk;

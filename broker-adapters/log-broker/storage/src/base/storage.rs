@@ -20,66 +20,66 @@ pub enum Mode {
 
 /// A tree of files.
 ///
-/// Names become durable only with [`Storage::sync_dir`] of their folder, contents only with
+/// Names become durable only with [`Storage::sync_dir`] of their directory, contents only with
 /// [`File::sync`].
 pub trait Storage: Send + Sync + 'static {
-    /// Creates a folder and those above it. Existing ones are fine.
+    /// Creates a directory and those above it. Existing ones are fine.
     ///
     /// # Errors
-    /// Of the file system.
+    /// Any I/O error.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// The names in a folder, in any order; nothing when it does not exist.
+    /// The names in a directory, in any order; nothing when it does not exist.
     ///
     /// # Errors
-    /// Of the file system.
+    /// Any I/O error.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
     /// Opens a file.
     ///
     /// # Errors
-    /// Of the file system.
+    /// Any I/O error.
     fn open(&self, path: &Path, mode: Mode) -> io::Result<Arc<dyn File>>;
 
-    /// Gives a file another name in the same folder, replacing what was there.
+    /// Gives a file another name in the same directory, replacing what was there.
     ///
     /// # Errors
-    /// Of the file system.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// Of the file system; `NotFound` when it does not exist.
+    /// Any I/O error; `NotFound` if the file does not exist.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
-    /// Removes an empty folder.
+    /// Removes an empty directory.
     ///
     /// # Errors
-    /// Of the file system; `NotFound` when it does not exist.
+    /// Any I/O error; `NotFound` if the directory does not exist.
     fn remove_dir(&self, dir: &Path) -> io::Result<()>;
 
-    /// Files that may be open for appends at a time; those that wait for a checkpoint come on top.
+    /// Most files that are open for appends, not counting those that wait for a checkpoint.
     fn open_files_max(&self) -> usize {
         limits::OPEN_SEGMENTS
     }
 
-    /// Files that may wait open for the next checkpoint: beyond half of it one is made, and users of a server who would have to
-    /// open another file are refused until then.
+    /// Most files that stay open until the next checkpoint. Exceeding half of this starts a
+    /// checkpoint. Until it ends, a server's users cannot append to files that are not open yet.
     fn waiting_files_max(&self) -> usize {
         self.open_files_max()
     }
 
-    /// Makes the names in a folder durable.
+    /// Makes the names in a directory durable.
     ///
     /// # Errors
-    /// Of the file system. Nothing is known about the names then.
+    /// Any I/O error. It is then unknown which names are durable.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// Locks the file at `path` against every other opener until the guard is dropped.
     ///
     /// # Errors
-    /// `WouldBlock` when somebody else holds it.
+    /// `WouldBlock` if the lock is already held.
     fn lock(&self, path: &Path) -> io::Result<Box<dyn Send + Sync>>;
 }
 
@@ -88,31 +88,31 @@ pub trait File: Send + Sync {
     /// Reads up to `buf.len()` bytes from `position`; fewer only at the end of the file.
     ///
     /// # Errors
-    /// Of the file system.
+    /// Any I/O error.
     fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<usize>;
 
-    /// Writes all of `parts`, one behind the other, from `position` on.
+    /// Writes all of `parts`, one after the other, from `position` on.
     ///
     /// # Errors
-    /// Of the file system; any part of it may have been written.
+    /// Any I/O error. Any part of the data may have been written.
     fn write_at(&self, parts: &[IoSlice<'_>], position: u64) -> io::Result<()>;
 
-    /// Cuts the file, or extends it with zeros.
+    /// Truncates the file, or extends it with zeros.
     ///
     /// # Errors
-    /// Of the file system.
+    /// Any I/O error.
     fn set_len(&self, len: u64) -> io::Result<()>;
 
     /// Its size in bytes.
     ///
     /// # Errors
-    /// Of the file system.
+    /// Any I/O error.
     fn len(&self) -> io::Result<u64>;
 
     /// Whether it has no bytes.
     ///
     /// # Errors
-    /// Of the file system.
+    /// Any I/O error.
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
@@ -120,17 +120,16 @@ pub trait File: Send + Sync {
     /// Makes the contents durable (`fdatasync`).
     ///
     /// # Errors
-    /// Of the file system. Nothing is known about the contents then: neither what is on disk nor
-    /// whether a second call that succeeds means anything.
+    /// Any I/O error. It is then unknown what is on disk, even if a second call succeeds.
     fn sync(&self) -> io::Result<()>;
 
-    /// The system's own file, if it can send parts of that to a socket by itself.
+    /// The file descriptor, if the OS can send ranges of the file directly to a socket.
     fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         None
     }
 }
 
-/// Whether an error means that there is no room, and may pass.
+/// Whether an error means that the disk is full, which may be temporary.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     matches!(
         error.kind(),
@@ -138,8 +137,8 @@ pub(crate) fn is_full(error: &io::Error) -> bool {
     )
 }
 
-/// Whether an error means that this process, or the system, has as many files open as it may. Only opening
-/// a file says so, so that nothing was done, and it may pass.
+/// Whether the process or the OS has reached its open-file limit. Only opening a file fails this
+/// way, so nothing has changed and a retry may succeed.
 pub(crate) fn is_out_of_files(error: &io::Error) -> bool {
     use rustix::io::Errno;
     let code = error.raw_os_error();

@@ -1,5 +1,5 @@
-//! Looks through a batch, to see whether every record can be read and has a key. A compressed one is unpacked for that: a
-//! small one may open to much, and none of it is kept.
+//! Validates every record of a batch, and finds those without a key. A compressed batch is streamed
+//! and not kept, because a small one can expand a lot.
 
 use std::io::{self, BufRead, BufReader, Read};
 
@@ -12,27 +12,28 @@ use crate::limits;
 /// Bytes that are unpacked at a time.
 const UNPACKED_BYTES: usize = 64 * 1024;
 
-/// What is in a batch whose records can all be read, each at the offset behind the one before.
+/// A summary of a batch whose records are all valid and have consecutive offsets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Bytes of the batch when it is open.
+    /// The decompressed size of the batch, in bytes.
     pub opened: usize,
     /// The records without a key.
     pub keyless: Vec<i32>,
-    /// The latest timestamp of a record, whatever the head says of it; `None` without records.
+    /// The latest timestamp of a record, regardless of the batch header; `None` without records.
     pub max_timestamp: Option<i64>,
 }
 
 impl Contents {
-    /// Those of the batch that `bytes` starts with.
+    /// Validates the batch that `bytes` starts with.
     ///
     /// # Errors
-    /// As [`open`](super::open()) and [`Records`] have.
+    /// As for [`open`](super::open()) and [`Records`].
     pub fn of(bytes: &[u8]) -> Result<Self, DecodeError> {
         Self::within(bytes, usize::MAX).map(Option::unwrap_or_default)
     }
 
-    /// As [`Contents::of`]. `None` when the batch opens to more than `limit` bytes, which was not waited for.
+    /// As [`Contents::of`], but stops and returns `None` once the batch decompresses to more than
+    /// `limit` bytes.
     ///
     /// # Errors
     /// As [`Contents::of`].
@@ -70,7 +71,7 @@ impl Contents {
             _ => Err(header.problem(header.records, "length")),
         });
         if let Err(error) = looked {
-            // What was damaged on its way is that in the first place.
+            // A checksum error takes precedence: the batch was corrupted in transit.
             BatchHeader::verify(bytes)?;
             return Err(error);
         }
@@ -94,7 +95,7 @@ impl Contents {
             max_timestamp: None,
         };
         let found = walk.all(&header);
-        // What cannot be unpacked to its end, or is too large, is that in the first place.
+        // Decompression and size errors take precedence over a record's error.
         let rest = io::copy(&mut walk.from, &mut io::sink());
         let Counted { from, bytes } = walk.from.into_inner();
         let unpacked = bytes;
@@ -131,18 +132,18 @@ impl BatchHeader {
     }
 }
 
-/// Goes through the records as they come.
+/// Parses records from a stream.
 struct Walk<R> {
     from: BufReader<Counted<R>>,
-    /// Bytes of the record that are still to come.
+    /// Unread bytes of the current record.
     left: usize,
     /// The offset of the next record, less that of the first.
     next: i64,
-    /// Of the records so far.
+    /// The maximum over the records so far.
     max_timestamp: Option<i64>,
 }
 
-/// Unpacked bytes, and how many there were.
+/// A reader that counts the decompressed bytes.
 struct Counted<R> {
     from: R,
     bytes: usize,
@@ -156,10 +157,10 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-/// What does not fit.
+/// The name of the invalid field.
 type Field = &'static str;
 
-/// Clients take it for text, and some get past nothing else.
+/// Clients decode header names as UTF-8, and some get stuck on an invalid one.
 const HEADER_NAME: Field = "header name (not UTF-8)";
 
 impl<R: Read> Walk<R> {
@@ -173,7 +174,7 @@ impl<R: Read> Walk<R> {
         Ok(without)
     }
 
-    /// Passes one record.
+    /// Skips one record, and returns whether it has a key.
     fn has_key(&mut self, header: &BatchHeader) -> Result<bool, Field> {
         self.left = usize::MAX;
         let size = self.int("length")?;
@@ -202,7 +203,7 @@ impl<R: Read> Walk<R> {
         }
     }
 
-    /// Passes a field with its length before it. Whether there is one: -1 says that there is none.
+    /// Skips a length-prefixed field. Returns `false` if it is null (length -1).
     fn field(&mut self, name: Field) -> Result<bool, Field> {
         let length = self.int(name)?;
         if length == -1 {
@@ -243,7 +244,7 @@ impl<R: Read> Walk<R> {
         varint::take_int(&mut &bytes[..count]).ok_or(name)
     }
 
-    /// The bytes of a number, and how many they are.
+    /// Reads the bytes of a varint, and returns them with their count.
     fn digits<const MOST: usize>(&mut self, name: Field) -> Result<([u8; MOST], usize), Field> {
         let mut bytes = [0; MOST];
         for at in 0..MOST {
@@ -257,7 +258,7 @@ impl<R: Read> Walk<R> {
 
     fn byte(&mut self, name: Field) -> Result<u8, Field> {
         self.left = self.left.checked_sub(1).ok_or(name)?;
-        // What keeps it from being unpacked is met again behind the records.
+        // A decompression error recurs after the records, and is reported there.
         let byte = self
             .from
             .fill_buf()
@@ -277,7 +278,8 @@ mod tests {
     use super::*;
     use crate::batch::{BatchEncoder, HeaderBlock, RecordFields, open};
 
-    /// Records with and without keys, of which one byte was changed, and `more` bytes behind them, packed by gzip.
+    /// A gzip batch of records with and without keys, with one byte changed and `more` trailing
+    /// bytes.
     fn packed(
         keys: &[Option<u8>],
         value: usize,
@@ -302,7 +304,7 @@ mod tests {
         compressed(&batch, more)
     }
 
-    /// The same packed by gzip, with `more` bytes behind its records.
+    /// Compresses `batch` with gzip, adding `more` bytes after its records.
     fn compressed(batch: &[u8], more: usize) -> Vec<u8> {
         let header = BatchHeader::parse(batch).expect("a batch");
         let (head, records) = batch.split_at(HEADER_BYTES);
@@ -330,7 +332,7 @@ mod tests {
             let batch = packed(&keys, value, change, 0);
             let opened = open(&batch).and_then(|batch| Contents::of(&batch));
             match (Contents::of(&batch), opened) {
-                // A record that is too long meets the end in another field.
+                // For an overlong record, the two decoders reach the end in different fields.
                 (Err(DecodeError::Record { index, .. }), Err(DecodeError::Record { index: other, .. })) => {
                     prop_assert_eq!(index, other);
                 }
@@ -370,7 +372,8 @@ mod tests {
             let batch = packed(&[None], value, None, more);
             let found = Contents::of(&batch);
             assert_eq!(found.is_ok(), fits, "{found:?}");
-            // `of` stops at the limit and `open` reads on, so their errors report different lengths.
+            // `of` stops at the limit and `open` reads on, so their errors report different
+            // lengths.
             let limit_only = |result: Result<Contents, DecodeError>| {
                 result.map_err(|error| match error {
                     DecodeError::Batch(crate::batch::BatchError::Length { limit, .. }) => limit,
@@ -397,7 +400,7 @@ mod tests {
         }
     }
 
-    /// Each stopped the readers of one client or another for good.
+    /// Each of these permanently blocked the consumers of some client.
     #[test]
     fn what_stops_some_readers_is_refused_as_well() {
         for (what, hex) in [

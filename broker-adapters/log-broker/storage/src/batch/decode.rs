@@ -25,7 +25,7 @@ pub struct RecordView<'a> {
     pub value: Option<&'a [u8]>,
     /// Its headers, already checked.
     pub headers: Headers<'a>,
-    /// All of it as it stands in its batch, its length included.
+    /// The encoded record, including its length prefix.
     pub encoded: &'a [u8],
 }
 
@@ -99,7 +99,7 @@ impl<'a> Records<'a> {
         })
     }
 
-    /// The same without a look at the checksum.
+    /// Like `new`, without verifying the checksum.
     pub(super) fn unverified(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(bytes)?;
         let rest = bytes.get(HEADER_BYTES..header.bytes);
@@ -113,12 +113,12 @@ impl<'a> Records<'a> {
         })
     }
 
-    /// Bytes that no record has claimed yet.
+    /// Bytes that have not been decoded yet.
     pub(super) fn unread(&self) -> usize {
         self.rest.len()
     }
 
-    /// The batch's head.
+    /// The batch's header.
     pub fn header(&self) -> &BatchHeader {
         &self.header
     }
@@ -202,7 +202,7 @@ impl<'a> Iterator for Headers<'a> {
     }
 }
 
-/// A field with a length before it: -1 is `None` inside.
+/// Reads a length-prefixed field. Length -1 gives `Some(None)`.
 fn take_field<'a>(bytes: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let length = varint::take_int(bytes)?;
     if length == -1 {

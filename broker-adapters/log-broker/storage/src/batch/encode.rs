@@ -1,4 +1,4 @@
-//! Writes record batches straight into a buffer that is used again.
+//! Writes record batches directly into a reusable buffer.
 
 use super::decode::Headers;
 use super::header::{BatchHeader, HEADER_BYTES};
@@ -21,7 +21,7 @@ impl HeaderBlock {
         self.bytes.extend_from_slice(value);
     }
 
-    /// Adds the headers of another record as they stand there.
+    /// Copies the encoded headers of another record.
     pub fn push_all(&mut self, headers: &Headers<'_>) {
         self.count += headers.left;
         self.bytes.extend_from_slice(headers.rest);
@@ -58,8 +58,8 @@ pub fn record_bytes(fields: &RecordFields<'_>) -> usize {
         + fields.own.bytes.len()
 }
 
-/// One batch being written at the end of a buffer. A batch that is dropped before
-/// [`BatchEncoder::finish`] leaves its unfinished bytes behind.
+/// One batch being written at the end of a buffer. If it is dropped before
+/// [`BatchEncoder::finish`], its unfinished bytes stay in the buffer.
 #[derive(Debug)]
 pub struct BatchEncoder<'a> {
     buf: &'a mut Vec<u8>,
@@ -133,7 +133,8 @@ impl<'a> BatchEncoder<'a> {
         self.records
     }
 
-    /// Writes the head and the checksum. A batch without a record is taken back, and has size 0.
+    /// Writes the header and the checksum. An empty batch is removed from the buffer, and has size
+    /// 0.
     pub fn finish(self) -> EncodedBatch {
         if self.records == 0 {
             self.buf.truncate(self.start);

@@ -1,16 +1,16 @@
-//! The 61-byte head of a record batch, and the checks that need no decoding.
+//! The 61-byte header of a record batch, and the checks that need no decoding.
 
 use crate::base::checksum::crc32c;
 use crate::limits;
 use crate::tables::producer::Producer;
 
-/// Bytes of the head.
+/// Bytes of the header.
 pub const HEADER_BYTES: usize = 61;
 
 /// The checksum covers everything from the attributes on, so that the base offset and the leader
 /// epoch can be stamped without computing it again.
 const CRC_FROM: usize = 21;
-/// `batchLength` counts the bytes behind itself.
+/// `batchLength` counts the bytes after itself.
 const LENGTH_FROM: usize = 12;
 const MAGIC: u8 = 2;
 const COMPRESSION_MASK: i16 = 0x07;
@@ -18,12 +18,12 @@ const APPEND_TIME_BIT: i16 = 0x08;
 pub(super) const TRANSACTIONAL_BIT: i16 = 0x10;
 pub(super) const CONTROL_BIT: i16 = 0x20;
 
-/// The head of a record batch.
+/// The header of a record batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Offset of the first record.
     pub base_offset: i64,
-    /// Size of the whole batch, this head included, in bytes.
+    /// Size of the whole batch, this header included, in bytes.
     pub bytes: usize,
     /// Epoch of the leader that stored it.
     pub leader_epoch: i32,
@@ -48,8 +48,8 @@ pub struct BatchHeader {
 }
 
 impl BatchHeader {
-    /// Reads the head of the batch that `bytes` starts with, and checks what can be checked of
-    /// the head alone: magic, length and counts.
+    /// Reads the header of the batch that `bytes` starts with, and checks what can be checked of
+    /// the header alone: magic, length and counts.
     ///
     /// # Errors
     /// [`BatchError`], naming the field.
@@ -65,7 +65,7 @@ impl BatchHeader {
         }
         let header = Self::read(head)?;
         let counted = i64::from(header.last_offset_delta) + 1;
-        // Compaction leaves fewer records than offsets, and where all are gone a head may stand for them.
+        // Compaction leaves fewer records than offsets, or even a header with no records.
         let records = i64::from(header.records);
         let plausible = match records == 0 && header.bytes == HEADER_BYTES {
             true => counted > 0,
@@ -79,12 +79,12 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// The bytes of a batch as its head says them, whatever else is wrong with that.
+    /// The size that a header declares, even if its other fields are invalid.
     pub(crate) fn said_bytes(head: &[u8; HEADER_BYTES]) -> Option<usize> {
         Self::read(head).ok().map(|header| header.bytes)
     }
 
-    /// A batch that stands for so many offsets whose records are gone.
+    /// An empty batch that covers `offsets` offsets whose records are gone.
     pub(crate) fn without_records(base_offset: i64, offsets: i32) -> [u8; HEADER_BYTES] {
         let mut batch = [0; HEADER_BYTES];
         let header = Self {
@@ -169,7 +169,7 @@ impl BatchHeader {
         Ok(header)
     }
 
-    /// Offset behind the last record.
+    /// Offset after the last record.
     pub fn next_offset(&self) -> i64 {
         self.base_offset + i64::from(self.last_offset_delta) + 1
     }
@@ -179,7 +179,7 @@ impl BatchHeader {
         (self.attributes & COMPRESSION_MASK) as u8
     }
 
-    /// The head of the same batch without compression.
+    /// The header of the same batch without compression.
     pub(super) fn uncompressed(self) -> Self {
         Self {
             attributes: self.attributes & !COMPRESSION_MASK,
@@ -215,8 +215,9 @@ impl BatchHeader {
         }
     }
 
-    /// Has the batch that `batch` starts with say what the latest timestamp of its records is: some clients leave it out, and
-    /// records are found by it. One that is damaged stays as it is, for a new checksum would hide that.
+    /// Sets the maximum timestamp of the batch that `batch` starts with. Some clients omit it, but
+    /// lookups by time need it. A corrupt batch is left unchanged, because a new checksum would
+    /// hide the corruption.
     pub fn correct_max_timestamp(batch: &mut [u8], max_timestamp: i64) {
         if Self::parse(batch).is_ok_and(|header| header.max_timestamp != max_timestamp)
             && let Ok(header) = Self::verify(batch)
@@ -298,7 +299,7 @@ pub enum BatchError {
     /// The bytes end before the batch does.
     #[error("record batch is truncated: it has {bytes} bytes and needs {needed}")]
     Short {
-        /// Bytes there.
+        /// Bytes available.
         bytes: usize,
         /// Bytes needed.
         needed: usize,
@@ -309,7 +310,7 @@ pub enum BatchError {
         /// The version found.
         found: u8,
     },
-    /// The length cannot be.
+    /// The length is invalid.
     #[error("record batch length {length} is out of bounds: a batch has at most {limit} bytes")]
     Length {
         /// The length field.
@@ -336,7 +337,7 @@ pub enum BatchError {
          request"
     )]
     Marker,
-    /// What it says about its producer cannot be.
+    /// The producer fields are invalid.
     #[error(
         "record batch of producer {producer_id} has epoch {producer_epoch} and base sequence \
          {base_sequence}: with a producer id all three must be 0 or greater, and a transactional \
@@ -353,7 +354,7 @@ pub enum BatchError {
     /// The checksum is wrong.
     #[error("record batch has CRC32C {stored:08x}, but the computed checksum is {computed:08x}")]
     Checksum {
-        /// The one in the head.
+        /// The one in the header.
         stored: u32,
         /// The one computed.
         computed: u32,

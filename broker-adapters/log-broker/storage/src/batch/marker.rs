@@ -11,7 +11,7 @@ use crate::tables::producer::Producer;
 const ABORT: u8 = 0;
 const COMMIT: u8 = 1;
 
-/// Appends a marker to `buf`; answers its size in bytes.
+/// Appends a marker to `buf`; returns its size in bytes.
 pub(crate) fn write_marker(
     buf: &mut Vec<u8>,
     producer: Producer,
@@ -40,7 +40,7 @@ pub(crate) fn write_marker(
     bytes
 }
 
-/// Whether the marker that `bytes` starts with commits; `None` when it is none.
+/// Whether the marker that `bytes` starts with commits; `None` if it is not a marker.
 pub(crate) fn marker_commits(bytes: &[u8]) -> Option<bool> {
     let mut records = Records::new(bytes).ok()?;
     if !records.header().is_control() {

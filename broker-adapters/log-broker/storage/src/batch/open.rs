@@ -1,4 +1,4 @@
-//! Opens compressed batches: for whoever looks into records, never on the way to a reader.
+//! Decompresses batches to inspect their records. Fetches never do this.
 
 use std::borrow::Cow;
 use std::io::{self, Read, Write};
@@ -22,19 +22,19 @@ const XERIAL_MAGIC: &[u8] = &[0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 /// Its magic and two version numbers.
 const XERIAL_HEAD_BYTES: usize = 16;
 
-/// The batch that `bytes` starts with, uncompressed: as it stands if it is that already, and
-/// otherwise with its head and checksum made anew. Its checksum is verified.
+/// Returns the batch that `bytes` starts with, uncompressed, after verifying its checksum. A
+/// compressed batch gets a new header and checksum. Any other is borrowed.
 ///
 /// # Errors
-/// When it is not a whole batch, cannot be decompressed, or is larger than
-/// [`STORED_OPENED_BYTES_MAX`] when it is.
+/// If the batch is incomplete, cannot be decompressed, or decompresses to more than
+/// [`STORED_OPENED_BYTES_MAX`].
 pub fn open(bytes: &[u8]) -> Result<Cow<'_, [u8]>, DecodeError> {
     let header = BatchHeader::verify(bytes)?;
     if !header.is_compressed() {
         return Ok(Cow::Borrowed(&bytes[..header.bytes]));
     }
     let packed = &bytes[HEADER_BYTES..header.bytes];
-    // Room for the head is in front of them: they are large, and copied nowhere.
+    // Reserve space for the header first, so that the large records need no copy.
     let mut batch = vec![0; HEADER_BYTES];
     let done = unpack(header.codec(), packed, &mut batch);
     done.map_err(|problem| problem.of(&header))?;
@@ -42,8 +42,9 @@ pub fn open(bytes: &[u8]) -> Result<Cow<'_, [u8]>, DecodeError> {
     Ok(Cow::Owned(sealed(head, records, batch)))
 }
 
-/// A batch of `records`, encoded, in the place of the one with that head. What was compressed is so again, whichever
-/// codec it had by gzip: a little that opens to much must not take all that room from then on.
+/// Builds the batch of encoded `records` that replaces the one with `header`. A compressed batch is
+/// recompressed with gzip, whatever its codec was, so that it does not take its expanded size on
+/// disk.
 pub(crate) fn repack(header: &BatchHeader, count: i32, records: &[u8]) -> Vec<u8> {
     if !header.is_compressed() {
         return rebuild(header, count, records);
@@ -59,19 +60,19 @@ pub(crate) fn repack(header: &BatchHeader, count: i32, records: &[u8]) -> Vec<u8
             };
             sealed(header, count, packed)
         }
-        // It would only grow, beyond what a batch may have.
+        // Compression would only enlarge it, possibly beyond the batch size limit.
         _ => rebuild(header, count, records),
     }
 }
 
-/// The same, uncompressed.
+/// Like `repack`, without compression.
 fn rebuild(header: &BatchHeader, count: i32, records: &[u8]) -> Vec<u8> {
     let mut batch = vec![0; HEADER_BYTES];
     batch.extend_from_slice(records);
     sealed(header.uncompressed(), count, batch)
 }
 
-/// Writes the head in front of the records, where there is room for it.
+/// Writes the header in front of the records, where there is room for it.
 fn sealed(header: BatchHeader, count: i32, mut batch: Vec<u8>) -> Vec<u8> {
     let header = BatchHeader {
         bytes: batch.len(),
@@ -83,7 +84,7 @@ fn sealed(header: BatchHeader, count: i32, mut batch: Vec<u8>) -> Vec<u8> {
     batch
 }
 
-/// Why a batch cannot be opened.
+/// Why a batch cannot be decompressed.
 pub(super) enum Problem {
     /// It would have at least `bytes`.
     Large {
@@ -98,7 +99,7 @@ impl Problem {
         Self::Corrupt(problem.to_string())
     }
 
-    /// Of an open batch of so many bytes.
+    /// Checks a decompressed size against `limit`.
     pub fn check_size(bytes: usize, limit: usize) -> Result<(), Self> {
         match bytes > limit {
             true => Err(Self::Large { bytes, limit }),
@@ -106,7 +107,7 @@ impl Problem {
         }
     }
 
-    /// What is wrong with the batch of that head.
+    /// Converts this to the error for the batch with `header`.
     pub fn of(self, header: &BatchHeader) -> DecodeError {
         match self {
             Self::Large { bytes, limit } => DecodeError::Batch(BatchError::Length {
@@ -121,8 +122,8 @@ impl Problem {
     }
 }
 
-/// Adds the records to the head of `batch`. Accepts everything that log format 1 could store, which
-/// is more than a producer may send now.
+/// Appends the decompressed records to the header in `batch`. Accepts everything that log format 1
+/// could store, which is more than a producer may send now.
 fn unpack(codec: u8, packed: &[u8], batch: &mut Vec<u8>) -> Result<(), Problem> {
     if codec == SNAPPY {
         return snappy(packed, batch, STORED_OPENED_BYTES_MAX);
@@ -140,7 +141,8 @@ fn unpack(codec: u8, packed: &[u8], batch: &mut Vec<u8>) -> Result<(), Problem> 
     unpacker.finish(unpacked as u64)
 }
 
-/// The records as they are unpacked. Snappy has no end that could be waited for: its blocks are unpacked whole.
+/// A stream of decompressed records. Snappy cannot be streamed, so its blocks are decompressed up
+/// front.
 pub(super) enum Unpacker<'a> {
     Gzip(flate2::bufread::GzDecoder<&'a [u8]>),
     Snappy(io::Cursor<Vec<u8>>),
@@ -151,7 +153,7 @@ pub(super) enum Unpacker<'a> {
 type Zstd<'a> = ruzstd::decoding::StreamingDecoder<&'a [u8], ruzstd::decoding::FrameDecoder>;
 
 impl<'a> Unpacker<'a> {
-    /// Of what that codec has packed.
+    /// Starts to decompress `packed` with `codec`.
     pub fn new(codec: u8, packed: &'a [u8]) -> Result<Self, Problem> {
         Ok(match codec {
             1 => Self::Gzip(flate2::bufread::GzDecoder::new(packed)),
@@ -177,8 +179,8 @@ impl<'a> Unpacker<'a> {
         Self::Lz4(Box::new(lz4_flex::frame::FrameDecoder::new(packed)))
     }
 
-    /// Whether all of it was unpacked, to so many bytes, and nothing stands behind it. Each client takes something else
-    /// for the end, and what one of them does not get past stops its readers.
+    /// Checks that the stream ended after `unpacked` bytes, with no trailing data. Clients detect
+    /// the end differently, and a batch that one cannot read blocks its consumers.
     pub fn finish(self, unpacked: u64) -> Result<(), Problem> {
         let is_whole = match self {
             Self::Gzip(decoder) => decoder.into_inner().is_empty(),
@@ -187,7 +189,7 @@ impl<'a> Unpacker<'a> {
                 let frame = &decoder.decoder;
                 let sum = frame.get_checksum_from_data();
                 let same_sum = sum.is_none() || sum == frame.get_calculated_checksum();
-                // These bits of the fifth byte say that the size is written down.
+                // These bits of the fifth byte mean that the frame declares its size.
                 let says_size = packed.get(4).is_some_and(|head| head & 0xe0 != 0);
                 let same_size = !says_size || frame.content_size() == unpacked;
                 frame.is_finished() && decoder.get_ref().is_empty() && same_sum && same_size
@@ -226,7 +228,7 @@ fn check_lz4(packed: &[u8]) -> Option<BlockMode> {
         false => BlockMode::Linked,
     };
     let sum = |is_there: bool| if is_there { 4 } else { 0 };
-    // Sizes of blocks, of all, and a checksum of the head.
+    // Skip the block size, the content size and the header checksum.
     let mut rest = rest.get(1 + if is(3) { 8 } else { 0 } + 1..)?;
     loop {
         let (size, blocks) = rest.split_first_chunk::<4>()?;

@@ -1,6 +1,6 @@
 //! Zigzag varints, as in Kafka records.
 
-/// A number of 32 bits takes no more.
+/// The longest encoding of a 32-bit number.
 pub(super) const INT_BYTES_MAX: usize = 5;
 
 /// Bytes that `value` takes as a zigzag varint.
@@ -38,8 +38,8 @@ pub(super) fn take(bytes: &mut &[u8]) -> Option<i64> {
     None
 }
 
-/// The same for a number of 32 bits. More than five bytes, of which some say nothing, stop readers that take them for
-/// damage.
+/// Like `take`, for a 32-bit number. Rejects encodings padded beyond five bytes, which block
+/// consumers that treat them as corrupt.
 #[inline]
 pub(super) fn take_int(bytes: &mut &[u8]) -> Option<i64> {
     let whole = *bytes;

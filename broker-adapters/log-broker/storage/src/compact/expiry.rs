@@ -1,4 +1,4 @@
-//! When a record expires: its producer says so in a header.
+//! Record expiry, which the producer sets in a header.
 
 use chrono::DateTime;
 
@@ -8,7 +8,7 @@ use crate::batch::RecordView;
 /// Kafka's binding.
 pub const EXPIRY_HEADER: &str = "ce_expirytime";
 
-/// When the record expires, in ms of wall time. A header that is no time is none.
+/// When the record expires, in ms of wall time. An invalid header is ignored.
 pub(crate) fn expires_ms(record: &RecordView<'_>) -> Option<i64> {
     let mut headers = record.headers.clone();
     let header = headers.find(|h| h.name == EXPIRY_HEADER.as_bytes())?;

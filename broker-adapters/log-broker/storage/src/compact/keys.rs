@@ -28,7 +28,7 @@ impl Keys {
         self.upto
     }
 
-    /// Says that there is nothing more below `offset`.
+    /// Records that all keys below `offset` are known.
     pub fn cover(&mut self, offset: i64) {
         self.upto = self.upto.max(offset);
     }

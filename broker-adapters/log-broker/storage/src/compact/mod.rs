@@ -1,8 +1,8 @@
-//! Compaction: what makes room in topics whose records are replaced or expire.
+//! Compaction: removes records that were superseded or have expired.
 //!
-//! Only segments that are closed, stable and old enough are touched, always from the first on. What
-//! is kept of them is written to a new file beside the old ones and synced; then one entry in the
-//! WAL puts it in their place. Offsets stay as they are.
+//! It covers only segments that are closed, stable and old enough, always starting at the first.
+//! The surviving records are written to a new file and synced. One WAL entry then replaces the old
+//! segments with it. Offsets do not change.
 
 pub(crate) mod expiry;
 mod keys;
@@ -96,9 +96,8 @@ impl Compactor {
         }
     }
 
-    /// Compacts every partition for which it is due at `now_ms`. Answers how many bytes went. A
-    /// partition that cannot be compacted does not keep the others from it; the first error is
-    /// answered.
+    /// Compacts every partition that is due at `now_ms`, and returns the bytes freed. If a
+    /// partition fails, the others are still compacted and the first error is returned.
     pub fn compact(&self, now_ms: i64) -> Result<u64, CompactError> {
         let _one = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let plans = {
@@ -140,9 +139,10 @@ impl Compactor {
             let (segment, bytes) = rewriter.run()?;
             let path = segment.path(&plan.dir);
             if let Err(error) = self.replace(plan, segment) {
-                // Otherwise the next start may find the entry in the WAL, and needs the file; if not, it removes it.
+                // After `Failed` or `Closed` the entry may be in the WAL, so the next start may
+                // need the file. If not, it removes the file.
                 let refused = !matches!(error, AppendError::Failed(_) | AppendError::Closed);
-                // Not the file that is in use: that one was only looked through.
+                // Never remove a file in use, which was only scanned and not rewritten.
                 if refused && !group.iter().any(|s| s.path(&plan.dir) == path) {
                     let _ = self.shared.storage.remove(&path);
                 }
@@ -181,7 +181,7 @@ impl Compactor {
         Ok(keys)
     }
 
-    /// Puts a segment in the place of those that it was made of.
+    /// Replaces the source segments with the compacted one.
     fn replace(
         &self,
         plan: &Plan,

@@ -18,20 +18,21 @@ pub(super) struct Plan {
     pub dir: PathBuf,
     /// Closed, stable and old enough, from the first of the partition on.
     pub segments: Vec<SegmentState>,
-    /// Whether records go by key.
+    /// Whether superseded records are removed.
     pub by_key: bool,
-    /// Whether records go when they expire.
+    /// Whether expired records are removed.
     pub by_expiry: bool,
     pub tombstone_retention_ms: u64,
-    /// Segments are put together up to this size.
+    /// Segments are merged up to this size.
     segment_bytes: u64,
-    /// Between the first and the last append of such a one: otherwise its oldest records would outlive their retention.
+    /// The longest time between the first and last append of a merged segment. Without it, the
+    /// oldest records would outlive their retention.
     span_ms: Option<u64>,
     /// Aborted transactions: (producer, first offset) → offset of the marker.
     aborted: BTreeMap<(i64, i64), i64>,
 }
 
-/// A plan for each partition for which it is time.
+/// Returns a plan for each partition that is due.
 pub(super) fn due(tables: &Tables, now_ms: i64) -> Vec<Plan> {
     let mut plans = Vec::new();
     let wanted = |t: &&Topic| t.options.cleanup.compacts() || t.options.expire;
@@ -50,7 +51,7 @@ impl Plan {
     fn of(name: &Arc<str>, topic: &Topic, number: u32, partition: &Partition, now_ms: i64) -> Self {
         let options = &topic.options;
         let bound = now_ms.saturating_sub_unsigned(options.compaction_lag_ms);
-        // What an open transaction may still take back stays as it is.
+        // Records that an open transaction may still abort are not compacted.
         let stable = partition.last_stable();
         let settled = |s: &&SegmentState| s.appended_ms <= bound && s.end <= stable;
         // The last one is appended to, until it is closed.
@@ -76,8 +77,8 @@ impl Plan {
         }
     }
 
-    /// Rewriting everything for a little that is new would never end: half of it must be new. Or
-    /// there are records whose time is over.
+    /// Whether half of the data is new, or some records have expired. Rewriting everything for a
+    /// little new data would never end.
     fn is_due(&self, now_ms: i64) -> bool {
         let bytes = |new: bool| -> u64 {
             let of = self.segments.iter().filter(|s| self.is_new(s) == new);
@@ -94,15 +95,16 @@ impl Plan {
         !self.by_key && group.iter().all(done) && !self.has_aborted(group)
     }
 
-    /// Whether these segments may have records of a transaction that was aborted. Those that were looked through have
-    /// none, but where a repair has aborted it since.
+    /// Whether these segments may have records of an aborted transaction. Compacted segments have
+    /// none, unless a repair aborted the transaction later.
     fn has_aborted(&self, group: &[SegmentState]) -> bool {
         let within = |s: &SegmentState, first, marker| first < s.end && s.base <= marker;
         let mut aborted = self.aborted.iter();
         aborted.any(|((_, first), marker)| group.iter().any(|s| within(s, *first, *marker)))
     }
 
-    /// Whether a segment was not compacted by rules like these: who looks for what expires alone learns nothing of keys.
+    /// Whether a segment has yet to be compacted under this plan's rules. A pass for expiry alone
+    /// does not count as a pass by key.
     fn is_new(&self, segment: &SegmentState) -> bool {
         match self.by_key {
             true => !segment.is_clean(),
@@ -110,27 +112,27 @@ impl Plan {
         }
     }
 
-    /// Whether a segment has tombstones or expired records whose time is over.
+    /// Whether a segment has tombstones or expired records that are due for removal.
     fn is_over(&self, segment: &SegmentState, now_ms: i64) -> bool {
         let tombstones = segment.tombstones && self.drops_tombstones(segment, now_ms);
         let expired = self.by_expiry && segment.expires_ms.is_some_and(|at| at <= now_ms);
         tombstones || expired
     }
 
-    /// Whether every reader has had the time to see the segment's tombstones since what they
-    /// replace went.
+    /// Whether the tombstone retention has passed since the records that the segment's tombstones
+    /// supersede were removed.
     pub fn drops_tombstones(&self, segment: &SegmentState, now_ms: i64) -> bool {
         let over = |at: i64| at.saturating_add_unsigned(self.tombstone_retention_ms) <= now_ms;
         self.by_key && segment.is_clean() && segment.cleaned_ms.is_some_and(over)
     }
 
-    /// Where what was not compacted before begins.
+    /// The first offset that has not been compacted.
     pub fn first_dirty(&self) -> i64 {
         let dirty = self.segments.iter().find(|s| !s.is_clean());
         dirty.map_or(self.end(), |s| s.cleaned_to.max(s.base))
     }
 
-    /// The offset behind the last segment.
+    /// The offset after the last segment.
     pub fn end(&self) -> i64 {
         self.segments.last().map_or(0, |s| s.end)
     }
@@ -143,7 +145,7 @@ impl Plan {
         header.is_transactional() && marker.is_some_and(|marker| offset <= marker)
     }
 
-    /// Segments that begin below `upto`, in order, those together that may be one.
+    /// The segments that begin below `upto`, in order, in groups that may be merged.
     pub fn groups(&self, upto: i64) -> Vec<&[SegmentState]> {
         let count = self.segments.partition_point(|s| s.base < upto);
         let mut rest = &self.segments[..count];

@@ -17,7 +17,7 @@ use super::keys::Keys;
 use super::plan::Plan;
 use super::transactions::Transactions;
 
-/// What is kept.
+/// Decides which records are kept.
 #[derive(Clone, Copy)]
 pub(super) struct Rules<'a> {
     pub keys: &'a Keys,
@@ -49,7 +49,7 @@ impl<'a> Rewriter<'a> {
         let (first, last) = (&group[0], &group[group.len() - 1]);
         let max = |of: fn(&SegmentState) -> i64| group.iter().map(of).max().unwrap_or(i64::MIN);
         let rewrites = group.iter().map(|s| s.rewrites).max().unwrap_or(0);
-        // Tombstones count from when all that they replace was gone.
+        // Tombstone retention starts once all the superseded records are gone.
         let clean = group.iter().all(SegmentState::is_clean);
         let cleaned_to = last.end.min(rules.keys.upto());
         let whole = cleaned_to == last.end;
@@ -85,8 +85,8 @@ impl<'a> Rewriter<'a> {
         }
     }
 
-    /// Writes and syncs the new segment; answers it, and how many bytes it saves. When nothing had
-    /// to go, the old one is answered, with what was learnt of it.
+    /// Writes and syncs the new segment, and returns it with the bytes saved. If nothing was
+    /// removed, returns the old segment with updated metadata.
     pub fn run(mut self) -> Result<(SegmentState, u64), CompactError> {
         let copied = self.copy_all();
         let before: u64 = self.group.iter().map(|s| s.bytes).sum();
@@ -117,14 +117,14 @@ impl<'a> Rewriter<'a> {
         Ok(self.flush()?)
     }
 
-    /// Gives the new segment its name: whoever finds that finds it whole.
+    /// Renames the new segment, so that a file with the final name is always complete.
     fn finish(&self) -> Result<(), CompactError> {
         let (storage, dir, path) = (&self.shared.storage, &self.rules.plan.dir, self.path());
         if let Some(file) = &self.file {
             file.sync().during("sync", &path)?;
             let renamed = storage.rename(&path, &self.made.path(dir));
             renamed.during("rename", &path)?;
-            // The WAL is going to speak of the file: its name must be found.
+            // The WAL is about to refer to the file, so its name must be durable.
             for dir in self.shared.layout.with_parents(dir) {
                 storage.sync_dir(dir).during("sync", dir)?;
             }
@@ -132,7 +132,7 @@ impl<'a> Rewriter<'a> {
         Ok(())
     }
 
-    /// Where it is until then.
+    /// The temporary path of the new segment.
     fn path(&self) -> PathBuf {
         let made = self.made.path(&self.rules.plan.dir);
         made.with_extension("compacted")
@@ -154,14 +154,15 @@ impl<'a> Rewriter<'a> {
         Ok(())
     }
 
-    /// Whether a marker is still of use: it tells a repair that the records of its transaction were committed.
+    /// Whether a marker must be kept. A repair needs it to know that its transaction's records were
+    /// committed.
     fn needs_marker(&mut self, marker: &BatchHeader) -> bool {
         let has_records = self.transactions.end(marker.producer_id);
-        // As long as readers are told of those that were aborted, they look for the markers.
+        // While fetches still list an aborted transaction, consumers need its marker.
         has_records || !self.made.lacks_aborted()
     }
 
-    /// Keeps what is to be kept of a batch; answers what is wrong with it.
+    /// Copies the surviving records of a batch, or returns why it cannot be decoded.
     fn filter(
         &mut self,
         header: &BatchHeader,
@@ -226,8 +227,9 @@ impl<'a> Rewriter<'a> {
         Ok(None)
     }
 
-    /// Leaves out a whole batch. Where what is compacted ends, its head stays: the partition may end there, or a transaction
-    /// begin that is open, and readers wait until they have come to there.
+    /// Drops a whole batch. At the end of the compacted range its header is kept: the partition may
+    /// end there, or an open transaction may begin, and consumers wait until they reach that
+    /// offset.
     fn leave_out(&mut self, header: &BatchHeader) -> Result<(), DiskError> {
         let stays = header.next_offset() >= self.rules.plan.end();
         self.dropped |= !stays || header.records > 0;
@@ -271,7 +273,7 @@ impl<'a> Rewriter<'a> {
     fn create(&mut self, path: &Path) -> Result<Arc<dyn File>, DiskError> {
         let storage = &self.shared.storage;
         let file = storage.open(path, Mode::Truncate).during("create", path)?;
-        // An index of that name is of a try that came to nothing.
+        // An index with this name is left over from a failed attempt.
         let _ = storage.remove(&self.made.index_path(&self.rules.plan.dir));
         self.file = Some(file.clone());
         Ok(file)

@@ -2,17 +2,18 @@
 
 use std::collections::HashSet;
 
-/// What is known of them while segments are looked through from the first on.
+/// Tracks transactions while the segments are scanned in order.
 #[derive(Default)]
 pub(super) struct Transactions {
-    /// The producers of those with a record that is kept, up to their markers.
+    /// The producers whose current transaction has a surviving record.
     kept: HashSet<i64>,
-    /// Who has ended one since segments were passed over, if any were: the first one of each may have records there.
+    /// If segments were skipped, the producers that have ended a transaction since. Each producer's
+    /// first transaction may have records in those segments.
     ended: Option<HashSet<i64>>,
 }
 
 impl Transactions {
-    /// Some segments stay as they are, with records that nobody looks at.
+    /// Records that some segments were skipped unread.
     pub fn pass_over(&mut self) {
         self.ended = Some(HashSet::new());
     }
@@ -22,7 +23,7 @@ impl Transactions {
         self.kept.insert(producer_id);
     }
 
-    /// The producer's transaction ends. Answers whether records of it may be left.
+    /// The producer's transaction ends. Returns whether records of it may be left.
     pub fn end(&mut self, producer_id: i64) -> bool {
         let ended = self.ended.as_mut();
         let is_first = ended.is_some_and(|ended| ended.insert(producer_id));

@@ -17,13 +17,13 @@ use crate::writer::{AppendRequest, Appended, Place, Request, Run};
 /// Batches to append. All of it is stored, or nothing.
 #[derive(Clone, Debug, Default)]
 pub struct Append {
-    /// Whole record batches, one behind the other, at most [`crate::limits::APPEND_BYTES_MAX`]. Base
+    /// Whole record batches, one after the other, at most [`crate::limits::APPEND_BYTES_MAX`]. Base
     /// offsets are stamped into it.
     pub buffer: Vec<u8>,
     /// Which parts of the buffer go where; together they are the buffer. A batch with a producer id
     /// must be the only one.
     pub slices: Vec<Slice>,
-    /// For duplicate-proof publish: who appends, and which of its sequence numbers.
+    /// For deduplication: the publisher and the seqs of its records.
     pub publication: Option<Publication>,
 }
 
@@ -38,7 +38,7 @@ pub struct Slice {
     pub bytes: usize,
 }
 
-/// An append that has its place in the writer's queue. Dropping it does not take the append back.
+/// An append in the writer's queue. Dropping this does not cancel it.
 #[derive(Debug)]
 pub struct Submitted {
     pub(crate) answer: oneshot::Receiver<Result<Appended, AppendError>>,
@@ -67,11 +67,11 @@ impl Log {
         self.submit(append).await?.await
     }
 
-    /// Hands batches to the writer; returns when they have their place in its queue, behind
-    /// everything that was submitted before. The answer tells when they are durable and visible.
+    /// Queues batches for the writer, after everything submitted earlier. The returned value
+    /// completes when they are durable and visible.
     ///
     /// # Errors
-    /// What can be told without the writer; nothing is stored then.
+    /// If a check that does not need the writer fails. Nothing is stored then.
     ///
     /// # Cancellation
     /// Once the future has been polled, dropping it leaves it unknown whether the batches are
@@ -125,8 +125,9 @@ impl Log {
         Ok(Submitted { answer })
     }
 
-    /// A user's turn to publish as a publisher: two publications of one never share a frame, nor do two new publishers. Many
-    /// that wait would have one each, and all others would wait for them. Whether it is his publisher only the writer knows.
+    /// Serializes a user's publications. Two publications of one publisher never share a frame, nor
+    /// do two new publishers, so a queue of them would take a frame each and delay everyone else.
+    /// Only the writer can check that the user owns the publisher.
     async fn turn_of(
         &self,
         user: Option<&Arc<str>>,
@@ -134,7 +135,7 @@ impl Log {
     ) -> Option<OwnedSemaphorePermit> {
         let user = user?;
         let is_known = self.tables().publishers.contains_key(publisher);
-        // No user's name has a zero in it.
+        // A user name never contains a NUL byte.
         let own: Arc<str> = match is_known {
             true => format!("{user}\0{publisher}").into(),
             false => user.clone(),
@@ -191,7 +192,7 @@ impl Log {
     }
 }
 
-/// The batches of one slice must be whole and right, and none larger than `limit` bytes.
+/// Checks that the batches of one slice are complete, valid and at most `limit` bytes each.
 pub(crate) fn check_slice(slice: &Slice, data: &[u8], limit: u32) -> Result<Run, AppendError> {
     let bad = |source| AppendError::Batch {
         topic: slice.topic.clone(),
@@ -227,8 +228,8 @@ pub(crate) fn check_slice(slice: &Slice, data: &[u8], limit: u32) -> Result<Run,
     })
 }
 
-/// Nobody gets past a record that cannot be read, and a compacted topic keeps records by their keys. Publishers compress
-/// nothing, so that this costs no more than reading.
+/// Rejects unreadable records, which would block consumers, and keyless records in a compacted
+/// topic. Publishers do not compress, so this costs only one pass over the bytes.
 fn check_records(slice: &Slice, data: &[u8], compacts: bool) -> Result<(), AppendError> {
     let (mut rest, topic) = (data, &slice.topic);
     while let Ok(header) = BatchHeader::parse(rest) {
@@ -249,7 +250,7 @@ fn check_records(slice: &Slice, data: &[u8], compacts: bool) -> Result<(), Appen
     Ok(())
 }
 
-/// What a batch says about its producer must make sense, and only the log writes markers.
+/// Validates a batch's producer fields, and rejects markers, which only the log may write.
 fn check_producer(header: &BatchHeader) -> Result<(), BatchError> {
     if header.is_control() {
         return Err(BatchError::Marker);
@@ -268,7 +269,8 @@ fn check_producer(header: &BatchHeader) -> Result<(), BatchError> {
     Ok(())
 }
 
-/// A batch with a producer must be alone: it may be refused, or be a duplicate, for itself only.
+/// A batch with a producer must be the only one in its append, because it is rejected or
+/// deduplicated individually.
 pub(crate) fn check_alone(append: &Append, runs: &[Run]) -> Result<(), AppendError> {
     let Some(batch) = runs.iter().find_map(|r| r.producer) else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Looks into records: for those with a header or a key, and for the last ones.
+//! Scans records, to find a header, a key or the latest ones.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ pub enum Wanted {
     },
 }
 
-/// Why records could not be looked into.
+/// Why records could not be scanned.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ScanError {
@@ -56,9 +56,9 @@ impl Wanted {
 }
 
 impl Log {
-    /// Shows every record of a partition from `offset` on, up to the end that it has now or until
-    /// `visit` breaks, and answers what it broke with. Batches are decompressed; markers of
-    /// transactions are left out. Blocks on the disk.
+    /// Visits a partition's records from `offset` to the current end, or until `visit` breaks, and
+    /// returns the break value. Decompresses batches and skips transaction markers. Blocks on the
+    /// disk.
     ///
     /// # Errors
     /// When the partition does not exist, or something cannot be read.

@@ -12,7 +12,7 @@ use crate::tables::groups::{CommittedOffset, OffsetCommit, checked_group};
 use crate::wal::Entry;
 use crate::writer::Request;
 
-/// A user's turn to have offsets stored. See [`Log::commit_turn`].
+/// A user's permit to commit offsets. See [`Log::commit_turn`].
 #[derive(Debug)]
 pub struct CommitTurn {
     pub(super) user: Option<Arc<str>>,
@@ -23,14 +23,14 @@ impl Log {
     /// Stores the next offsets to read for a consumer group, durably and all or none.
     ///
     /// # Errors
-    /// When a partition does not exist, the group's name cannot be, or the log does not take it.
+    /// If a partition does not exist, the group's name is invalid, or the log rejects the write.
     pub async fn commit(&self, group: &str, next: &[OffsetCommit]) -> Result<(), AppendError> {
         let turn = self.commit_turn(None, next.len()).await;
         self.commit_as(turn, group, next).await
     }
 
-    /// Waits until a user of a server may have so many more offsets stored: what others wait for, he takes hold of behind
-    /// that. `None` stands for this process, and for users who are not told apart.
+    /// Waits until `user` may queue this many more offsets. Call it before taking any lock that
+    /// other users wait for. `None` means this process or an anonymous user.
     pub async fn commit_turn(&self, user: Option<Arc<str>>, offsets: usize) -> CommitTurn {
         let share = self.turns.take(user.as_ref(), offsets / QUEUE_COMMITS);
         CommitTurn {
@@ -39,8 +39,8 @@ impl Log {
         }
     }
 
-    /// As [`Log::commit`], for a user of a server: the groups for which he was the first to commit are his, and
-    /// bounded together.
+    /// As [`Log::commit`], for a user of a server. A group belongs to the user that first committed
+    /// for it, and counts towards that user's limits.
     ///
     /// # Errors
     /// As [`Log::commit`].
@@ -96,10 +96,10 @@ impl Log {
             .collect()
     }
 
-    /// Forgets a group, durably. Answers whether it had committed anything.
+    /// Deletes a group, durably. Returns whether it had committed anything.
     ///
     /// # Errors
-    /// When the log does not take it.
+    /// If the log rejects the write.
     pub async fn delete_group(&self, group: &str) -> Result<bool, AppendError> {
         if self.tables().groups.get(group).is_none() {
             return Ok(false);
@@ -110,11 +110,11 @@ impl Log {
         Ok(true)
     }
 
-    /// Forgets what a group has committed for these partitions, durably. Those it has not
-    /// committed anything for are left out.
+    /// Durably deletes a group's offsets for these partitions. Partitions without an offset are
+    /// ignored.
     ///
     /// # Errors
-    /// When the log does not take it.
+    /// If the log rejects the write.
     pub async fn delete_group_offsets(
         &self,
         group: &str,
@@ -138,11 +138,11 @@ impl Log {
         self.change(entries).await
     }
 
-    /// Forgets every group that committed nothing since `before_ms`, unless `keep` says that it is
-    /// still in use. Answers which. One that commits meanwhile stays.
+    /// Deletes and returns the groups that have not committed since `before_ms`, unless `keep`
+    /// returns `true`. A group that commits concurrently is kept.
     ///
     /// # Errors
-    /// When the log does not take it.
+    /// If the log rejects the write.
     pub async fn expire_groups(
         &self,
         before_ms: i64,

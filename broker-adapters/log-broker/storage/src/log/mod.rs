@@ -34,7 +34,7 @@ use crate::writer::deadlines::Deadlines;
 use crate::writer::keeper::{Keeper, KeeperOptions};
 use crate::writer::{Request, Writer};
 
-/// The queue counts bytes in units of this, for a semaphore counts to 2³² at most.
+/// The queue counts bytes in units of this, because a semaphore counts to 2³² at most.
 const PERMIT_BYTES: usize = 1024;
 
 /// One open log. Share it with [`Arc`]; dropping the last one closes it.
@@ -47,18 +47,18 @@ pub struct Log {
     compactor: Arc<Compactor>,
     files: Arc<WalFiles>,
     requests: Mutex<Option<mpsc::Sender<Request>>>,
-    /// Bytes that may wait.
+    /// Limits the queued bytes.
     room: Arc<Semaphore>,
-    /// The turn of large appends.
+    /// Admits one large append at a time.
     large: Arc<Semaphore>,
-    /// What each user has in the queue.
+    /// Limits each user's part of the queue.
     turns: Turns,
-    /// Whatever comes one at a time: the steps of a transactional id, and the publications of a publisher.
+    /// Serializes the steps of each transactional id, and the publications of each publisher.
     steps: Turns,
     publishers: Turns,
     threads: Mutex<Vec<JoinHandle<()>>>,
     append_bytes_max: usize,
-    /// Held by whoever changes a topic's options.
+    /// Held while a topic's options are changed.
     pub(crate) altering: tokio::sync::Mutex<()>,
     lock: Mutex<Option<Box<dyn Send + Sync>>>,
 }
@@ -73,13 +73,13 @@ impl std::fmt::Debug for Log {
 }
 
 impl Log {
-    /// Opens the log in a folder of the machine's file system, and creates it if there is none.
+    /// Opens the log in a directory of the machine's file system, and creates it if there is none.
     ///
     /// Blocks: about 50 ms for a new log, and after a crash about a second for each GiB of WAL.
     ///
     /// # Errors
-    /// [`OpenError`]. A log with damaged records opens, read-only: see [`Log::damage`]. So does one whose disk is full:
-    /// see [`Log::writable`].
+    /// [`OpenError`]. A log with damaged records opens, read-only: see [`Log::damage`]. So does one
+    /// whose disk is full: see [`Log::writable`].
     pub fn open(options: LogOptions) -> Result<Arc<Self>, OpenError> {
         Self::open_on(Arc::new(Disk), options)
     }
@@ -139,12 +139,11 @@ impl Log {
         Self::start(Arc::new(shared), keeping, timeout_max_ms, Some(lock))
     }
 
-    /// The log in a folder of the machine's file system as it stands now, to read: also one that
-    /// another process has open. What is appended later is not seen. Nothing is written, and
-    /// appends are refused.
+    /// Opens a read-only snapshot of the log in `dir`, even if another process has it open. Later
+    /// appends are not visible. Nothing is written, and appends are rejected.
     ///
-    /// After a loss of power open the log before: what was acknowledged last may be in the WAL
-    /// alone, and reads of that fail here.
+    /// After a power loss, open the log normally first. The last acknowledged records may be only
+    /// in the WAL, and reading them from a view fails.
     ///
     /// # Errors
     /// As [`Log::open`].
@@ -173,7 +172,7 @@ impl Log {
         timeout_max_ms: u32,
         lock: Option<Box<dyn Send + Sync>>,
     ) -> Result<Arc<Self>, OpenError> {
-        // Without the lock it is only looked at.
+        // A log without the lock is a read-only view.
         let writable = lock.is_some() && shared.check_writable().is_ok();
         let (sender, receiver) = mpsc::channel(limits::QUEUE_REQUESTS_MAX);
         let identity = shared.identity;
@@ -280,31 +279,31 @@ impl Log {
         answer.await.unwrap_or(Err(AppendError::Closed))
     }
 
-    /// The log's own id: another one for each log that is created.
+    /// The log's unique id, generated when it is created.
     pub fn id(&self) -> uuid::Uuid {
         self.shared.identity.log_id
     }
 
-    /// Files that it holds open at most, for appends and for the next checkpoint, as long as the disk
-    /// keeps up. A server leaves them to it.
+    /// Files that it holds open at most, for appends and for the next checkpoint, as long as the
+    /// disk keeps up. A server must reserve this many descriptors.
     pub fn open_files_max(&self) -> usize {
         let storage = &self.shared.storage;
         storage.open_files_max() + storage.waiting_files_max() + limits::OPEN_OTHERS
     }
 
-    /// Whether appends are taken at all: not by a log that is damaged, or that stopped after a disk
-    /// error.
+    /// Checks that the log is neither corrupt nor stopped after a disk error.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why appends are rejected.
     pub fn writable(&self) -> Result<(), AppendError> {
         self.shared.check_writable()
     }
 
-    /// Whether appends get through: not either if the disk has had no room within the last minute, and for none since.
+    /// Like [`Log::writable`], but also fails if the disk was full within the last minute and no
+    /// append has succeeded since.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why appends are rejected.
     pub fn accepting(&self) -> Result<(), AppendError> {
         self.shared.check_accepting()
     }
@@ -328,8 +327,8 @@ impl Log {
         self.keeper.checkpoint()
     }
 
-    /// Applies retention as of `now_ms`; answers how many segments went. Blocks, so not to be
-    /// called from async code.
+    /// Applies retention as of `now_ms`; returns how many segments were removed. Blocks, so not to
+    /// be called from async code.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -337,8 +336,8 @@ impl Log {
         self.keeper.retain(now_ms)
     }
 
-    /// Compacts, as of `now_ms`, every partition for which it is time, as is done in the background
-    /// anyway; answers how many bytes went. Blocks, so not to be called from async code.
+    /// Compacts every partition that is due at `now_ms`, as the background thread does, and returns
+    /// the bytes freed. Blocks, so do not call it from async code.
     ///
     /// # Errors
     /// [`CompactError`]: of the first partition that could not be compacted. The others were.
@@ -346,14 +345,14 @@ impl Log {
         self.compactor.compact(now_ms)
     }
 
-    /// Finishes what waits, makes a checkpoint and gives the folder free. Blocks. Reads still
-    /// work; every later append is refused.
+    /// Finishes the queued requests, writes a checkpoint and unlocks the directory. Blocks. Reads
+    /// still work, and later appends are rejected.
     pub fn close(&self) {
         self.compactor.close();
         self.keeper.hurry();
         drop(lock_of(&self.requests).take());
         let threads = std::mem::take(&mut *lock_of(&self.threads));
-        // The writer first: it ends when it has served what waits, and may need the others.
+        // Join the writer first: it drains its queue, and may need the other threads for that.
         for (n, thread) in threads.into_iter().enumerate() {
             if thread.join().is_err() {
                 tracing::error!("a broker log thread panicked");
@@ -389,9 +388,10 @@ fn lock_of<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Does house-keeping on this thread, which lets those go first that somebody waits for. So do the threads that it starts.
+/// Runs `work` on this thread at a lower CPU priority. Threads that it starts inherit the priority.
 fn give_way(work: impl FnOnce()) {
-    // Elsewhere it would be of the whole process. Without it appends wait longer on a busy machine, that is all.
+    // On other systems `nice` affects the whole process. Without it, appends only wait longer on a
+    // busy machine.
     #[cfg(target_os = "linux")]
     let _ = rustix::process::nice(crate::limits::HOUSE_KEEPING_NICE);
     work();

@@ -1,4 +1,4 @@
-//! What a server leaves in its log besides records: quotas, users, rules. The log keeps it, and does not look into it.
+//! Notes: opaque key-value pairs in which a server stores its quotas, users and ACLs.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use crate::log::Log;
 use crate::wal::Entry;
 
 impl Log {
-    /// The notes whose keys begin like this, by key.
+    /// The notes whose keys start with `prefix`, sorted by key.
     pub fn notes(&self, prefix: &str) -> Vec<(Arc<str>, Arc<str>)> {
         let tables = self.tables();
         let notes = tables.notes.iter(prefix);
@@ -16,10 +16,10 @@ impl Log {
             .collect()
     }
 
-    /// Notes texts, in the place of those under the same keys, durably and all or none. `None` removes one.
+    /// Sets notes, durably and atomically. `None` removes one.
     ///
     /// # Errors
-    /// When there is no room for more, or the log does not take it.
+    /// If the notes exceed their limits, or the log rejects the write.
     pub async fn note(&self, notes: Vec<(Arc<str>, Option<Arc<str>>)>) -> Result<(), AppendError> {
         let entries = notes.into_iter();
         let entries = entries.map(|(key, text)| Entry::Note { key, text });

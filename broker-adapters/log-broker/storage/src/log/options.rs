@@ -9,22 +9,22 @@ use crate::limits;
 /// How a log is opened.
 #[derive(Clone, Debug)]
 pub struct LogOptions {
-    /// The log's folder; created when it does not exist.
+    /// The log's directory; created when it does not exist.
     pub dir: PathBuf,
     /// Size of each WAL file, a multiple of 4 KiB. Default 16 MiB. Of effect only when the log is
     /// created; it bounds one append.
     pub wal_file_bytes: u64,
-    /// A checkpoint is made after so much WAL. Default 64 MiB.
+    /// A checkpoint is made after this much WAL. Default 64 MiB.
     pub checkpoint_bytes: u64,
-    /// Appends wait for a checkpoint when the WAL is so large. Default 1 GiB.
+    /// Appends wait for a checkpoint when the WAL reaches this size. Default 1 GiB.
     pub wal_bytes_max: u64,
     /// How often retention is applied, and the longest time between checkpoints while there are
     /// appends. Default 30 s.
     pub interval: Duration,
-    /// A producer that has been idle for so long is forgotten: a batch that it sends again may be
-    /// stored twice then, or is refused. Default one day.
+    /// A producer expires after this idle time. A batch that it then sends again may be stored
+    /// twice or rejected. Default one day.
     pub producer_expiry: Duration,
-    /// A transactional id that has been idle for so long is forgotten. Default seven days.
+    /// A transactional id expires after this idle time. Default seven days.
     pub transactional_id_expiry: Duration,
     /// The longest timeout that a transaction may ask for. Default 15 minutes.
     pub transaction_timeout_max: Duration,

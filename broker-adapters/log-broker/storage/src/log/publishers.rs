@@ -1,4 +1,4 @@
-//! Whose publishers are: who has one, how many there may be, and how one is given up.
+//! Ownership, limits and removal of publishers.
 //!
 //! What a publisher remembers of its records is in [`crate::tables::publisher`].
 
@@ -22,12 +22,12 @@ pub struct PublisherDescription {
 }
 
 impl Log {
-    /// As [`Log::submit`], for a user of a server: a publisher belongs to the user who made it, and nobody
-    /// else may publish as it. `None` stands for this process, which may use each of them.
+    /// As [`Log::submit`], for a user of a server. Only the user that created a publisher may use
+    /// it. `None` means this process, which may use any publisher.
     ///
     /// # Errors
-    /// As [`Log::submit`]; [`AppendError::NotOwner`] and [`AppendError::TooManyPublishers`] come with the
-    /// answer.
+    /// As [`Log::submit`]; [`AppendError::NotOwner`] and [`AppendError::TooManyPublishers`] come
+    /// from the returned [`Submitted`].
     pub async fn submit_as(
         &self,
         user: Option<Arc<str>>,
@@ -63,20 +63,20 @@ impl Log {
         tables.publishers.get(publisher).map(|p| p.epoch())
     }
 
-    /// Lifts the fence of a publisher and takes it from its owner, durably: whoever publishes next has it,
-    /// with any epoch. What it has stored is remembered. Answers whether it is there.
+    /// Durably clears a publisher's epoch fence and owner. The next user to publish owns it, with
+    /// any epoch. Its deduplication state is kept. Returns whether it exists.
     ///
     /// # Errors
-    /// When the log does not take it.
+    /// If the log rejects the write.
     pub async fn release_publisher(&self, publisher: &str) -> Result<bool, AppendError> {
         self.give_up(publisher, true).await
     }
 
-    /// Forgets a publisher with all that it has stored, durably: what it sends again is stored again.
-    /// Answers whether it was there.
+    /// Durably deletes a publisher with its deduplication state, so records that it sends again are
+    /// stored again. Returns whether it existed.
     ///
     /// # Errors
-    /// When the log does not take it.
+    /// If the log rejects the write.
     pub async fn forget_publisher(&self, publisher: &str) -> Result<bool, AppendError> {
         self.give_up(publisher, false).await
     }

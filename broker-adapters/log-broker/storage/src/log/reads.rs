@@ -1,4 +1,4 @@
-//! Reading: record batches, offsets, and word of what is new.
+//! Reads of record batches and offsets, and notifications of new data.
 
 use std::sync::Arc;
 
@@ -30,8 +30,8 @@ impl Log {
         self.fetch_isolated(topic, partition, offset, max_bytes, all)
     }
 
-    /// As [`Log::fetch`], for readers of committed records too: those get no batch from the last
-    /// stable offset on, and are told which transactions among the batches were aborted.
+    /// As [`Log::fetch`], with an isolation level. A committed read stops at the last stable
+    /// offset, and lists the aborted transactions among its batches.
     ///
     /// # Errors
     /// As [`Log::fetch`].
@@ -47,10 +47,10 @@ impl Log {
         wish.fetch(&self.shared, max_bytes, None)
     }
 
-    /// As [`Log::fetch_isolated`], for a server: batches of which there are many, and which this
-    /// process has checked before, stay in their file.
+    /// As [`Log::fetch_isolated`], for a server. A large result that this process has already
+    /// verified is returned as a file range.
     ///
-    /// Blocks on the disk less than the other one, and sending what it answers does instead.
+    /// This call then blocks less on the disk, but sending the range may block.
     ///
     /// # Errors
     /// As [`Log::fetch`].
@@ -75,8 +75,8 @@ impl Log {
         fetch::last_stable_offset(&self.shared, topic, partition)
     }
 
-    /// The first record that is not older than `timestamp` (ms), if there is one. It opens a batch, and may read a whole
-    /// segment in which a record with a later time was trimmed.
+    /// The first record that is not older than `timestamp` (ms), if there is one. It decompresses a
+    /// batch, and may read a whole segment in which a record with a later time was trimmed.
     ///
     /// # Errors
     /// As [`Log::fetch`].
@@ -116,8 +116,8 @@ impl Log {
         self.shared.version.subscribe()
     }
 
-    /// Watches some partitions, which need not exist. Unlike [`Log::version`] it says nothing of
-    /// the others.
+    /// Watches some partitions, which need not exist. Unlike [`Log::version`] it ignores the
+    /// others.
     pub fn watch(&self, partitions: Vec<(Arc<str>, u32)>) -> Watch {
         self.shared.watchers.watch(partitions)
     }

@@ -12,22 +12,22 @@ use crate::tables::topic::{TopicOptions, check_topic_name};
 use crate::wal::Entry;
 use crate::writer::Request;
 
-/// How a partition stands.
+/// The offsets of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Standing {
     /// First offset held.
     pub first: i64,
-    /// Offset behind the last visible record.
+    /// Offset after the last visible record.
     pub end: i64,
     /// The offset before which no transaction is open: the end for readers of committed records.
     pub stable: i64,
 }
 
 impl Log {
-    /// Creates a topic, durably. One that exists stays as it is: its options are answered.
+    /// Creates a topic, durably. If it exists, returns its options unchanged.
     ///
     /// # Errors
-    /// When the name or an option cannot be, or the log does not take it.
+    /// If the name or an option is invalid, or the log rejects the write.
     pub async fn create_topic(
         &self,
         name: &str,
@@ -43,11 +43,10 @@ impl Log {
         }
     }
 
-    /// Creates a topic, durably; answers its id.
+    /// Creates a topic, durably; returns its id.
     ///
     /// # Errors
-    /// When there is one of that name, the name or an option cannot be, or the log does not take
-    /// it.
+    /// If the topic exists, the name or an option is invalid, or the log rejects the write.
     pub async fn create_new_topic(
         &self,
         name: &str,
@@ -68,24 +67,24 @@ impl Log {
     /// Whether a topic could be created with these options now, or be given them. Changes nothing.
     ///
     /// # Errors
-    /// When an option cannot be, or there is no room for the partitions.
+    /// If an option is invalid, or the partitions would exceed a limit.
     pub fn check_topic(&self, name: &str, options: &TopicOptions) -> Result<(), TopicError> {
         options.check()?;
         check_room(&self.tables(), name, options)
     }
 
-    /// Changes the options of a topic, durably; answers the new ones. `change` is given the
-    /// present ones: if it leaves them as they are, nothing is written. The number of partitions
-    /// can only grow.
+    /// Changes the options of a topic, durably; returns the new ones. `change` is given the present
+    /// ones: if it leaves them as they are, nothing is written. The number of partitions can only
+    /// grow.
     ///
     /// # Errors
-    /// When there is no such topic, an option cannot be, or the log does not take it.
+    /// If the topic does not exist, an option is invalid, or the log rejects the write.
     pub async fn alter_topic(
         &self,
         name: &str,
         change: impl FnOnce(&mut TopicOptions),
     ) -> Result<TopicOptions, TopicError> {
-        // Whoever changes another option at the same time waits, so that no change is undone.
+        // Serialize changes, so that concurrent ones do not undo each other.
         let _one = self.altering.lock().await;
         let (id, held) = self.known(name)?;
         let mut options = held.clone();
@@ -103,8 +102,8 @@ impl Log {
         Ok(options)
     }
 
-    /// Gives a topic more partitions: `partitions` in all. It counts from then on for whoever had it grow:
-    /// [`TopicOptions::made_for`].
+    /// Grows a topic to `partitions` partitions. It then counts towards the share of the user that
+    /// grew it: see [`TopicOptions::made_for`].
     ///
     /// # Errors
     /// As [`Log::alter_topic`], and when it has as many already.
@@ -137,13 +136,14 @@ impl Log {
     /// is created again under its name is another topic, and starts empty at offset 0.
     ///
     /// # Errors
-    /// When there is no such topic, or the log does not take it.
+    /// If the topic does not exist, or the log rejects the write.
     pub async fn delete_topic(&self, name: &str) -> Result<(), TopicError> {
         let (id, _) = self.known(name)?;
         self.delete_topic_with_id(name, id).await
     }
 
-    /// As [`Log::delete_topic`], but for none that was created under its name since: it must have this id.
+    /// As [`Log::delete_topic`], but only if the topic has this id, so a recreated topic is not
+    /// deleted.
     ///
     /// # Errors
     /// As [`Log::delete_topic`].
@@ -153,11 +153,11 @@ impl Log {
             .await
     }
 
-    /// Gives up the records before `offset`, durably. Answers the first offset that is held. The
-    /// files of whole segments go with the next checkpoint.
+    /// Durably discards the records before `offset`, and returns the new first offset. The next
+    /// checkpoint removes the files of fully discarded segments.
     ///
     /// # Errors
-    /// When the partition does not exist or ends before `offset`, or the log does not take it.
+    /// When the partition does not exist or ends before `offset`, or the log rejects the write.
     pub async fn trim(&self, topic: &str, partition: u32, offset: i64) -> Result<i64, AppendError> {
         let entry = Entry::Trim {
             topic: topic.into(),
@@ -194,7 +194,7 @@ impl Log {
             .collect()
     }
 
-    /// First offset held and offset behind the last visible record.
+    /// First offset held and offset after the last visible record.
     ///
     /// # Errors
     /// When the partition does not exist.
@@ -208,7 +208,8 @@ impl Log {
             })
     }
 
-    /// How partitions of a topic stand, in one look; `None` for those that do not exist.
+    /// Returns the offsets of these partitions from one snapshot; `None` for those that do not
+    /// exist.
     pub fn standings(&self, topic: &str, partitions: &[i32]) -> Vec<Option<Standing>> {
         let tables = self.tables();
         let held = tables.topics.get(topic).map_or(&[][..], |t| &t.partitions);

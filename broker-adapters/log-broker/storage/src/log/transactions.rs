@@ -14,12 +14,12 @@ use crate::tables::producer::{Producer, ProducerDescription};
 use crate::tables::transaction::{Step, Transaction, TransactionDescription};
 use crate::writer::Request;
 
-/// Every step is durable when it is answered, and answered the same when it is asked again.
+/// Every step is durable when it returns, and a retry returns the same result.
 ///
 /// # Cancellation
 /// Dropping one of these futures leaves it unknown whether the step was done; asking again is safe.
 impl Log {
-    /// Has the writer do a step of a producer.
+    /// Sends a producer's step to the writer.
     async fn step(&self, step: Step) -> Result<Producer, TransactionError> {
         self.check_writable()?;
         let files = |open: &Transaction| match step {
@@ -30,14 +30,16 @@ impl Log {
         self.step_as(turn, step).await
     }
 
-    /// Waits until a transactional id may do its next step, which counts for `files` of what is open.
+    /// Waits until a transactional id may queue its next step. `files` computes the step's cost
+    /// from the open transaction.
     async fn step_turn(
         &self,
         id: Option<&Arc<str>>,
         user: Option<&Arc<str>>,
         files: impl FnOnce(&Transaction) -> usize,
     ) -> CommitTurn {
-        // Two of one id never share a frame: those that wait would have one each, and all others would wait for them.
+        // Two steps of one id never share a frame, so a queue of them would take a frame each and
+        // delay everyone else.
         let alone = self.steps.take(id, 1).await;
         let (user, files) = {
             let tables = self.tables();
@@ -59,12 +61,12 @@ impl Log {
         answer.await.unwrap_or(Err(AppendError::Closed.into()))
     }
 
-    /// Gives out an id for a producer.
+    /// Issues a producer id.
     ///
-    /// With a transactional id it is always the id that belongs to it, with a new epoch: whoever held
-    /// it before is shut out, and what he had open is aborted. `current` is who the caller is, if he
-    /// holds it and wants to go on after an error: then he is refused if somebody else has taken it
-    /// since. A transaction that stays open for `timeout_ms` is aborted.
+    /// A transactional id gets its own producer id with a new epoch. This fences the previous
+    /// producer and aborts its open transaction. A producer that resumes after an error passes
+    /// itself as `current`, and is rejected if another has taken the id since. A transaction that
+    /// stays open for `timeout_ms` is aborted.
     ///
     /// # Errors
     /// [`TransactionError`].
@@ -78,8 +80,9 @@ impl Log {
             .await
     }
 
-    /// As [`Log::init_producer`], for a user of a server: the transactional ids that he was the first to use are his,
-    /// and bounded together. `None` stands for this process, and for users who are not told apart.
+    /// As [`Log::init_producer`], for a user of a server. A transactional id belongs to the user
+    /// that first used it, and counts towards that user's limits. `None` means this process or an
+    /// anonymous user.
     ///
     /// # Errors
     /// [`TransactionError`].
@@ -101,7 +104,7 @@ impl Log {
     }
 
     /// Makes partitions part of the open transaction, which begins with the first of them: all or
-    /// none. Records for other partitions are refused.
+    /// none. Records for other partitions are rejected.
     ///
     /// # Errors
     /// [`TransactionError`].
@@ -167,7 +170,7 @@ impl Log {
             .await
     }
 
-    /// As [`Log::transaction_commit_offsets`], for whoever has waited for his turn.
+    /// As [`Log::transaction_commit_offsets`], for a caller that already has its permit.
     ///
     /// # Errors
     /// [`TransactionError`].
@@ -208,8 +211,8 @@ impl Log {
         self.step(step).await.map(drop)
     }
 
-    /// Aborts every transaction that has timed out as of `now_ms`, and shuts out its producer;
-    /// answers how many. The log does so by itself, too. Blocks, so not to be called from async code.
+    /// Aborts every transaction that has timed out as of `now_ms`, and fences its producer; returns
+    /// how many. The log does so by itself, too. Blocks, so not to be called from async code.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -217,8 +220,8 @@ impl Log {
         self.keeper().abort_timed_out(now_ms)
     }
 
-    /// Forgets producers and transactional ids that have been idle for as long as the options say, as
-    /// of `now_ms`. The log does so by itself, too. Blocks, so not to be called from async code.
+    /// Forgets producers and transactional ids that have been idle for as long as the options say,
+    /// as of `now_ms`. The log does so by itself, too. Blocks, so not to be called from async code.
     ///
     /// # Errors
     /// As [`Log::append`].
@@ -233,14 +236,14 @@ impl Log {
         Some(id.clone())
     }
 
-    /// Whether a user of a server may produce with an id that belongs to no transactional id: it was given to him, or to
-    /// nobody in particular.
+    /// Whether `user` may use a non-transactional producer id: it was issued to that user, or has
+    /// no owner.
     pub fn may_produce_as(&self, user: &str, producer_id: i64) -> bool {
         self.tables().producer_ids.may_use(producer_id, user)
     }
 
-    /// The offsets of these groups that wait for an open transaction to end, by group, topic and partition: what is
-    /// committed for them may change at any time.
+    /// The offsets of these groups that wait for an open transaction to end, by group, topic and
+    /// partition: what is committed for them may change at any time.
     pub fn pending_offsets(
         &self,
         groups: &BTreeSet<Arc<str>>,

@@ -1,5 +1,5 @@
-//! What one user, one transactional id or one publisher may have in the writer's queue: each file that is written to, and each
-//! frame, takes the writer's time, and whoever has very many there would otherwise keep all others waiting for it.
+//! Limits what one user, transactional id or publisher may have in the writer's queue. Each file
+//! and each frame costs the writer time, so one client with many would delay all others.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -10,7 +10,7 @@ use crate::limits::QUEUE_NEW_FILE;
 use crate::tables::Tables;
 use crate::tables::partition::Partition;
 
-/// The shares of those who write.
+/// One semaphore for each user, transactional id or publisher.
 #[derive(Debug)]
 pub(crate) struct Turns {
     of_one_max: usize,
@@ -18,7 +18,7 @@ pub(crate) struct Turns {
 }
 
 impl Turns {
-    /// So many files are one's share.
+    /// Each key may queue writes to `of_one_max` files.
     pub fn new(of_one_max: usize) -> Self {
         Self {
             of_one_max,
@@ -26,7 +26,8 @@ impl Turns {
         }
     }
 
-    /// Waits until one may have so many more files in the queue. `None` for this process itself, which may have any number.
+    /// Waits until the key `one` may queue writes to `files` more files. `None` means this process,
+    /// which has no limit.
     pub async fn take(&self, one: Option<&Arc<str>>, files: usize) -> Option<OwnedSemaphorePermit> {
         let share = self.of(one?);
         let files = files.clamp(1, self.of_one_max) as u32;
@@ -39,7 +40,7 @@ impl Turns {
         if let Some(share) = shares.get(one).and_then(Weak::upgrade) {
             return share;
         }
-        // Whoever has nothing there leaves nothing behind.
+        // Remove the keys that have nothing queued.
         shares.retain(|_, share| share.strong_count() > 0);
         let share = Arc::new(Semaphore::new(self.of_one_max));
         shares.insert(one.clone(), Arc::downgrade(&share));
@@ -47,7 +48,8 @@ impl Turns {
     }
 }
 
-/// For how many files an append to a partition counts: for several if one has to be opened or made.
+/// The cost of an append to a partition, in files. It is higher if the segment must be opened or
+/// created.
 pub(crate) fn files(tables: &Tables, topic: &str, partition: u32) -> usize {
     let held = tables.partition(topic, partition);
     match held.is_some_and(Partition::is_open) {

@@ -1,7 +1,7 @@
-//! Whoever waits for news of some partitions, and of no others.
+//! Per-partition notifications of new data.
 //!
-//! A log with thousands of waiting readers syncs thousands of groups a second: if each group woke
-//! each reader, they would do nothing but look in vain.
+//! A busy log syncs thousands of groups a second. If each woke thousands of waiting readers, they
+//! would spend all their time on empty fetches.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,12 +20,12 @@ pub struct Watch {
 }
 
 impl Watch {
-    /// Waits until something has become visible in one of the partitions, or the topic of one has changed,
-    /// since the watch began or since this last returned. Look after it began, and then after each
-    /// return, and nothing is missed.
+    /// Waits until something has become visible in one of the partitions, or the topic of one has
+    /// changed, since the watch began or since this last returned. To miss nothing, read once after
+    /// starting the watch and again after each return.
     ///
     /// # Cancellation
-    /// Safe: what came while nobody waited is told the next time.
+    /// Safe: the next call reports any change that happened in between.
     pub async fn changed(&self) {
         self.bell.notified().await;
     }
@@ -46,12 +46,12 @@ impl Drop for Watch {
     }
 }
 
-/// Everybody who watches.
+/// All watches, by partition.
 #[derive(Debug, Default)]
 pub(crate) struct Watchers(Mutex<BTreeMap<Key, Vec<Arc<Notify>>>>);
 
 impl Watchers {
-    /// Begins to watch. Costs a look-up for each partition, and so does the end.
+    /// Starts a watch. Starting and dropping it each cost one lookup per partition.
     pub fn watch(self: &Arc<Self>, partitions: Vec<Key>) -> Watch {
         let bell = Arc::new(Notify::new());
         let mut bells = self.bells();
@@ -67,7 +67,7 @@ impl Watchers {
         }
     }
 
-    /// Tells whoever watches one of these.
+    /// Wakes the watches of these partitions.
     pub fn ring<'a>(&self, partitions: impl Iterator<Item = &'a Key>) {
         let bells = self.bells();
         if bells.is_empty() {
@@ -79,7 +79,7 @@ impl Watchers {
         }
     }
 
-    /// Tells whoever watches any partition of a topic.
+    /// Wakes the watches of all partitions of a topic.
     pub fn ring_topic(&self, topic: &Arc<str>) {
         let bells = self.bells();
         let held = bells.range((topic.clone(), 0)..=(topic.clone(), u32::MAX));

@@ -1,11 +1,10 @@
-//! What happens when a log is opened: the last checkpoint, then the WAL behind it.
+//! Recovery: loads the last checkpoint, then replays the WAL after it.
 //!
-//! Everything is looked at before anything is changed. When nothing is damaged, the frames are
-//! written to the segments again, whether or not they are there, and synced, together with a new
-//! checkpoint of the next generation: after a failed sync the page cache may show what the disk
-//! does not hold, so that only what is written and synced anew is known to be durable. When
-//! something is damaged, nothing at all is written: the next start and a repair must find what this
-//! one found.
+//! Everything is checked before anything is changed. If nothing is corrupt, the frames are
+//! rewritten to the segments, even if they seem to be there, and synced with a checkpoint of the
+//! next generation. After a failed sync the page cache can show data that the disk lacks, so only
+//! rewritten data is known to be durable. If anything is corrupt, nothing is written, so that the
+//! next start and a repair see the same files.
 //!
 //! The same steps upgrade a log of format 1. Its segments need no change, and the new checkpoint
 //! has format 2. Renaming that checkpoint is the single atomic step of the upgrade: the frames of
@@ -36,17 +35,17 @@ use crate::tables::shared::{Dirty, Identity};
 use crate::wal::{Entry, WalScan};
 use crate::writer::syncing::sync_dirty;
 
-/// A log that was brought back.
+/// A recovered log.
 pub(crate) struct Recovered {
     pub tables: Tables,
     pub identity: Identity,
-    /// Set when something durable no longer reads as it was written.
+    /// Set if durable data is corrupt.
     pub damage: Option<Damage>,
     /// Frames that were replayed.
     pub frames: u64,
 }
 
-/// Brings the log in `layout` back, or creates it.
+/// Recovers the log in `layout`, or creates it.
 pub(crate) fn recover(
     storage: &Arc<dyn Storage>,
     layout: &Layout,
@@ -71,8 +70,8 @@ pub(crate) fn recover(
     Ok(recovered)
 }
 
-/// Looks at everything, and applies the frames behind the checkpoint to segments and tables: to tables alone
-/// when something is damaged.
+/// Checks everything, and replays the frames after the checkpoint into the segments and tables. If
+/// anything is corrupt, only the tables change.
 fn look(
     storage: &Arc<dyn Storage>,
     layout: &Layout,
@@ -86,7 +85,7 @@ fn look(
         Some(_) => untouched(storage.clone()),
     };
     let (dirty, frames) = replay(&*storage, layout, state, &mut tables)?;
-    // Those that compaction made behind the checkpoint are looked at as well.
+    // Also check the segments that compaction created after the checkpoint.
     let made = inspect(&*storage, &tables)?;
     let recovered = Recovered {
         tables,
@@ -102,8 +101,8 @@ fn look(
     Ok((recovered, dirty))
 }
 
-/// Where the WAL behind the checkpoint no longer reads as it was written. Rejects a WAL with an
-/// unknown entry before the replay writes anything.
+/// Finds corruption in the WAL after the checkpoint. Rejects a WAL with an unknown entry before the
+/// replay writes anything.
 fn wal_damage(
     storage: &dyn Storage,
     layout: &Layout,
@@ -114,7 +113,7 @@ fn wal_damage(
         frame.known_entries(layout)?;
     }
     let damage = scan.damage()?;
-    // Whoever has the log open may have written on behind the place that was looked at.
+    // A process that has the log open may have appended since this position was read.
     let goes_on = damage.is_some() && scan.next()?.is_some();
     Ok(damage.filter(|_| !goes_on))
 }
@@ -132,8 +131,8 @@ pub(crate) fn check_format(storage: &dyn Storage, layout: &Layout) -> Result<(),
     Format::reject_newer(&head[..read], &layout.dir)
 }
 
-/// Refuses a folder that has nothing of a log, before anything is made in it: it is a wrong path, and no damage.
-/// Also rejects a log of a newer format.
+/// Rejects a directory without a log before creating anything in it: that is a wrong path, not
+/// corruption. Also rejects a log of a newer format.
 pub(crate) fn check_has_log(storage: &dyn Storage, layout: &Layout) -> Result<(), OpenError> {
     let dir = &layout.dir;
     let list = |folder: &Path| storage.list(folder).during("list", folder);
@@ -144,8 +143,8 @@ pub(crate) fn check_has_log(storage: &dyn Storage, layout: &Layout) -> Result<()
     Err(OpenError::NoLog { dir: dir.clone() })
 }
 
-/// As [`recover`], of a log that somebody else may have open, in memory alone; and whether no
-/// checkpoint was made meanwhile.
+/// As [`recover`], but only in memory, for a log that another process may have open. Also returns
+/// whether the checkpoint stayed the same.
 pub(crate) fn survey(
     storage: &Arc<dyn Storage>,
     layout: &Layout,
@@ -177,7 +176,7 @@ fn create(storage: &dyn Storage, layout: &Layout, wal_file_bytes: u64) -> Result
     tracing::info!(dir = %layout.dir.display(), "found no existing log; created an empty one");
     let state = State::fresh(wal_file_bytes);
     state.save(storage, layout)?;
-    // The folder itself must be found again after a power loss.
+    // The directory itself must be found again after a power loss.
     for dir in layout.dir.ancestors().skip(1) {
         let here = Path::new(".");
         let dir = if dir.as_os_str().is_empty() {
@@ -193,7 +192,7 @@ fn create(storage: &dyn Storage, layout: &Layout, wal_file_bytes: u64) -> Result
     Ok(state)
 }
 
-/// Looks at the segments that the checkpoint knows: they must have the bytes it says.
+/// Checks that the segments have the sizes that the checkpoint records.
 fn inspect(storage: &dyn Storage, tables: &Tables) -> Result<Option<Damage>, DiskError> {
     let mut first = None;
     for partition in tables.topics.values().flat_map(|t| &t.partitions) {
@@ -244,7 +243,7 @@ fn inspect_segment(
     Ok(None)
 }
 
-/// Applies every whole frame again.
+/// Replays every intact frame.
 fn replay(
     storage: &dyn Storage,
     layout: &Layout,
@@ -296,8 +295,8 @@ fn replay(
     Ok((dirty, frames))
 }
 
-/// Makes the replayed tables the new checkpoint. Only then may a WAL file be used again, but for those `before` the one
-/// that the last checkpoint named.
+/// Writes the replayed tables as the new checkpoint. Until then, only WAL files below `before`, the
+/// previous checkpoint's file, may be released.
 fn finish(
     storage: &dyn Storage,
     layout: &Layout,
@@ -306,9 +305,10 @@ fn finish(
     (dirty, before): (&Dirty, u64),
 ) -> Result<(), OpenError> {
     sync_dirty(storage, layout, dirty)?;
-    // The WAL goes on in a file that no frame of an earlier start stands in at its own place.
+    // The WAL continues with an unused file number, so no frame of an earlier start has a valid
+    // position in it.
     let dir = layout.wal();
-    // It may have been lost with all that was in it, which a repair has said.
+    // The whole directory may have been lost, which a repair has reported.
     storage.create_dir(&dir).during("create", &dir)?;
     let names = storage.list(&dir).during("list", &dir)?;
     let unused = names.iter().filter_map(|name| wal_number(name)).max();
@@ -320,7 +320,8 @@ fn finish(
         identity.generation,
         identity.wal_file_bytes,
     );
-    // From now on it is damage when that file is not there. Another one takes its place before it is used.
+    // From now on, the absence of this file means corruption. It is a placeholder, and is replaced
+    // before use.
     let (next, path) = (layout.wal_next(), layout.wal_file(number));
     let file = storage.open(&next, Mode::Truncate);
     let file = file.during("create", &next)?;
@@ -341,7 +342,7 @@ fn finish(
     Ok(())
 }
 
-/// Removes WAL files that lie below a checkpoint, but for one: they are kept for their room.
+/// Frees disk space by removing all but one of the spare WAL files below a checkpoint.
 fn give_back_wal(storage: &dyn Storage, layout: &Layout, checkpoint: u64) -> Result<(), DiskError> {
     let dir = layout.wal();
     let names = storage.list(&dir).during("list", &dir)?;
@@ -353,7 +354,7 @@ fn give_back_wal(storage: &dyn Storage, layout: &Layout, checkpoint: u64) -> Res
     Ok(())
 }
 
-/// Removes the folders of topics that were deleted.
+/// Removes the directories of topics that were deleted.
 fn remove_deleted(
     storage: &dyn Storage,
     layout: &Layout,
@@ -386,8 +387,8 @@ fn remove_deleted(
     Ok(())
 }
 
-/// Cuts what stands behind the segments' ends, and removes segments that nothing refers to: they
-/// were begun by frames that were never durable, or given up by retention.
+/// Truncates segments to their recorded ends, and removes unreferenced ones. Those belong to frames
+/// that never became durable, or were dropped by retention.
 fn remove_orphans(storage: &dyn Storage, tables: &Tables) -> Result<(), DiskError> {
     let partitions = tables.topics.values().flat_map(|t| &t.partitions);
     for partition in partitions {

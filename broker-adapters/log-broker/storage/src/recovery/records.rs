@@ -1,4 +1,4 @@
-//! What a checkpoint holds very much of.
+//! The large lists of a checkpoint.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -11,15 +11,15 @@ use crate::tables::pieces::Pieces;
 use crate::tables::producer::{Bereft, BereftRecord};
 use crate::tables::transaction::{Pictured, TransactionRecord};
 
-/// Records as they were read; or a picture of the log, of which they are made one at a time, so that they are never all in
-/// memory.
+/// Either records that were loaded, or a snapshot that yields them one at a time, so that they are
+/// never all in memory.
 #[derive(Debug)]
 pub(crate) enum Records<R, P> {
     Read(Vec<R>),
     Now(P),
 }
 
-/// What records are made of.
+/// A snapshot that yields checkpoint records.
 pub(crate) trait Recorded<R> {
     fn records(&self) -> impl Iterator<Item = R>;
 }

@@ -27,10 +27,10 @@ use crate::tables::publisher::{Publisher, PublisherRecord};
 use crate::tables::transaction::{Pictured, TransactionRecord, Transactions};
 use crate::tables::{Tables, Topic};
 
-/// So much larger than the last one the next checkpoint may be on a full disk, in bytes.
+/// Extra bytes of reserve, by which the next checkpoint may grow on a full disk.
 const RESERVE_BYTES_MORE: u64 = 64 * 1024;
 
-/// Bytes of it that are taken at a time: what is left of a full disk is less than one of these.
+/// The reserve grows in steps of this size, so it leaves less than this on a full disk.
 const ZEROS_BYTES: usize = 16 * 1024;
 
 /// Bytes that are written at a time.
@@ -111,7 +111,8 @@ impl State {
         state
     }
 
-    /// The same without topics, which are added later. It takes no time, so that whoever changes something can wait for it.
+    /// The state without its topics, which are added later. This is fast enough to block writers
+    /// for.
     pub fn but_for_topics(
         tables: &Tables,
         log_id: Uuid,
@@ -173,7 +174,7 @@ impl State {
         tables
     }
 
-    /// What frames of this log are sealed with.
+    /// The checksum seed of this log's frames.
     pub fn seed(&self) -> u32 {
         crc32c(self.log_id.as_bytes())
     }
@@ -191,8 +192,9 @@ impl State {
     /// Returns the checkpoint of format 1 that this one replaced by mistake, if there is one.
     ///
     /// `log repair` of release 974c535 treats an intact checkpoint of format 1 as corrupt. It moves
-    /// the checkpoint to `state.damaged` and writes one of format 2 without the publishers, although
-    /// the WAL still has format 1. The original is valid until a start raises the generation.
+    /// the checkpoint to `state.damaged` and writes one of format 2 without the publishers,
+    /// although the WAL still has format 1. The original is valid until a start raises the
+    /// generation.
     fn before_mistaken_repair(&self, storage: &dyn Storage, layout: &Layout) -> Option<Self> {
         // A repair clears this flag, and every start sets it.
         if self.wal_begun {
@@ -233,7 +235,7 @@ impl State {
         })
     }
 
-    /// Whether the JSON of a checkpoint is as it was written: what else the line before it says does not matter.
+    /// Whether a checkpoint's JSON matches its checksum. The rest of the first line is ignored.
     pub fn is_as_written(bytes: &[u8]) -> bool {
         let Some(end) = bytes.iter().position(|&b| b == b'\n') else {
             return false;
@@ -258,10 +260,11 @@ impl State {
         Ok(Self { format, ..state })
     }
 
-    /// Replaces the last checkpoint by this one, durably, once it is known that this one can be read. Answers its bytes.
+    /// Checks that this checkpoint is readable, then durably replaces the last one. Returns its
+    /// size in bytes.
     ///
-    /// What was deleted gives its room back only when a checkpoint says so: on a full disk this one takes the room that
-    /// was kept for it.
+    /// Deleted data frees its space only after a checkpoint, so on a full disk this uses the
+    /// reserve.
     pub fn save(&self, storage: &dyn Storage, layout: &Layout) -> Result<u64, DiskError> {
         let reserve = layout.reserve();
         let bytes = match self.replace(storage, layout) {
@@ -270,16 +273,18 @@ impl State {
             }
             saved => saved?,
         };
-        // The next one may be larger, and on a full disk every byte that is given back is taken by somebody else.
+        // The next checkpoint may be larger, and on a full disk other writers take every freed
+        // byte.
         let kept = keep_free(storage, &reserve, 2 * bytes + RESERVE_BYTES_MORE);
         if kept.is_none_or(|kept| kept < bytes) {
-            // Less than one takes would only make the disk fuller.
+            // A reserve too small for a checkpoint would only waste space.
             let _ = storage.remove(&reserve);
         }
         Ok(bytes)
     }
 
-    /// Users can make it large, so it is never in memory whole: it is written out once to be measured, and once to be kept.
+    /// Users can make the checkpoint large, so it is never buffered whole. It is serialized twice:
+    /// to measure it, and to write it.
     fn replace(&self, storage: &dyn Storage, layout: &Layout) -> Result<u64, DiskError> {
         let path = layout.state_next();
         self.check_readable().during("check", &path)?;
@@ -326,7 +331,8 @@ impl State {
     }
 }
 
-/// Has a file take so many bytes of the disk, or as many as there are. Answers how many; `None` when there is no file.
+/// Fills a file up to `bytes`, or until the disk is full. Returns its size, or `None` if there is
+/// no file.
 fn keep_free(storage: &dyn Storage, path: &Path, bytes: u64) -> Option<u64> {
     let file = storage.open(path, Mode::Write).ok()?;
     let (zeros, mut end) = (vec![0; ZEROS_BYTES], file.len().ok()?);
@@ -365,7 +371,7 @@ fn check<T: Serialize + DeserializeOwned>(record: &T) -> io::Result<()> {
     Err(io::Error::new(io::ErrorKind::InvalidData, text))
 }
 
-/// What the first line of a checkpoint says of the JSON behind it.
+/// The size and checksum of the JSON, for the checkpoint's first line.
 #[derive(Debug, Default)]
 struct Measured {
     crc: u32,
@@ -395,7 +401,7 @@ impl Write for Measured {
 struct Kept<'a> {
     file: &'a dyn File,
     end: u64,
-    /// So much of it is on disk, or about to be.
+    /// Bytes that are synced, or about to be.
     synced: u64,
 }
 
@@ -430,7 +436,7 @@ mod tests {
         check_size(CHECKPOINT_FILE_BYTES_MAX).expect("as large as may be");
         let error = check_size(CHECKPOINT_FILE_BYTES_MAX + 1).expect_err("too large");
         assert_eq!(error.kind(), io::ErrorKind::FileTooLarge);
-        // JSON has no such number, and null in its place.
+        // JSON has no NaN, so it is written as null.
         let error = check(&f64::NAN).expect_err("not to be read");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }

@@ -1,4 +1,4 @@
-//! Looks at every byte of a log that is not open, without changing anything.
+//! Checks every byte of a log that is not open, without changing anything.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,7 @@ use crate::tables::Tables;
 use crate::tables::partition::{Partition, SegmentState};
 use crate::wal::{Entry, Frame, WalScan};
 
-/// What was found in a log's folder.
+/// What was found in a log's directory.
 #[derive(Clone, Debug, Default)]
 pub struct Verified {
     /// Topics as of the last checkpoint.
@@ -32,22 +32,20 @@ pub struct Verified {
     pub records: u64,
     /// Bytes of those.
     pub bytes: u64,
-    /// Whole frames in the WAL behind the checkpoint: they are replayed at the next start.
+    /// Whole frames in the WAL after the checkpoint: they are replayed at the next start.
     pub frames: u64,
-    /// What no longer reads as it was written: of each file the first place. At most
-    /// [`VERIFY_FINDINGS_MAX`].
+    /// The first corrupt position of each file. At most [`VERIFY_FINDINGS_MAX`].
     pub damage: Vec<Damage>,
-    /// What is not as it should be and mends itself, or takes room in vain. At most
-    /// [`VERIFY_FINDINGS_MAX`].
+    /// Problems that fix themselves or only waste space. At most [`VERIFY_FINDINGS_MAX`].
     pub notes: Vec<Damage>,
 }
 
-/// Checks the log in a folder of the machine's file system: every frame of the WAL, every batch and
-/// every record of every segment, every index. Blocks for as long as it takes to read it all.
+/// Checks the log in a directory of the machine's file system: every frame of the WAL, every batch
+/// and every record of every segment, every index. Blocks for as long as it takes to read it all.
 ///
 /// # Errors
-/// When it is open, its checkpoint cannot be read, or a file cannot be. What is wrong with the
-/// records is no error: see [`Verified::damage`].
+/// If the log is open, or its checkpoint or another file cannot be read. Corrupt records are not an
+/// error: see [`Verified::damage`].
 pub fn verify(dir: &Path) -> Result<Verified, OpenError> {
     verify_on(&Disk, dir)
 }
@@ -66,7 +64,7 @@ pub fn verify_on(storage: &dyn Storage, dir: &Path) -> Result<Verified, OpenErro
         Err(e) if e.kind() == std::io::ErrorKind::WouldBlock => {
             return Err(OpenError::Locked { dir: layout.dir });
         }
-        // Where nothing can be written nobody else writes.
+        // A read-only directory has no other writer.
         Err(_) => None,
     };
     let state = State::load(storage, &layout)?.ok_or_else(|| OpenError::State {
@@ -150,7 +148,8 @@ impl Check<'_> {
                 }
             }
         }
-        // Compaction may take a whole segment; nothing else leaves a hole. Nobody knows what the topic once was.
+        // Only compaction leaves holes, by removing whole segments. The topic's earlier options are
+        // unknown.
         for pair in states.windows(2) {
             let holes = compacts || pair.iter().any(|s| s.has_holes());
             if pair[0].end != pair[1].base && !holes {
@@ -228,8 +227,8 @@ impl Check<'_> {
         Ok(())
     }
 
-    /// Files that the checkpoint does not speak of. The WAL behind it may; the next start removes
-    /// the others.
+    /// Reports the files that the checkpoint does not list. The next start removes those that the
+    /// WAL does not list either.
     fn leftovers(&mut self, tables: &Tables) -> Result<(), DiskError> {
         let known: BTreeSet<PathBuf> = tables
             .topics
@@ -274,7 +273,7 @@ fn check_frame(frame: &Frame) -> Result<(), String> {
     Ok(())
 }
 
-/// Every record must be readable, and in its place.
+/// Checks that every record is readable and has a valid offset.
 fn check_records(header: &BatchHeader, batch: &[u8]) -> Result<(), String> {
     let opened = open(batch).map_err(|e| e.to_string())?;
     let (mut last, mut count) = (header.base_offset - 1, 0);

@@ -1,4 +1,4 @@
-//! A log that somebody else may have open, as it stands now, to look at.
+//! A read-only snapshot of a log that another process may have open.
 
 use std::io::{self, IoSlice};
 use std::path::Path;
@@ -10,21 +10,21 @@ use crate::base::storage::{File, Mode, Storage};
 use crate::recovery::{Recovered, survey};
 use crate::tables::shared::Shared;
 
-/// How often a view is begun anew when its log goes on too fast.
+/// Attempts at a view while concurrent checkpoints invalidate it.
 const TRIES: usize = 8;
 
-/// A storage that nothing is written to: what recovery writes is there already, or is not to be.
+/// A storage that ignores writes. What recovery would write is either already there or unwanted.
 struct Untouched(Arc<dyn Storage>);
 
 /// One of its files, if it is there.
 struct UntouchedFile(Option<Arc<dyn File>>);
 
-/// The same storage, of which nothing is changed.
+/// Wraps `storage` to ignore writes.
 pub(crate) fn untouched(storage: Arc<dyn Storage>) -> Arc<dyn Storage> {
     Arc::new(Untouched(storage))
 }
 
-/// The log in `layout` as it stands, to be read.
+/// Opens a read-only view of the log in `layout`.
 pub(crate) fn look(storage: Arc<dyn Storage>, layout: Layout) -> Result<Shared, OpenError> {
     let storage = untouched(storage);
     let seen = view(&storage, &layout)?;
@@ -32,28 +32,28 @@ pub(crate) fn look(storage: Arc<dyn Storage>, layout: Layout) -> Result<Shared, 
     Ok(Shared::new(storage, layout, identity, seen.tables, damage))
 }
 
-/// The same of a log that could not be brought back because its disk is `full`: it can be read nevertheless, and takes
-/// nothing until it is opened again.
+/// Opens a view of a log whose recovery failed on a `full` disk. It serves reads, and rejects
+/// appends until it is reopened.
 pub(crate) fn look_at_full(
     storage: Arc<dyn Storage>,
     layout: Layout,
     full: DiskError,
 ) -> Result<Shared, OpenError> {
-    // What was never a log is told the first reason.
+    // If no log was ever created, report the original error.
     let shared = look(storage, layout).map_err(|_| full.clone())?;
     shared.fail(&full);
     Ok(shared)
 }
 
-/// Brings the log in `layout` back in memory alone. Its owner may go on meanwhile: when it has made
-/// a checkpoint, this begins anew.
+/// Recovers the log in `layout` only in memory. Starts again if its owner writes a checkpoint
+/// meanwhile.
 fn view(storage: &Arc<dyn Storage>, layout: &Layout) -> Result<Recovered, OpenError> {
     let mut last = None;
     for _ in 0..TRIES {
         match survey(storage, layout) {
             Ok((recovered, true)) => return Ok(recovered),
             Ok((_, false)) => {}
-            // A file may have gone with a checkpoint; if not, it is gone the next time as well.
+            // A checkpoint may have removed a file. Otherwise the error recurs on the next attempt.
             Err(error) => last = Some(error),
         }
     }

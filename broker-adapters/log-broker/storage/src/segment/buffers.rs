@@ -1,4 +1,4 @@
-//! Buffers for reads, used again: a fresh one costs as much to zero as to fill.
+//! A pool of read buffers. Zeroing a new one costs as much as filling it.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -6,14 +6,14 @@ use bytes::Bytes;
 
 use crate::limits::{FETCH_COPY_BYTES, FETCH_POOL_BYTES};
 
-/// Buffers that nobody holds.
+/// The idle buffers.
 #[derive(Debug, Default)]
 pub(crate) struct Buffers(Mutex<Vec<Vec<u8>>>);
 
-/// A buffer that is filled from its front, and goes back when it is dropped.
+/// A buffer that returns to the pool when it is dropped.
 pub(crate) struct Buffer {
     pool: Arc<Buffers>,
-    /// All of it is initialised; what counts is up to `filled`.
+    /// Fully initialised. The data ends at `filled`.
     bytes: Vec<u8>,
     filled: usize,
 }
@@ -34,7 +34,7 @@ impl Buffers {
 }
 
 impl Buffer {
-    /// Has `read` fill its first `len` bytes, and keeps as many as that says.
+    /// Calls `read` on the first `len` bytes, and keeps as many as it returns.
     pub fn fill<E>(
         &mut self,
         len: usize,
@@ -52,8 +52,8 @@ impl Buffer {
         &self.bytes[..self.filled]
     }
 
-    /// A part of what it was filled with. It is copied if it is small, or less than half of the buffer: whoever holds it
-    /// would hold much more than he knows.
+    /// Returns a range of the data. A range that is small, or under half of the buffer, is copied
+    /// so that it does not pin the whole buffer.
     pub fn into_bytes(self, range: std::ops::Range<usize>) -> Bytes {
         if range.len() <= FETCH_COPY_BYTES || range.len() < self.bytes.len() / 2 {
             return Bytes::copy_from_slice(&self.filled()[range]);

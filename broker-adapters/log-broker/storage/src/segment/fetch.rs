@@ -18,30 +18,33 @@ use crate::tables::shared::Shared;
 /// Whole record batches, as they were appended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fetched<B = Bytes> {
-    /// The batches, one behind the other; the first may begin before the offset asked for. Empty
-    /// at the end of the partition.
+    /// The batches, one after the other; the first may begin before the offset asked for. Empty at
+    /// the end of the partition.
     pub batches: B,
     /// First offset that the partition holds.
     pub first_offset: i64,
-    /// Offset behind the last durable record.
+    /// Offset after the last durable record.
     pub end_offset: i64,
     /// Everything before this belongs to no open transaction.
     pub last_stable_offset: i64,
     /// For readers of committed records: the transactions whose records among the batches are to be
     /// skipped, in order of their markers.
     pub aborted: Vec<AbortedTransaction>,
-    /// There are no batches because the first one would have to be read, and is larger than what may be.
+    /// No batches are returned, because the first would have to be read and exceeds
+    /// [`FetchBytes::read_max`].
     pub withheld: bool,
-    /// Nothing is added to the segment that they are of, and there is more for this reader behind it: waiting makes them no more.
+    /// The batches come from a closed segment and more data follows it, so waiting would not
+    /// enlarge this result.
     pub is_behind: bool,
 }
 
 /// How much a server wants of a partition, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchBytes {
-    /// At most so many, but at least one batch.
+    /// The size limit. The first batch is returned even if it is larger.
     pub most: usize,
-    /// Unless that has more than this and cannot stay in its file: reading and checking it keeps a thread busy.
+    /// A larger first batch is withheld unless it can be sent from its file, because reading and
+    /// verifying it occupies a thread.
     pub read_max: usize,
 }
 
@@ -65,7 +68,7 @@ pub struct AbortedTransaction {
     pub first_offset: i64,
 }
 
-/// What is asked for.
+/// The parameters of a fetch.
 pub(crate) struct Wish<'a> {
     topic: &'a str,
     partition: u32,
@@ -75,15 +78,15 @@ pub(crate) struct Wish<'a> {
     pub read_max: usize,
 }
 
-/// What the tables know of it.
+/// The result of looking a fetch up in the tables.
 struct Found {
     place: Option<Place>,
     first_offset: i64,
     end_offset: i64,
     last_stable_offset: i64,
-    /// Of committed readers, those that may have records in the segment.
+    /// For a committed read, the aborted transactions that may have records in the segment.
     aborted: Vec<Aborted>,
-    /// The first batch that is not for this reader.
+    /// The first offset that this reader may not see.
     limit: i64,
     /// See [`Fetched::is_behind`].
     is_behind: bool,
@@ -136,7 +139,8 @@ impl<'a> Wish<'a> {
             };
             let file = match place.open(&*shared.storage) {
                 Ok(file) => file,
-                // Retention took it since, or compaction, or the topic was deleted: look again.
+                // Retention, compaction or the topic's deletion removed the segment, so look it up
+                // again.
                 Err(_) if self.moved(shared, &place) => continue,
                 Err(e) => return Err(DiskError::new("open", &place.path(), e).into()),
             };
@@ -209,8 +213,8 @@ impl<'a> Wish<'a> {
     }
 
     /// Walks from the nearest indexed batch to the one that holds the offset, and takes whole
-    /// batches from there on, up to the one at `limit`. Answers the offset behind them too; `None` when
-    /// the first one is too large to be read.
+    /// batches from there on, up to the one at `limit`. Returns the offset after them too; `None`
+    /// when the first one is too large to be read.
     fn read(
         &self,
         shared: &Shared,
@@ -226,13 +230,13 @@ impl<'a> Wish<'a> {
         let mut taken: Option<usize> = None;
         loop {
             let next = match walk.next() {
-                // Whoever reads on from there is told.
+                // The next fetch reports the error.
                 Err(_) if taken.is_some() => break,
                 next => next.map_err(|damage| self.corrupt(damage))?,
             };
             let Some(header) = next else {
                 if taken.is_none() && walk.goes_on() {
-                    // The offset lies behind what was read, if the file has it at all.
+                    // The offset lies after what was read, if the file has it at all.
                     walk.reload(len)?;
                     continue;
                 }
@@ -244,7 +248,8 @@ impl<'a> Wish<'a> {
             }
             if header.next_offset() <= self.offset {
                 if walk.start + (at + header.bytes) as u64 > place.state.bytes {
-                    // Passed, it would look like the end: readers would get nothing for ever, and no error.
+                    // Ignoring this would look like the end: consumers would get neither data nor
+                    // an error, forever.
                     let problem = format!("a batch of {} bytes extends past the end", header.bytes);
                     return Err(self.corrupt(walk.damage(problem)));
                 }
@@ -296,7 +301,7 @@ impl<'a> Wish<'a> {
     }
 }
 
-/// A piece of a segment, and a batch in it.
+/// A cursor over the batches in a buffered chunk of a segment.
 struct Walk<'a> {
     place: &'a Place,
     file: &'a dyn File,
@@ -340,17 +345,17 @@ impl<'a> Walk<'a> {
         Ok(read.during("read", &self.place.path())?)
     }
 
-    /// Whether there is another batch behind the last one.
+    /// Whether there is another batch after the last one.
     fn goes_on(&self) -> bool {
         self.start + (self.at as u64) < self.place.state.bytes
     }
 
-    /// The head of the current batch; `None` at the end of the piece.
+    /// The header of the current batch; `None` at the end of the piece.
     fn next(&mut self) -> Result<Option<BatchHeader>, Damage> {
         if !self.goes_on() {
             return Ok(None);
         }
-        // The file may be shorter than what it held once.
+        // The file may have been truncated.
         let rest = self.buf.filled().get(self.at..).unwrap_or_default();
         match BatchHeader::parse(rest) {
             Ok(h) if follows(&h, self.offset, self.place.state.has_holes()) => Ok(Some(h)),

@@ -1,7 +1,7 @@
 //! The sparse index of one segment: by offset and by time.
 //!
-//! Its file stands beside the segment and is never synced: it is used only when its checksum and
-//! the segment's size agree, and is otherwise built again from the segment.
+//! Its file is beside the segment and is never synced: it is used only when its checksum and the
+//! segment's size agree, and is otherwise built again from the segment.
 //!
 //! ```text
 //!  0  magic          u32   "OLX2"
@@ -33,7 +33,7 @@ pub(crate) struct IndexEntry {
     pub offset: i64,
     /// Where it starts in the file.
     pub position: u64,
-    /// Latest timestamp of all batches before it: none of those is as late as a later time.
+    /// The latest timestamp of all earlier batches. A search for a later time can skip them.
     pub timestamp_before: i64,
 }
 
@@ -43,7 +43,7 @@ pub(crate) struct Index {
     entries: Vec<IndexEntry>,
     /// Where the next batch starts in the file.
     covered: u64,
-    /// Offset behind the last batch.
+    /// Offset after the last batch.
     end: i64,
     /// Latest timestamp so far.
     max_timestamp: i64,
@@ -78,7 +78,7 @@ impl Index {
         self.max_timestamp = self.max_timestamp.max(header.max_timestamp);
     }
 
-    /// Whether it leads to the right places of a segment.
+    /// Whether its entries match the segment.
     pub fn is_right(
         &self,
         file: &dyn File,
@@ -95,12 +95,12 @@ impl Index {
         Ok(rest.next().is_none() && same(&built) == same(self))
     }
 
-    /// Whether it covers so many bytes of the segment.
+    /// Whether it covers `bytes` bytes of the segment.
     pub fn covers(&self, bytes: u64) -> bool {
         self.covered >= bytes
     }
 
-    /// Goes on with the entries of `rest`, which starts where this one ends.
+    /// Appends the entries of `rest`, which starts where this one ends.
     pub fn append(&mut self, rest: &Self) {
         self.entries.extend(&rest.entries);
         self.covered = rest.covered;
@@ -108,13 +108,13 @@ impl Index {
         self.max_timestamp = rest.max_timestamp;
     }
 
-    /// The last batch noted that does not start behind `offset`.
+    /// The last indexed batch that starts at or before `offset`.
     pub fn by_offset(&self, offset: i64) -> Option<IndexEntry> {
         let at = self.entries.partition_point(|e| e.offset <= offset);
         self.entries.get(at.checked_sub(1)?).copied()
     }
 
-    /// The last batch noted before which nothing is as late as `timestamp`.
+    /// The last indexed batch before which all records are older than `timestamp`.
     pub fn by_time(&self, timestamp: i64) -> Option<IndexEntry> {
         let earlier = |e: &IndexEntry| e.timestamp_before < timestamp;
         let at = self.entries.partition_point(earlier);
@@ -168,8 +168,8 @@ impl Index {
     }
 }
 
-/// Walks the heads of a segment's batches on from where `index` ends, through its first `bytes`.
-/// Answers where the walk ended before those, and why. `holes` says whether offsets may be missing.
+/// Extends `index` by reading batch headers, up to position `bytes` of the segment. Returns where
+/// and why it stopped early, if it did. `holes` allows missing offsets.
 pub(crate) fn walk(
     file: &dyn File,
     path: &Path,
@@ -180,7 +180,7 @@ pub(crate) fn walk(
     walk_with(file, path, index, bytes, holes, |_| {})
 }
 
-/// As [`walk`], and shows what an entry for each batch would be.
+/// As [`walk`], and passes each batch's index entry to a callback.
 fn walk_with(
     file: &dyn File,
     path: &Path,
@@ -223,7 +223,7 @@ fn walk_with(
     Ok(None)
 }
 
-/// Whether a batch may stand where that offset is due.
+/// Whether a batch is valid where offset `due` is expected.
 pub(crate) fn follows(header: &BatchHeader, due: i64, holes: bool) -> bool {
     header.base_offset == due || (holes && header.base_offset > due)
 }
@@ -233,7 +233,7 @@ pub(crate) struct Window<'a> {
     file: &'a dyn File,
     path: &'a Path,
     bytes: u64,
-    /// What is read at a time.
+    /// The read size.
     piece: usize,
     start: u64,
     buf: Vec<u8>,
@@ -255,7 +255,7 @@ impl<'a> Window<'a> {
         }
     }
 
-    /// The bytes from `position` on, at least a batch's head if there is so much.
+    /// The bytes from `position` on: at least a batch header, unless the file ends first.
     pub fn at(&mut self, position: u64) -> Result<&[u8], DiskError> {
         let held = self.start + self.buf.len() as u64;
         let needed = (position + HEADER_BYTES as u64).min(self.bytes);

@@ -1,7 +1,7 @@
 //! The files that hold a partition's records.
 //!
 //! - `write`: appends to them.
-//! - `index`: where an offset or a time stands in one.
+//! - `index`: the position of an offset or a time.
 //! - `fetch`: reads, checked; `range`: what a server may send from its file.
 //! - `time`: records by their time.
 //! - `reader`: a whole one, batch by batch.

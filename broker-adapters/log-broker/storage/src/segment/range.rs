@@ -1,8 +1,8 @@
-//! Batches that a server sends from their file, without reading them: which bytes they are.
+//! Locates batches that a server can send directly from their file, without reading them.
 //!
-//! A batch is checked when it is appended, or when it is read. For the ten minutes behind that its bytes may
-//! go from the page cache to a socket as they are. What a disk does to them within these, when they have
-//! left the page cache, is found by the reader, for the checksum travels with them, or by [`crate::recovery::verify`].
+//! A batch is verified when it is appended or read. For the next ten minutes it may go directly
+//! from the page cache to a socket. If it leaves the cache and is corrupted on disk in that time,
+//! the consumer detects that by the batch's checksum, as does [`crate::recovery::verify`].
 
 use std::os::fd::BorrowedFd;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,7 +17,7 @@ use crate::limits::{CHECKED_FOR, FETCH_COPY_BYTES, RANGE_WALK_BYTES};
 use crate::segment::index::{IndexEntry, Window, follows};
 use crate::tables::partition::Place;
 
-/// Record batches, read or where they are.
+/// Record batches, in memory or as a file range.
 #[derive(Debug)]
 pub enum Batches {
     /// In memory.
@@ -26,8 +26,8 @@ pub enum Batches {
     InFile(FileRange),
 }
 
-/// A part of a segment. The bytes stay as they are for as long as this is held: what is visible of a
-/// segment is never written again, and a segment that is removed is there until it is closed.
+/// A part of a segment. The bytes stay as they are for as long as this is held: what is visible of
+/// a segment is never written again, and a segment that is removed is there until it is closed.
 #[derive(Clone)]
 pub struct FileRange {
     file: Arc<dyn File>,
@@ -35,8 +35,8 @@ pub struct FileRange {
     bytes: usize,
 }
 
-/// The stretch of a segment whose batches this process has lately had in memory and found whole: as they
-/// were appended, or when they were read. One stretch, for appends and readers go forward.
+/// The byte range of a segment that this process recently verified, on append or on read. One range
+/// is enough, because appends and reads move forward.
 #[derive(Debug, Default)]
 pub(crate) struct Checked(Mutex<Option<Stretch>>);
 
@@ -44,7 +44,7 @@ pub(crate) struct Checked(Mutex<Option<Stretch>>);
 struct Stretch {
     from: u64,
     to: u64,
-    /// When the first of it was checked.
+    /// When its oldest part was verified.
     since: Instant,
 }
 
@@ -55,11 +55,11 @@ impl Stretch {
 }
 
 impl Checked {
-    /// From `from` up to `to`, in bytes, `now`.
+    /// Records that bytes `from..to` were verified at `now`.
     pub fn add(&self, from: u64, to: u64, now: Instant) {
         let mut stretch = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = stretch.filter(|s| s.holds(now) && from <= s.to && s.from <= to);
-        // What is forgotten is checked again when it is read again.
+        // A range that is dropped here is verified again on its next read.
         *stretch = Some(known.map_or(
             Stretch {
                 from,
@@ -74,7 +74,7 @@ impl Checked {
         ));
     }
 
-    /// Where the stretch ends, if `position` is in it `now`.
+    /// The end of the verified range, if it contains `position` at `now`.
     pub fn end(&self, position: u64, now: Instant) -> Option<u64> {
         let stretch = *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = stretch.filter(|s| s.holds(now) && (s.from..s.to).contains(&position));
@@ -82,7 +82,7 @@ impl Checked {
     }
 }
 
-/// A range that was found, and the offset behind it.
+/// A range that was found, and the offset after it.
 pub(crate) struct Found {
     pub range: FileRange,
     pub upper: i64,
@@ -116,7 +116,7 @@ impl From<Bytes> for Batches {
 }
 
 impl FileRange {
-    /// The file; a part of it only is meant.
+    /// The descriptor of the whole file.
     pub fn descriptor(&self) -> Option<BorrowedFd<'_>> {
         self.file.descriptor()
     }
@@ -136,7 +136,7 @@ impl FileRange {
         self.bytes == 0
     }
 
-    /// Drops so many bytes from its front.
+    /// Drops the first `count` bytes.
     ///
     /// # Panics
     /// When it has fewer.
@@ -146,10 +146,10 @@ impl FileRange {
         self.bytes -= count;
     }
 
-    /// Reads its first `most` bytes, for a socket that the system cannot send it to by itself.
+    /// Reads the first `most` bytes, for a socket to which the OS cannot send the file directly.
     ///
     /// # Errors
-    /// What the system says; `UnexpectedEof` when the file is shorter than it was.
+    /// Any I/O error; `UnexpectedEof` if the file was truncated.
     pub fn read(&self, most: usize) -> std::io::Result<Bytes> {
         let mut buf = vec![0; most.min(self.bytes)];
         match self.file.read_at(&mut buf, self.position)? == buf.len() {
@@ -168,9 +168,9 @@ impl std::fmt::Debug for FileRange {
     }
 }
 
-/// The batches from the one that holds `offset` on, at most `max_bytes` but at least one, and none at
-/// `limit` or behind. `None` when they are to be read: there is little, something of it has not been
-/// checked, or it is not as it should be, which reading tells.
+/// The batches from the one that holds `offset` up to `limit`: at most `max_bytes`, but at least
+/// one. Returns `None` if they must be read instead, because they are small, unverified or invalid.
+/// The read then reports any error.
 pub(crate) fn find(
     place: &Place,
     file: &Arc<dyn File>,
@@ -204,7 +204,7 @@ pub(crate) fn find(
             break;
         }
         if next > end {
-            // What is checked is whole batches, so the file is not what it was.
+            // The verified range holds whole batches, so the file has changed.
             return Ok(None);
         }
         if header.next_offset() > offset {
@@ -212,7 +212,7 @@ pub(crate) fn find(
         }
         (at, due) = (next, header.next_offset());
     }
-    // Who asks for little, and gets no more, holds no file for it.
+    // A small request with a small result is not worth an open file.
     let from = from.filter(|from| max_bytes.max((at - from) as usize) > FETCH_COPY_BYTES);
     Ok(from.map(|from| Found {
         range: FileRange {
@@ -241,7 +241,7 @@ mod tests {
         assert_eq!(ends(start + CHECKED_FOR), [None; 4]);
         checked.add(30, 40, start + CHECKED_FOR);
         assert_eq!(ends(start + CHECKED_FOR), [None, None, None, Some(40)]);
-        // Apart from it: the last one is known.
+        // A disjoint range replaces the earlier one.
         checked.add(4, 6, start + CHECKED_FOR);
         assert_eq!(ends(start + CHECKED_FOR), [Some(6), Some(6), None, None]);
     }

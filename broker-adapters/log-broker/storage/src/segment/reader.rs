@@ -21,11 +21,11 @@ pub(crate) struct SegmentReader {
     buf: Vec<u8>,
     /// The next batch, in `buf`.
     at: usize,
-    /// The offset that is due.
+    /// The next expected offset.
     offset: i64,
 }
 
-/// Why a segment could not be read on.
+/// Why the next batch could not be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
     #[error(transparent)]
@@ -34,21 +34,21 @@ pub(crate) enum ReadError {
     Damaged(#[from] Damage),
 }
 
-/// Batches that follow one another behind something that is damaged.
+/// Consecutive intact batches after a corrupt range.
 struct Chain {
     bytes: Range<u64>,
     offsets: Range<i64>,
 }
 
 impl Chain {
-    /// Whether it is short enough to stand inside of a batch.
+    /// Whether it is short enough to be nested in a batch.
     fn fits_a_batch(&self) -> bool {
         self.bytes.end - self.bytes.start < BATCH_BYTES_MAX as u64
     }
 }
 
 impl SegmentReader {
-    /// The segment that `state` describes, in that folder.
+    /// The segment that `state` describes, in that directory.
     pub fn open(
         storage: &dyn Storage,
         dir: &Path,
@@ -66,7 +66,7 @@ impl SegmentReader {
         })
     }
 
-    /// The next batch, whole, checked and in its place; `None` at the end.
+    /// The next batch, with its checksum and offset verified; `None` at the end.
     pub fn next(&mut self) -> Result<Option<(BatchHeader, &[u8])>, ReadError> {
         if self.position() >= self.state.bytes {
             return Ok(None);
@@ -89,10 +89,11 @@ impl SegmentReader {
         Ok(Some((header, &self.buf[from..self.at])))
     }
 
-    /// Passes what is damaged, up to the next whole batch. Whether there is one.
+    /// Skips to the next intact batch, and returns whether there is one.
     ///
-    /// The value of a record may be a whole batch, with any offset that its writer liked. So the damaged one is passed by its
-    /// length, if that leads somewhere; and batches that nothing follows count only if they leave room for what comes behind them.
+    /// A record's value can itself be a valid batch with any offset. So the corrupt batch is
+    /// skipped by its declared length if that leads to an intact one. A short chain is accepted
+    /// only if its offsets end before those of the next chain.
     pub fn pass_damage(&mut self) -> Result<bool, DiskError> {
         let here = self.position();
         let behind = BatchHeader::said_bytes(&self.head_at(here)?).map(|n| here + n as u64);
@@ -115,7 +116,7 @@ impl SegmentReader {
         Ok(true)
     }
 
-    /// The first whole batch from there on, with those that follow it.
+    /// The first intact batch from position `at` on, with its successors.
     fn next_chain(&self, mut at: u64) -> Result<Option<Chain>, DiskError> {
         let mut piece = vec![0; SCAN_BYTES];
         while at + HEADER_BYTES as u64 <= self.state.bytes {
@@ -151,12 +152,13 @@ impl SegmentReader {
         Ok(chain)
     }
 
-    /// The batch that stands there, if it is whole and one that can follow.
+    /// The batch at `position`, if it is intact and its offset is plausible.
     fn whole_at(&self, position: u64) -> Result<Option<BatchHeader>, DiskError> {
         let Some(header) = self.header_at(position)? else {
             return Ok(None);
         };
-        // The checksum does not cover its offset: one that is too far away is none, or what follows contradicts it.
+        // The checksum does not cover the base offset. Reject one that is too far ahead, or that
+        // the next batch contradicts.
         let passed = header.base_offset.saturating_sub(self.offset);
         if !(0..=BATCH_RECORDS_MAX as i64).contains(&passed) {
             return Ok(None);
@@ -172,25 +174,25 @@ impl SegmentReader {
         Ok(BatchHeader::verify(&batch).ok())
     }
 
-    /// The head that stands there, if its batch ends within the segment.
+    /// The header at `position`, if its batch ends within the segment.
     fn header_at(&self, position: u64) -> Result<Option<BatchHeader>, DiskError> {
         let header = BatchHeader::parse(&self.head_at(position)?).ok();
         Ok(header.filter(|header| position + header.bytes as u64 <= self.state.bytes))
     }
 
-    /// Zeros where the file ends.
+    /// Pads with zeros beyond the end of the file.
     fn head_at(&self, position: u64) -> Result<[u8; HEADER_BYTES], DiskError> {
         let mut head = [0; HEADER_BYTES];
         let read = self.file.read_at(&mut head, position);
         read.during("read", &self.path).map(|_| head)
     }
 
-    /// The offset behind the last batch read, or of the one that was gone on at.
+    /// The offset after the last batch read, or that of the batch at which reading resumed.
     pub fn offset(&self) -> i64 {
         self.offset
     }
 
-    /// Where the next batch stands in the file.
+    /// The file position of the next batch.
     pub fn position(&self) -> u64 {
         self.start + self.at as u64
     }
@@ -219,7 +221,7 @@ impl SegmentReader {
         Ok(header)
     }
 
-    /// Reads on from the next batch.
+    /// Refills the buffer, starting at the next batch.
     fn load(&mut self, least: usize) -> Result<(), DiskError> {
         self.start += self.at as u64;
         self.at = 0;

@@ -22,8 +22,8 @@ pub struct OffsetAtTime {
 
 /// The first record with a timestamp of at least `timestamp`, if there is one.
 ///
-/// A segment may once have had one that is gone since, trimmed or compacted: the next ones are looked at
-/// then.
+/// If trimming or compaction removed a segment's matching record, the search continues in later
+/// segments.
 pub(crate) fn offset_at_time(
     shared: &Shared,
     topic: &str,
@@ -111,8 +111,8 @@ fn known<'t>(tables: &'t Tables, topic: &str, partition: u32) -> Result<&'t Part
     })
 }
 
-/// Shows the batches of these offsets, and some right behind them, until something is found: each with the first offset of it
-/// that counts.
+/// Visits the batches of these offsets, and a few after them, until one gives a result. Each comes
+/// with its first relevant offset.
 fn find_in_batches<T>(
     shared: &Shared,
     (topic, partition): (&str, u32),
@@ -138,7 +138,8 @@ fn find_in_batches<T>(
     Ok(None)
 }
 
-/// The latest time in a batch, from offset `first` on. It is opened only if a part of it does not count.
+/// The latest time in a batch, from offset `first` on. The batch is decoded only if it starts
+/// before `first`.
 fn latest_within(header: &BatchHeader, batch: &[u8], first: i64) -> Option<i64> {
     let opened = (header.base_offset < first)
         .then(|| open(batch).ok())
@@ -150,7 +151,8 @@ fn latest_within(header: &BatchHeader, batch: &[u8], first: i64) -> Option<i64> 
     records.map(|r| r.timestamp).max()
 }
 
-/// The record of a batch, from offset `first` on; of one that cannot be opened, the batch.
+/// Finds the record in a batch, from offset `first` on. If decoding fails, returns the batch's own
+/// offset and time.
 fn within(header: &BatchHeader, batch: &[u8], first: i64, timestamp: i64) -> Option<OffsetAtTime> {
     if header.max_timestamp < timestamp {
         return None;

@@ -14,14 +14,14 @@ use crate::tables::shared::Unsynced;
 use crate::tables::{Tables, Written};
 
 /// Segment writes of one frame. They are not visible, and not synced, until the frame is applied;
-/// one that is dropped leaves bytes behind a segment's end that the next one overwrites.
+/// one that is dropped leaves bytes after a segment's end that the next one overwrites.
 pub(crate) struct SegmentWriter<'a> {
     storage: &'a dyn Storage,
     tables: &'a Tables,
     ends: BTreeMap<(Arc<str>, u32), End>,
     /// Every file written to.
     pub touched: BTreeMap<OsString, Unsynced>,
-    /// Folders in which a file was created.
+    /// Directories in which a file was created.
     pub dirs: Vec<PathBuf>,
     /// Whether a file was opened.
     pub opened: bool,
@@ -37,7 +37,7 @@ pub(crate) struct End {
 }
 
 impl End {
-    /// Writes `data`, which stands so many bytes behind this end.
+    /// Writes `data` at `behind` bytes past this end.
     pub fn write(&self, behind: u64, data: &[u8]) -> Result<(), DiskError> {
         self.file
             .write_at(&[IoSlice::new(data)], self.bytes + behind)
@@ -72,7 +72,7 @@ impl<'a> SegmentWriter<'a> {
         Ok(self.written(topic, partition, end, data))
     }
 
-    /// Where so many bytes go.
+    /// Chooses the segment and position for an append of this size.
     pub fn place(
         &mut self,
         topic: &Arc<str>,
@@ -89,7 +89,8 @@ impl<'a> SegmentWriter<'a> {
             .topics
             .get(topic)
             .map_or(u64::MAX, |t| t.options.segment_bytes);
-        // Each one has a line in every checkpoint, however small its topic wants it.
+        // Each segment adds a line to every checkpoint, so a log with too many ignores small
+        // segment sizes.
         let limit = match self.tables.census.segments < SEGMENTS_MAX {
             true => limit,
             false => limit.max(SEGMENT_BYTES),
@@ -100,7 +101,7 @@ impl<'a> SegmentWriter<'a> {
         }
     }
 
-    /// `data` stands where it was placed.
+    /// Records that `data` was written at its chosen position.
     pub fn written<'d>(
         &mut self,
         topic: &Arc<str>,
@@ -151,9 +152,9 @@ impl<'a> SegmentWriter<'a> {
         })
     }
 
-    /// A new segment. A file of that name is one that was never made durable, or one that is
-    /// being written again by recovery, with the same bytes: so nothing is cut, and no room is
-    /// given up that might not be had again.
+    /// Starts a segment. An existing file with this name never became durable, or recovery is
+    /// rewriting it with the same bytes. It is not truncated, because the freed space might not be
+    /// available again.
     fn begin(&mut self, topic: &str, partition: u32, first: i64) -> Result<End, DiskError> {
         let known = self.tables.partition(topic, partition);
         let dir = known.map(|p| p.dir.clone()).unwrap_or_default();
@@ -163,7 +164,7 @@ impl<'a> SegmentWriter<'a> {
             .storage
             .open(&path, Mode::Write)
             .during("create", &path)?;
-        // An index that is left from then must not be taken for the new one's.
+        // A stale index must not be mistaken for the new segment's.
         let _ = self.storage.remove(&index_path(&dir, first));
         self.dirs.push(dir);
         self.opened = true;

@@ -1,8 +1,8 @@
-//! How much there is of what ends in a checkpoint and comes with the records: counted as it comes and goes.
+//! Running counts of the checkpoint items that grow with the records.
 
 use crate::tables::partition::Partition;
 
-/// A count.
+/// The counts of a partition or of the whole log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Census {
     /// Segments.
@@ -14,7 +14,7 @@ pub(crate) struct Census {
 }
 
 impl Census {
-    /// That of one partition.
+    /// Counts one partition.
     pub fn of(partition: &Partition) -> Self {
         Self {
             segments: partition.segments.len(),
@@ -23,7 +23,7 @@ impl Census {
         }
     }
 
-    /// A partition has changed.
+    /// Applies the change of one partition's counts.
     pub fn note(&mut self, before: Self, after: Self) {
         self.segments = self.segments + after.segments - before.segments;
         self.aborted = self.aborted + after.aborted - before.aborted;

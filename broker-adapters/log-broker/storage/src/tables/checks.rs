@@ -1,4 +1,4 @@
-//! What the log can take now, as its tables stand: topics, trims, compacted segments, publishers.
+//! Validates topics, trims, compacted segments and publishers against the current tables.
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ pub(crate) fn check_trim(
     Ok(())
 }
 
-/// Whether the segments that a compacted one stands for are still there.
+/// Whether the sources of a compacted segment still exist.
 pub(crate) fn check_compacted(tables: &Tables, entry: &Entry) -> Result<(), AppendError> {
     let Entry::Compacted {
         topic,
@@ -62,7 +62,7 @@ pub(crate) fn check_change(tables: &Tables, entry: &Entry, new: bool) -> Result<
     };
     let held = match tables.topics.get(name) {
         Some(_) if new => return Err(TopicError::Exists { name: name.clone() }),
-        // Deleted since it was looked at, and perhaps created again.
+        // The topic may have been deleted, and even recreated, since the request was made.
         Some(topic) if topic.id == *id => topic.options.partitions,
         None if new => 0,
         _ => return Err(TopicError::Unknown { name: name.clone() }),
@@ -103,7 +103,8 @@ pub(crate) fn check_room(
     }
 }
 
-/// Whether a topic may have so many partitions because `made_for` named it, or had it grow.
+/// Whether the partitions fit the share of `made_for`, the user for which the topic is auto-created
+/// or grown.
 fn check_room_for(
     tables: &Tables,
     made_for: &Arc<str>,

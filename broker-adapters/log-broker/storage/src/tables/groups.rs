@@ -17,17 +17,17 @@ use crate::wal::Entry;
 pub struct OffsetCommit {
     /// The topic.
     pub topic: Arc<str>,
-    /// The id of the topic that was read, if the consumer says so: nothing is stored for one that was made again under
-    /// its name. Not kept.
+    /// The id of the topic that was read, if the consumer supplies it. Nothing is committed if the
+    /// topic was recreated since. The id is not stored.
     #[serde(skip)]
     pub topic_id: Option<Uuid>,
     /// The partition.
     pub partition: u32,
     /// The next offset to read.
     pub next_offset: i64,
-    /// Epoch of the leader that the last record was read from, if the consumer says so.
+    /// Epoch of the leader that the last record was read from, if the consumer supplies it.
     pub leader_epoch: Option<i32>,
-    /// The consumer's own words, at most [`limits::OFFSET_METADATA_BYTES_MAX`] bytes.
+    /// The consumer's metadata, at most [`limits::OFFSET_METADATA_BYTES_MAX`] bytes.
     pub metadata: Arc<str>,
 }
 
@@ -44,7 +44,7 @@ impl OffsetCommit {
         }
     }
 
-    /// Checks what needs no look at the log.
+    /// Runs the checks that do not need the log's state.
     pub(crate) fn check(&self) -> Result<(), AppendError> {
         let (bytes, limit) = (self.metadata.len(), limits::OFFSET_METADATA_BYTES_MAX);
         if bytes > limit {
@@ -64,9 +64,9 @@ impl OffsetCommit {
 pub struct CommittedOffset {
     /// The next offset to read.
     pub next_offset: i64,
-    /// Epoch of the leader that the last record was read from, if the consumer said so.
+    /// Epoch of the leader that the last record was read from, if the consumer supplied it.
     pub leader_epoch: Option<i32>,
-    /// The consumer's own words.
+    /// The consumer's metadata.
     pub metadata: Arc<str>,
     /// When it was committed, in ms of wall time.
     pub committed_ms: i64,
@@ -83,7 +83,7 @@ impl CommittedOffset {
     }
 }
 
-/// A group's name, if it can be one.
+/// Validates a group's name.
 pub(crate) fn checked_group(group: &str) -> Result<Arc<str>, AppendError> {
     let (bytes, limit) = (group.len(), limits::GROUP_NAME_BYTES_MAX);
     if bytes == 0 || bytes > limit {
@@ -93,7 +93,7 @@ pub(crate) fn checked_group(group: &str) -> Result<Arc<str>, AppendError> {
     Ok(group.into())
 }
 
-/// Whose a group will be that these make.
+/// The owner of a group that these entries create.
 pub(crate) fn new_owner(entries: &[Entry]) -> Option<&Arc<str>> {
     entries.iter().find_map(|entry| match entry {
         Entry::GroupOwner { user, .. } => Some(user),
@@ -101,8 +101,8 @@ pub(crate) fn new_owner(entries: &[Entry]) -> Option<&Arc<str>> {
     })
 }
 
-/// Whether the log can take a commit now: its partition exists in the topic that was read, and there is room for it. `user`
-/// commits, or `None`.
+/// Checks that a commit's partition exists in the topic that was read, and that it fits the limits
+/// of the log and of `user`.
 pub(crate) fn check_commit(
     tables: &Tables,
     user: Option<&Arc<str>>,
@@ -120,7 +120,7 @@ pub(crate) fn check_commit(
     let key = (commit.topic.clone(), commit.partition);
     let held = tables.groups.held_bytes(group, &key);
     let wanted = weight::offset(group, &commit.topic, &commit.metadata);
-    // Who commits again and takes no more than before always may.
+    // A commit that is no larger than the one it replaces is always allowed.
     if wanted <= held {
         return Ok(());
     }
@@ -163,7 +163,7 @@ mod tests {
         let (mut tables, layout) = (Tables::default(), Layout { dir: "/x".into() });
         let topic = Topic::new(&layout, "t", Uuid::nil(), Default::default());
         tables.add_topic("t".into(), topic);
-        // Of a checkpoint it takes six times its bytes.
+        // JSON escaping makes this six times larger in a checkpoint.
         let long: Arc<str> = "\u{1}".repeat(limits::OFFSET_METADATA_BYTES_MAX).into();
         let commit = |metadata: &Arc<str>| OffsetCommit {
             metadata: metadata.clone(),

@@ -50,28 +50,29 @@ pub(crate) struct Tables {
     /// What a server keeps here.
     pub notes: Notes,
     pub producer_ids: ProducerIds,
-    /// Whoever has appended to any partition. Those that all of them have forgotten since go with the next round.
+    /// The producers that have appended to any partition. The next maintenance round removes those
+    /// that every partition has evicted.
     pub producers: HashSet<i64>,
-    /// The producers that a partition knows no more. Shared with the checkpoint that is being made.
+    /// The producers that a partition has evicted. Shared with the running checkpoint.
     pub bereft: Arc<Bereft>,
     pub transactions: Transactions,
     pub aborts: Aborts,
-    /// Of all partitions.
+    /// The totals of all partitions.
     pub census: Census,
     /// The partitions whose segments are open, in the order in which they were opened.
     pub opened: VecDeque<(Arc<str>, u32)>,
-    /// Where the next frame stands in the WAL, at the earliest.
+    /// The earliest WAL position of the next frame.
     pub position: u64,
-    /// The topics as they were when the checkpoint that is being made was begun.
+    /// The snapshot of the topics for the running checkpoint.
     pub picture: Mutex<Option<Picture>>,
 }
 
 /// One topic.
 #[derive(Debug)]
 pub(crate) struct Topic {
-    /// What tells it from an earlier topic of its name.
+    /// Distinguishes it from an earlier topic with the same name.
     pub id: Uuid,
-    /// Its folder.
+    /// Its directory.
     pub dir: PathBuf,
     pub options: TopicOptions,
     pub partitions: Vec<Partition>,
@@ -92,11 +93,11 @@ pub(crate) struct Aftermath {
     pub sealed: Vec<SealedIndex>,
     /// Files that nothing refers to any more.
     pub unneeded: Vec<PathBuf>,
-    /// Folders that are empty when those are gone, the inner ones first.
+    /// Directories that are empty when those are gone, the inner ones first.
     pub unneeded_dirs: Vec<PathBuf>,
 }
 
-/// The picture that is being taken, if one is.
+/// The snapshot in progress, if any.
 fn picture(of: &mut Mutex<Option<Picture>>) -> Option<&mut Picture> {
     let picture = of.get_mut().unwrap_or_else(PoisonError::into_inner);
     picture.as_mut()
@@ -133,7 +134,7 @@ impl Topic {
 }
 
 impl Tables {
-    /// The picture that is being taken, to be looked at by whoever takes it.
+    /// Locks the snapshot in progress, for the thread that takes it.
     pub fn picture(&self) -> MutexGuard<'_, Option<Picture>> {
         self.picture.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -143,16 +144,16 @@ impl Tables {
         self.topics.get(topic)?.partitions.get(partition as usize)
     }
 
-    /// Whether a producer of which a partition knows nothing is not new there: it was idle for long, there or everywhere,
-    /// has no id of this log, or its topic was deleted.
+    /// Whether a producer that a partition does not know was evicted rather than new: it expired
+    /// there or everywhere, its id is not from this log, or its topic was deleted.
     pub fn has_forgotten(&self, topic: &str, partition: u32, producer: Producer) -> bool {
         let id = producer.id;
         let is_known = self.producer_ids.is_recent(id) || self.producers.contains(&id);
         !is_known || self.bereft.has(topic, partition, producer)
     }
 
-    /// Forgets producers that have been idle since `bound_ms`, and more of them while there are
-    /// too many: first those of whoever has most.
+    /// Evicts the producers that have been idle since `bound_ms`. If too many remain, evicts more,
+    /// starting with the owner that has the most.
     pub fn forget_idle_producers(&mut self, bound_ms: i64) {
         let partitions = || self.topics.values().flat_map(|t| &t.partitions);
         let count: usize = partitions().map(|p| p.producers.len()).sum();
@@ -180,8 +181,8 @@ impl Tables {
         bereft.bound(|id| self.producer_ids.is_recent(id) || self.producers.contains(&id));
     }
 
-    /// The partitions whose newest segment has become old: whole segments go, and one that is always appended to would
-    /// stay for ever.
+    /// The partitions whose active segment is old enough to roll. Retention removes whole segments,
+    /// so one that never rolled would stay forever.
     pub fn old_segments(&self, now_ms: i64) -> Vec<(Arc<str>, u32)> {
         let mut old = Vec::new();
         if self.census.segments >= SEGMENTS_MAX {
@@ -226,7 +227,7 @@ impl Tables {
         Some(result)
     }
 
-    /// Adds a topic as it stands.
+    /// Adds an existing topic.
     pub fn add_topic(&mut self, name: Arc<str>, topic: Topic) {
         for partition in &topic.partitions {
             self.census.note(Census::default(), Census::of(partition));
@@ -240,7 +241,7 @@ impl Tables {
     /// Closes the segments that were opened first, while there are too many.
     pub fn bound_open_segments(&mut self, limit: usize) {
         if self.opened.len() > 2 * limit {
-            // Those that were emptied or deleted meanwhile are still named.
+            // The list still has partitions that were emptied or deleted since.
             let mut seen = HashSet::new();
             let mut opened = std::mem::take(&mut self.opened);
             opened.retain(|of| {
@@ -380,7 +381,8 @@ impl Tables {
         self.set_offset(group, &commit.topic, commit.partition, offset);
     }
 
-    /// What a group has for a partition. All offsets for a topic share its name, which can be longer than they are.
+    /// Sets a group's offset for a partition. All offsets of a topic share one copy of its name,
+    /// which can be larger than an offset.
     pub fn set_offset(
         &mut self,
         group: &Arc<str>,

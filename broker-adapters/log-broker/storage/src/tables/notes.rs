@@ -11,12 +11,12 @@ use crate::limits::{NOTE_BYTES_MAX, NOTES_BYTES_MAX};
 #[derive(Debug, Default)]
 pub(crate) struct Notes {
     texts: BTreeMap<Arc<str>, Arc<str>>,
-    /// What they take of a checkpoint.
+    /// Their size in a checkpoint.
     bytes: usize,
 }
 
 impl Notes {
-    /// Those whose keys begin like this.
+    /// The notes whose keys start with `prefix`.
     pub fn iter(&self, prefix: &str) -> impl Iterator<Item = (&Arc<str>, &Arc<str>)> {
         let from = self.texts.range::<str, _>((
             std::ops::Bound::Included(prefix),

@@ -1,4 +1,4 @@
-//! What all groups have committed, whose they are, and what that takes of a checkpoint.
+//! The committed offsets of all groups, with their owners and their size in a checkpoint.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -13,41 +13,41 @@ pub(crate) type GroupOffsets = BTreeMap<PartitionKey, CommittedOffset>;
 
 type PartitionKey = (Arc<str>, u32);
 
-/// The offsets of every group, by its name. No group is without any.
+/// The offsets of every group, by its name. No group is empty.
 #[derive(Debug, Default)]
 pub(crate) struct Offsets {
     groups: Pieces<Group>,
-    /// The groups that have committed something for a topic. No topic is without any.
+    /// The groups that have committed something for a topic. No set is empty.
     by_topic: HashMap<Arc<str>, BTreeSet<Arc<str>>>,
-    /// Offsets, and the names of groups.
+    /// The quota usage of offsets and group names.
     shares: Shares,
 }
 
-/// What a group has committed, and whose it is.
+/// A group's offsets and owner.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Group {
-    /// The user who committed first, where users are told apart.
+    /// The user that committed first, if the server identifies users.
     pub owner: Option<Arc<str>>,
     pub offsets: GroupOffsets,
 }
 
 impl Offsets {
-    /// How many there are, and what they take of a checkpoint.
+    /// The number of offsets and their size in a checkpoint.
     pub fn taken(&self) -> Taken {
         self.shares.all()
     }
 
-    /// The same of one user.
+    /// The usage of one user.
     pub fn taken_by(&self, user: &Arc<str>) -> Taken {
         self.shares.of(Some(user))
     }
 
-    /// The same of all others.
+    /// The usage of all other users.
     pub fn taken_by_others(&self, user: &Arc<str>) -> Taken {
         self.shares.of_others(user)
     }
 
-    /// Whom a group belongs to, or will when `user` is the first to commit for it.
+    /// A group's owner, or `user` if the group is new.
     pub fn owner<'a>(&'a self, group: &str, user: Option<&'a Arc<str>>) -> Option<&'a Arc<str>> {
         match self.groups.get(group) {
             Some(group) => group.owner.as_ref(),
@@ -55,7 +55,7 @@ impl Offsets {
         }
     }
 
-    /// Those of a group.
+    /// The offsets of a group.
     pub fn get(&self, group: &str) -> Option<&GroupOffsets> {
         self.groups.get(group).map(|group| &group.offsets)
     }
@@ -73,18 +73,18 @@ impl Offsets {
             .map(|(name, group)| (name, &group.offsets))
     }
 
-    /// Every group as it is now.
+    /// A snapshot of all groups.
     pub fn picture(&self) -> Pieces<Group> {
         self.groups.clone()
     }
 
-    /// What a group has for a partition takes of a checkpoint: 0 when it has nothing.
+    /// The checkpoint size of a group's offset for a partition, or 0 if it has none.
     pub fn held_bytes(&self, group: &str, key: &PartitionKey) -> usize {
         let held = self.get(group).and_then(|offsets| offsets.get(key));
         held.map_or(0, |held| weight::offset(group, &key.0, &held.metadata))
     }
 
-    /// A user is about to commit for a group: it is his if it is new.
+    /// Makes `user` the owner of a group, if the group is new.
     pub fn own(&mut self, group: &Arc<str>, user: &Arc<str>) {
         if self.groups.get(group).is_none() {
             let bytes = Taken::bytes(weight::owner(group, user));
@@ -111,19 +111,20 @@ impl Offsets {
         }
     }
 
-    /// Forgets what a group has for a partition, or all of it.
+    /// Deletes a group's offset for one partition, or for all.
     pub fn forget(&mut self, group: &Arc<str>, of: Option<&PartitionKey>) {
         self.retain(group, |key| of.is_some_and(|of| of != key));
     }
 
-    /// A topic is deleted. Everybody waits for this: it looks at the groups that have read the topic, and no others.
+    /// Deletes a topic's offsets. This blocks the log, so it visits only the groups that have read
+    /// the topic.
     pub fn forget_topic(&mut self, name: &Arc<str>) {
         for group in self.by_topic.get(name).cloned().into_iter().flatten() {
             self.retain(&group, |(topic, _)| topic != name);
         }
     }
 
-    /// Forgets the offsets of one group that do not stay.
+    /// Deletes the offsets of a group for which `stays` is false.
     fn retain(&mut self, name: &Arc<str>, stays: impl Fn(&PartitionKey) -> bool) {
         let Some(group) = self.groups.get_mut(name) else {
             return;
@@ -160,7 +161,7 @@ impl Offsets {
     }
 }
 
-/// One offset of so many bytes.
+/// The usage of one offset of this size.
 fn taken(bytes: usize) -> Taken {
     Taken { count: 1, bytes }
 }
@@ -191,7 +192,7 @@ mod tests {
         set(&mut offsets, "a", "t", "short");
         set(&mut offsets, "a", "u", "");
         set(&mut offsets, "b", "t", "\u{1}");
-        // It is somebody's already, and the other one nobody's for good.
+        // This group already has an owner, and the other one permanently has none.
         offsets.own(&name("a"), &mail);
         offsets.own(&name("b"), &mail);
         assert_eq!(offsets.taken_by(&mail), Taken::default());

@@ -16,15 +16,15 @@ use crate::tables::producer::Producers;
 /// One partition. Everything it names is durable.
 #[derive(Debug, Default)]
 pub(crate) struct Partition {
-    /// Its folder.
+    /// Its directory.
     pub dir: PathBuf,
     /// First offset held.
     pub start: i64,
-    /// Offset behind the last.
+    /// Offset after the last.
     pub end: i64,
     /// In order of offsets; appends go to the last.
     pub segments: Vec<Segment>,
-    /// Who appended, and which transactions are open or aborted.
+    /// Its producers, and their open and aborted transactions.
     pub producers: Producers,
 }
 
@@ -42,9 +42,9 @@ pub(crate) struct Segment {
 pub(crate) struct SegmentState {
     /// Offset of the first record: the file's name.
     pub base: i64,
-    /// Offset behind the last record.
+    /// Offset after the last record.
     pub end: i64,
-    /// Bytes of it that count; what lies behind them is not there.
+    /// The valid length. Later bytes of the file are ignored.
     pub bytes: u64,
     /// Latest timestamp of a record, in ms.
     pub max_timestamp: i64,
@@ -54,22 +54,23 @@ pub(crate) struct SegmentState {
     /// When the first one was, as far as it is known.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub began_ms: Option<i64>,
-    /// It is old, and what comes next begins another one.
+    /// It was closed because of its age, so the next append starts a new segment.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub closed: bool,
     /// How often it was rewritten: 0 as it was appended, without holes.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub rewrites: u32,
-    /// Compaction knows what replaces the records before this offset.
+    /// The records before this offset have been compacted by key.
     #[serde(default = "never", skip_serializing_if = "is_never")]
     pub cleaned_to: i64,
-    /// When all that its records replace was gone, or it was looked for what expires alone, in ms of wall time.
+    /// When all the records that it supersedes were gone, or when it was compacted for expiry only,
+    /// in ms of wall time.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cleaned_ms: Option<i64>,
     /// Whether compaction left a record without a value in it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tombstones: bool,
-    /// When the last of its records that expire does, if compaction left any, in ms.
+    /// The latest expiry time among the records that compaction kept, in ms.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires_ms: Option<i64>,
 }
@@ -91,8 +92,8 @@ pub(crate) type LazyIndex = Arc<OnceLock<Index>>;
 
 /// The index of a segment.
 pub(crate) enum SegmentIndex {
-    /// That of what was appended since the log was opened, and of what stood there before: as many
-    /// bytes as that says.
+    /// The index of the appends since the log was opened, then the length and index of the earlier
+    /// data.
     Live(Index, Option<(u64, LazyIndex)>),
     Sealed(LazyIndex),
 }
@@ -150,7 +151,7 @@ impl Segment {
         self.checked.add(from, state.bytes, Instant::now());
     }
 
-    /// Closes it to appends. Answers the index, to be saved beside it if it is known.
+    /// Closes it to appends. Returns the index, to be saved beside it if it is known.
     fn seal(&mut self) -> LazyIndex {
         self.file = None;
         let cell = match &self.index {
@@ -170,16 +171,16 @@ impl Segment {
     }
 }
 
-/// Where to look in a partition: a copy, so that no lock is held while reading.
+/// Where to read in a partition. It is a copy, so that no lock is held during the read.
 pub(crate) struct Place {
     pub dir: PathBuf,
     pub state: SegmentState,
     pub file: Option<Arc<dyn File>>,
     pub checked: Arc<Checked>,
     sought: Sought,
-    /// The answer of a live index; `None` when another one has to be asked.
+    /// The entry from the live index, or `None` if the lazy index is needed.
     live: Option<IndexEntry>,
-    /// That one, and the bytes that it covers.
+    /// The bytes that the lazy index covers, and that index.
     lazy: Option<(u64, LazyIndex)>,
 }
 
@@ -207,7 +208,7 @@ impl Partition {
         self.place_of(at, Sought::Offset(offset))
     }
 
-    /// The first segment that ends behind offset `first` and has, or once had, a record as late as
+    /// The first segment that ends after offset `first` and has, or once had, a record as late as
     /// `timestamp`.
     pub fn place_by_time(&self, timestamp: i64, first: i64) -> Option<Place> {
         let late = |s: &Segment| s.state.max_timestamp >= timestamp && s.state.end > first;
@@ -232,8 +233,8 @@ impl Partition {
         })
     }
 
-    /// Makes visible what was written and synced: `data` at the end of the segment that begins
-    /// at `base`. Answers the segment that this one follows, if it is a new one.
+    /// Makes visible what was written and synced: `data` at the end of the segment that begins at
+    /// `base`. Returns the segment that this one follows, if it is a new one.
     pub fn extend(
         &mut self,
         base: i64,
@@ -245,7 +246,7 @@ impl Partition {
         if self.segments.last().is_none_or(|s| s.state.base != base) {
             sealed = self.seal_last();
             if self.segments.is_empty() {
-                // Most have one for long, and a vector would make room for four.
+                // Most partitions have one segment for a long time, but `Vec` would allocate four.
                 self.segments.reserve_exact(1);
             }
             self.segments.push(Segment::new(base, file.clone()));
@@ -266,7 +267,7 @@ impl Partition {
         })
     }
 
-    /// Gives up everything before `start`. Answers the files that are no longer needed.
+    /// Discards everything before `start`. Returns the files that are no longer needed.
     pub fn trim(&mut self, start: i64) -> Vec<PathBuf> {
         self.start = self.start.max(start.min(self.end));
         self.producers.trim(self.start);
@@ -280,8 +281,8 @@ impl Partition {
             .collect()
     }
 
-    /// The closed segments that a compacted one stands for: exactly those between its ends, as long
-    /// as they are what they were when it was made.
+    /// The closed segments that a compacted one replaces: exactly those in its offset range,
+    /// provided that they have not changed since.
     pub fn compacted(&self, new: &SegmentState) -> Option<std::ops::Range<usize>> {
         let from = self.segments.partition_point(|s| s.state.base < new.base);
         let to = self.segments.partition_point(|s| s.state.end <= new.end);
@@ -290,7 +291,8 @@ impl Partition {
         let known = first.state.base == new.base
             && last.state.end == new.end
             && old.iter().all(|s| s.state.rewrites <= new.rewrites);
-        // It lacks what only records before it needed, and those went first: but for a replay that found other segments.
+        // It has dropped what only earlier records needed, so earlier segments must be compacted
+        // first. They are, unless a replay found different segments.
         let before = &self.segments[..from];
         let seen = |s: &SegmentState| (s.lacks_aborted(), s.is_clean());
         let follows = before.iter().all(|s| seen(&s.state) >= seen(new));
@@ -298,8 +300,8 @@ impl Partition {
         (known && follows && closed).then_some(from..to)
     }
 
-    /// Puts a compacted segment in the place of those that it stands for, or nothing if it is
-    /// empty. Answers the files that are no longer needed.
+    /// Replaces the source segments with a compacted one, or removes them if it is empty. Returns
+    /// the obsolete files.
     pub fn compact(&mut self, new: &SegmentState) -> Vec<PathBuf> {
         let Some(range) = self.compacted(new) else {
             return Vec::new();
@@ -322,7 +324,7 @@ impl Partition {
         last.is_some_and(|s| !s.closed && s.began_ms.is_some_and(|began| began <= bound_ms))
     }
 
-    /// Has the next append begin another segment.
+    /// Makes the next append start a new segment.
     pub fn close_last(&mut self) {
         if let Some(last) = self.segments.last_mut() {
             last.state.closed = true;
@@ -334,7 +336,7 @@ impl Partition {
         self.segments.last().is_some_and(|s| s.file.is_some())
     }
 
-    /// Closes the segment that is appended to; it is opened again when it is.
+    /// Closes the active segment's file. The next append reopens it.
     pub fn close_idle(&mut self) {
         if let Some(last) = self.segments.last_mut() {
             last.file = None;
@@ -343,7 +345,7 @@ impl Partition {
 
     /// Everything before this is decided: no transaction that is open has a record there.
     pub fn last_stable(&self) -> i64 {
-        // Records may have been given up in the midst of a transaction.
+        // The partition may have been trimmed in the middle of a transaction.
         self.producers
             .first_open()
             .map_or(self.end, |at| at.max(self.start))
@@ -472,12 +474,12 @@ impl SegmentState {
         self.began_ms.unwrap_or(self.appended_ms)
     }
 
-    /// Whether compaction knows what replaces any of its records.
+    /// Whether all of it has been compacted by key.
     pub fn is_clean(&self) -> bool {
         self.cleaned_to >= self.end
     }
 
-    /// Whether all of it was looked through: nothing is left of transactions that were aborted.
+    /// Whether compaction has scanned all of it, so that it has no aborted records.
     pub fn lacks_aborted(&self) -> bool {
         self.cleaned_ms.is_some()
     }

@@ -1,7 +1,7 @@
-//! All topics as of one frame, for a checkpoint that keeps nobody waiting.
+//! A snapshot of all topics as of one frame, taken without blocking appends.
 //!
-//! There can be so many partitions that appends would wait while all of them are looked at. So some are looked at, the
-//! writer goes on, then some more. What the writer changes before it has been looked at is kept as it was.
+//! Copying all partitions at once could stall appends, so they are copied in steps while the writer
+//! continues. Before the writer changes a part that is not copied yet, it saves the old state.
 
 use std::collections::{BTreeMap, HashMap};
 use std::ops::Bound;
@@ -15,7 +15,7 @@ use crate::tables::partition::{Partition, Segment, SegmentState};
 use crate::tables::producer::{Aborted, ProducerRecord, Producers};
 use crate::tables::topic::TopicOptions;
 
-/// Partitions, segments and producers that are looked at in one go: less than a millisecond's work.
+/// Partitions, segments and producers that one step copies: less than a millisecond's work.
 pub(crate) const AT_ONCE: usize = 1_000;
 
 /// A topic in a checkpoint.
@@ -39,28 +39,28 @@ pub(crate) struct PartitionRecord {
     aborted: Vec<Aborted>,
 }
 
-/// What has been looked at so far.
+/// A snapshot in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Picture {
-    /// Topics of which all is known; nothing for those that were made since it was begun.
+    /// The fully copied topics; `None` for those created after the snapshot began.
     topics: BTreeMap<Arc<str>, Option<TopicRecord>>,
-    /// The one that is being looked at, with its first partitions.
+    /// The topic being copied, with its partitions so far.
     current: Option<TopicRecord>,
     /// The last one that was begun.
     last: Option<Arc<str>>,
-    /// Partitions that were changed before they were looked at, as they were.
+    /// The old state of partitions that changed before they were copied.
     kept: HashMap<(Arc<str>, u32), PartitionRecord>,
 }
 
 impl Picture {
-    /// The picture of topics that nobody changes meanwhile.
+    /// Copies all topics in one step.
     pub fn of(topics: &BTreeMap<Arc<str>, Topic>) -> Vec<TopicRecord> {
         let mut picture = Self::default();
         picture.look(topics, usize::MAX);
         picture.finish()
     }
 
-    /// Looks at about so many more. Answers whether it has seen all.
+    /// Copies about `most` more items. Returns whether the snapshot is complete.
     pub fn look(&mut self, topics: &BTreeMap<Arc<str>, Topic>, most: usize) -> bool {
         let mut looks = 0;
         while looks < most {
@@ -84,13 +84,13 @@ impl Picture {
         false
     }
 
-    /// The topic to go on with.
+    /// The topic to copy next.
     fn next<'t>(
         &mut self,
         topics: &'t BTreeMap<Arc<str>, Topic>,
     ) -> Option<(TopicRecord, &'t Topic)> {
         if let Some(record) = self.current.take() {
-            // It would be done if it had been deleted.
+            // A deleted topic would already be fully copied.
             let topic = topics.get(&record.name)?;
             return Some((record, topic));
         }
@@ -114,7 +114,7 @@ impl Picture {
         kept.unwrap_or_else(|| PartitionRecord::of(partition))
     }
 
-    /// To be told before a partition changes.
+    /// Call this before a partition changes.
     pub fn keep(&mut self, topic: &Arc<str>, number: u32, partition: &Partition) {
         let current = self.current.as_ref().filter(|at| at.name == *topic);
         let seen = match current {
@@ -127,7 +127,8 @@ impl Picture {
         }
     }
 
-    /// To be told before a topic is made, altered or deleted; `topic` is what there is of that name.
+    /// Call this before a topic is created, altered or deleted. `topic` is the current topic with
+    /// that name.
     pub fn keep_topic(&mut self, name: &Arc<str>, topic: Option<&Topic>) {
         if self.topics.contains_key(name) {
             return;
@@ -185,12 +186,12 @@ impl PartitionRecord {
         }
     }
 
-    /// How much there was to look at.
+    /// The number of items that were copied.
     fn weight(&self) -> usize {
         1 + self.segments.len() + self.producers.len() + self.aborted.len()
     }
 
-    /// Gives a partition what is known of it.
+    /// Restores a partition from this record.
     pub fn restore(&self, partition: &mut Partition) {
         partition.start = self.start;
         partition.end = self.end;

@@ -1,17 +1,17 @@
-//! A map of which a picture can be taken at once, however much it holds.
+//! A sharded copy-on-write map, whose snapshots take constant time.
 
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 
-/// A picture copies as many pointers. Whoever changes something afterwards copies the piece that it is in.
+/// A snapshot copies this many pointers. A later change copies the shard that it touches.
 const PIECES: usize = 1024;
 
-/// Values by name. A clone is a picture.
+/// Values by name. A clone is a snapshot.
 #[derive(Clone, Debug)]
 pub(crate) struct Pieces<V> {
     pieces: Vec<Arc<BTreeMap<Arc<str>, V>>>,
-    /// Random, so that nobody can choose names that all end in one piece.
+    /// Random, so that clients cannot choose names that all fall in one shard.
     hasher: RandomState,
 }
 
@@ -43,7 +43,7 @@ impl<V: Clone> Pieces<V> {
     pub fn get_mut(&mut self, name: &str) -> Option<&mut V> {
         let place = self.place(name);
         let piece = &mut self.pieces[place];
-        // Nothing is copied for what is not there.
+        // Do not copy a shard for a missing name.
         match piece.contains_key(name) {
             true => Arc::make_mut(piece).get_mut(name),
             false => None,

@@ -1,9 +1,9 @@
-//! Duplicate-proof publish: what a publisher has stored lately.
+//! Deduplicates a publisher's records against those that it stored recently.
 //!
-//! A sequence number alone does not name a record: a store that was set back, or copied, gives its
-//! numbers a second time, to other records. So each record also has its own id, and only one that
-//! is the same in everything is a duplicate. The same number with another id means that two histories
-//! publish under one name: nothing of them is stored, and somebody has to look.
+//! A seq alone does not identify a record, because a restored or copied store reuses its seqs. So
+//! each record also has an id, and a duplicate must match in every field. The same seq with another
+//! id means that two histories publish under one name. That append is rejected, and an operator
+//! must intervene.
 
 mod memory;
 mod ranges;
@@ -22,18 +22,18 @@ use ranges::Ranges;
 pub(crate) use ranges::StoredRanges;
 pub(crate) use runs::{put_runs, take_runs};
 
-/// Who appends, and which of its sequence numbers the records stand for.
+/// The publisher of an append, and the seqs of its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Publication {
     /// The publisher: an opaque name, at most [`limits::PUBLISHER_BYTES_MAX`] bytes.
     pub publisher: Arc<str>,
-    /// A newer epoch shuts out older ones.
+    /// A newer epoch fences older ones.
     pub epoch: i64,
     /// One for each record of the append, in any order; at most
     /// [`limits::PUBLISHER_RECORDS`].
     pub sequences: Vec<Sequence>,
-    /// The last number that the publisher has given to a record, where it counts up and never back.
-    /// One below a number that is stored was set back, and is refused.
+    /// The last seq that the publisher has assigned, if its seqs only increase. A value below a
+    /// stored seq reveals a restore from backup, and is rejected.
     pub last_seq: Option<i64>,
 }
 
@@ -42,10 +42,9 @@ pub struct Publication {
 pub struct Sequence {
     /// Its number.
     pub seq: i64,
-    /// How often it was asked for again: a raised number passes.
+    /// How often it was resent on request. A higher number is not a duplicate.
     pub redelivery: u32,
-    /// What tells it from another record that was given the same number: a hash of the record's own
-    /// id, the same whenever it is sent.
+    /// A stable hash of the record's own id. It distinguishes records that were given the same seq.
     pub id: u64,
 }
 
@@ -70,7 +69,7 @@ impl Sequence {
     }
 }
 
-/// What one append adds to its publisher's memory: the very thing that goes into the WAL.
+/// What one append adds to its publisher's deduplication state, as written to the WAL.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PublisherUpdate {
     pub epoch: i64,
@@ -86,7 +85,7 @@ pub(crate) struct Publisher {
     epoch: i64,
     /// The highest number that was ever stored.
     highest: i64,
-    /// Where the WAL stood when it last appended: tells who has been idle for longest.
+    /// The WAL position of its last append, which orders publishers by idle time.
     used_at: u64,
     memory: Memory,
     /// What it stored before the log was upgraded from format 1. Dropped when `memory` is full,
@@ -115,13 +114,13 @@ enum StoredPublisher {
     },
 }
 
-/// What a publication is, beside what is stored already.
+/// The result of comparing a publication with the stored records.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Judgement {
     New,
-    /// These, by their index, are stored.
+    /// The indexes of the records that are already stored.
     Duplicates(Vec<usize>),
-    /// This number is stored, for a record that is not the publisher's.
+    /// This seq is stored for a different record.
     Forked(i64),
 }
 
@@ -148,8 +147,8 @@ impl Publisher {
         self.epoch = 0;
     }
 
-    /// Holds a publication against what is remembered. What is not remembered counts as new: a
-    /// duplicate is better than a loss.
+    /// Compares a publication with the remembered records. Any other record counts as new, because
+    /// a duplicate is better than a loss.
     pub fn judge(&self, publication: &Publication) -> Judgement {
         if publication.last_seq.is_some_and(|last| last < self.highest) {
             return Judgement::Forked(self.highest);
@@ -224,10 +223,11 @@ impl PublisherUpdate {
     }
 }
 
-/// Keeps what is remembered of all publishers together within `limit` records. The user who has most forgets first, so that
-/// nobody costs another user his memory; and of his publishers the one that has been idle for longest, unless it has less than
-/// half of an even part, which would make no room. What the frame at `position` has stored stays, for it comes again when its
-/// answer is lost. Epochs and highest numbers stay.
+/// Evicts remembered records until all publishers have at most `limit`. The user with the most goes
+/// first, so one user cannot evict another's records. Among that user's publishers the longest idle
+/// goes first, unless it has under half of an even share, which would free too little. The records
+/// of the frame at `position` stay, because they are resent if the response is lost. Epochs and
+/// highest seqs stay too.
 pub(crate) fn bound_memories(
     publishers: &mut BTreeMap<Arc<str>, Publisher>,
     owners: &BTreeMap<Arc<str>, Arc<str>>,
@@ -248,7 +248,7 @@ fn next_to_forget<'a>(
     owners: &BTreeMap<Arc<str>, Arc<str>>,
     position: u64,
 ) -> Option<&'a mut Publisher> {
-    // Records and publishers of each user; those of nobody belong together.
+    // Records and publishers per user. Publishers without an owner count as one user.
     let mut users: HashMap<Option<&Arc<str>>, (usize, usize)> = HashMap::new();
     for (id, publisher) in publishers.iter().filter(|(_, p)| p.memory.len() > 0) {
         let user = users.entry(owners.get(id)).or_default();

@@ -31,12 +31,12 @@ pub(crate) struct Shared {
     pub buffers: Arc<Buffers>,
     /// Counts what became visible, so that readers can wait for more.
     pub version: watch::Sender<u64>,
-    /// Those who wait for some partitions only.
+    /// The readers that wait for specific partitions.
     pub watchers: Arc<Watchers>,
     /// Found when it was opened: nothing is written then.
     pub damage: Option<Damage>,
     failed: OnceLock<Arc<str>>,
-    /// When and why the disk last refused a frame, unless one has passed since.
+    /// When and why the disk last rejected a frame, unless one has succeeded since.
     refused: Mutex<Option<(Instant, AppendError)>>,
 }
 
@@ -55,7 +55,7 @@ impl Identity {
         self.wal_file_bytes as usize / LARGE_APPENDS_OF_WAL_FILE
     }
 
-    /// So many entries fit one frame, whatever they name.
+    /// The number of entries that always fit in one frame.
     pub fn entries_at_once(&self) -> usize {
         self.wal_file_bytes as usize / 2 / ENTRY_BYTES_MAX
     }
@@ -64,19 +64,19 @@ impl Identity {
 /// What the next checkpoint has to sync.
 #[derive(Default)]
 pub(crate) struct Dirty {
-    /// Segments, by path, which is compared faster as a text. The very handles that were written through are kept, for
-    /// only they are sure to be told of an error of the write-back.
+    /// Segments by path, as a string because that compares faster. The handles that did the writes
+    /// are kept, because only they are sure to see a write-back error.
     pub files: BTreeMap<OsString, Unsynced>,
     /// How many more a checkpoint has taken, and still holds open.
     pub being_synced: usize,
     pub dirs: BTreeSet<PathBuf>,
-    /// How many were opened for whom.
+    /// The number of files opened for each user.
     pub opened: Shares,
     /// Indexes of segments that were closed.
     pub sealed: Vec<SealedIndex>,
     /// Files that nothing refers to any more.
     pub unneeded: Vec<PathBuf>,
-    /// Folders that are empty when those are gone.
+    /// Directories that are empty when those are gone.
     pub unneeded_dirs: Vec<PathBuf>,
 }
 
@@ -88,8 +88,8 @@ pub(crate) struct Unsynced {
 }
 
 impl Dirty {
-    /// Notes what was written to. Of a file that is noted already the older handle stays: it is
-    /// told of every error since. Answers how many files wait.
+    /// Records the written files, and returns how many await a sync. A known file keeps its older
+    /// handle, which sees every error since then.
     pub fn note(
         &mut self,
         files: BTreeMap<OsString, Unsynced>,
@@ -104,7 +104,8 @@ impl Dirty {
         self.files.len()
     }
 
-    /// Those with so many bytes that whoever syncs all at once would keep the disk from others. They are to be synced now.
+    /// Takes the files with so much unsynced data that syncing all at once would monopolize the
+    /// disk. The caller syncs them now.
     pub fn take_large(&mut self) -> Vec<(OsString, Arc<dyn File>)> {
         let files = self.files.iter_mut();
         let large = files.filter(|(_, noted)| noted.bytes >= SYNC_BYTES);
@@ -127,7 +128,7 @@ impl Dirty {
         taken
     }
 
-    /// Takes back what is left to do of a checkpoint that has synced its files, and could not go on.
+    /// Restores the remaining work of a checkpoint that failed after syncing its files.
     pub fn put_back(&mut self, older: Self) {
         self.dirs.extend(older.dirs);
         self.sealed.extend(older.sealed);
@@ -181,7 +182,7 @@ impl Shared {
         self.dirty.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stops the log for good: after this error nothing can be known about what is durable.
+    /// Stops the log permanently, because after this error it is unknown what is durable.
     pub fn fail(&self, error: &DiskError) -> AppendError {
         let text = self.failed.get_or_init(|| {
             tracing::error!(
@@ -193,7 +194,7 @@ impl Shared {
         AppendError::Failed(text.clone())
     }
 
-    /// Notes what became of a frame, and tells the operator when that has changed: clients only see that they wait.
+    /// Records a frame's outcome, and logs when it changes. Clients only notice a delay.
     pub fn note_outcome(&self, result: &Result<(), AppendError>) {
         let mut refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
         match result {
@@ -211,7 +212,8 @@ impl Shared {
         }
     }
 
-    /// Why frames were refused lately. Nobody may try any more because of this answer, so that it is forgotten.
+    /// Returns the error of a recently rejected frame. It expires, because callers that see it may
+    /// stop appending, so no success would clear it.
     pub fn check_accepting(&self) -> Result<(), AppendError> {
         self.check_writable()?;
         let refused = self.refused.lock().unwrap_or_else(PoisonError::into_inner);
@@ -221,7 +223,7 @@ impl Shared {
         }
     }
 
-    /// Refuses when the log is read-only or stopped.
+    /// Rejects when the log is read-only or stopped.
     pub fn check_writable(&self) -> Result<(), AppendError> {
         if let Some(damage) = &self.damage {
             return Err(AppendError::ReadOnly(damage.clone()));

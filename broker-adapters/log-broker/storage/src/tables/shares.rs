@@ -1,11 +1,10 @@
-//! What has been taken of something that is bounded: by all, and by each user, so that nobody takes the room of all
-//! others.
+//! Tracks the total and per-user usage of a limited resource, so that one user cannot exhaust it.
 
 use std::collections::HashMap;
 use std::ops::{AddAssign, SubAssign};
 use std::sync::Arc;
 
-/// How much has been taken.
+/// The usage of a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Taken {
     /// How many.
@@ -14,47 +13,47 @@ pub struct Taken {
     pub bytes: usize,
 }
 
-/// The most that one may have of `max`, of which others have taken so much: the `share`-th part of what they left. So however many
-/// take all that they can get, there is something left for the next.
+/// One user's limit: 1/`share` of what `others` have left of `max`. However many users reach their
+/// limit, some is left for the next.
 pub fn share_of(max: usize, others: usize, share: usize) -> usize {
     max.saturating_sub(others) / share
 }
 
-/// What all have taken, and each user of it.
+/// Total and per-user usage.
 #[derive(Debug, Default)]
 pub struct Shares {
     all: Taken,
-    /// Nobody is here without anything.
+    /// Users without usage have no entry.
     users: HashMap<Arc<str>, Taken>,
 }
 
 impl Taken {
-    /// Nothing but bytes.
+    /// A usage of only bytes.
     pub fn bytes(bytes: usize) -> Self {
         Self { count: 0, bytes }
     }
 }
 
 impl Shares {
-    /// What all have taken.
+    /// The total usage.
     pub fn all(&self) -> Taken {
         self.all
     }
 
-    /// What a user has taken; nothing when users are not told apart.
+    /// The usage of `user`, or zero for `None`.
     pub fn of(&self, user: Option<&Arc<str>>) -> Taken {
         let taken = user.and_then(|user| self.users.get(user));
         taken.copied().unwrap_or_default()
     }
 
-    /// What others than this user have taken.
+    /// The usage of all other users.
     pub fn of_others(&self, user: &Arc<str>) -> Taken {
         let mut others = self.all;
         others -= self.of(Some(user));
         others
     }
 
-    /// More is taken for `user`, or for nobody in particular.
+    /// Adds usage to the total, and to `user` if there is one.
     pub fn take(&mut self, user: Option<&Arc<str>>, more: Taken) {
         self.all += more;
         if let Some(user) = user {
@@ -65,7 +64,7 @@ impl Shares {
         }
     }
 
-    /// What was taken for `user` is given back.
+    /// Releases usage that was added for `user`.
     pub fn give_back(&mut self, user: Option<&Arc<str>>, less: Taken) {
         self.all -= less;
         let Some(user) = user else {

@@ -1,4 +1,4 @@
-//! What a topic is, and what it may be called.
+//! The options and valid names of topics.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,48 +18,48 @@ pub struct TopicOptions {
     pub partitions: u32,
     /// A segment that would grow beyond this is closed and the next one begun. Default 256 MiB.
     pub segment_bytes: u64,
-    /// A segment goes when its last record was appended so many ms ago. Default `None`: kept for
-    /// ever.
+    /// A segment is deleted this many ms after its last append. Default `None`: kept forever.
     pub retention_ms: Option<u64>,
-    /// The oldest segments go while a partition holds more bytes than this without them. Default
-    /// `None`: no bound.
+    /// The oldest segments are deleted while a partition holds more bytes than this without them.
+    /// Default `None`: no bound.
     pub retention_bytes: Option<u64>,
-    /// Whether old records go by age and size, by key, or both. Default [`Cleanup::Delete`].
+    /// Whether old records are removed by age and size, by key, or both. Default
+    /// [`Cleanup::Delete`].
     pub cleanup: Cleanup,
     /// What an acknowledgement means. Default [`Flush::Sync`].
     pub flush: Flush,
     /// Largest record batch that is taken, in bytes, at most [`limits::BATCH_BYTES_MAX`]. Default
     /// [`limits::BATCH_BYTES`].
     pub max_message_bytes: u32,
-    /// Whose clock the records' timestamps are of. Default [`Timestamps::Create`].
+    /// Which clock sets the records' timestamps. Default [`Timestamps::Create`].
     pub timestamps: Timestamps,
-    /// Compaction keeps a record without a value (a tombstone) for at least so many ms, so that
+    /// Compaction keeps a record without a value (a tombstone) for at least this many ms, so that
     /// readers learn that its key is gone. Default one day.
     pub tombstone_retention_ms: u64,
-    /// Compaction leaves records alone until they were appended so many ms ago. Default 0.
+    /// Compaction leaves records alone until they were appended this many ms ago. Default 0.
     pub compaction_lag_ms: u64,
     /// Whether compaction removes records whose header [`crate::EXPIRY_HEADER`] names a time that
     /// is over. It reads each closed segment for that. Default `false`.
     pub expire: bool,
-    /// Who had it made by naming it, or grow without the right to order topics, as in `user "shop"`: all topics
-    /// of one and the same have a part of all partitions at most, see [`limits::PARTITIONS_SHARES`]. Default `None`:
-    /// somebody ordered it.
+    /// The user for which it was auto-created, or that grew it without permission to create topics,
+    /// as in `user "shop"`. One user's topics are limited to a share of all partitions: see
+    /// [`limits::PARTITIONS_SHARES`]. Default `None`: it was created explicitly.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub made_for: Option<Arc<str>>,
-    /// Settings that mean nothing to the log, by name: it keeps them for whoever asks. At most
+    /// Settings that the log stores and returns without interpreting them, by name. At most
     /// [`limits::KEPT_BYTES_MAX`] bytes. Default: none.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub kept: BTreeMap<Arc<str>, Arc<str>>,
 }
 
-/// How old records go.
+/// How old records are removed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Cleanup {
     /// Whole segments, by the topic's retention.
     #[default]
     Delete,
-    /// Every record behind which a newer one of its key stands. Retention does not apply.
+    /// Every record that a newer one with its key supersedes. Retention does not apply.
     Compact,
     /// Both.
     CompactAndDelete,
@@ -72,12 +72,12 @@ pub enum Flush {
     /// The records are on the disk: they survive the loss of power.
     #[default]
     Sync,
-    /// The operating system has them: they survive the end of this process, but the loss of power
-    /// may take those of the last second, acknowledged as they are.
+    /// The OS has the records. They survive a crash of this process, but a power loss can lose the
+    /// last second of acknowledged records.
     Async,
 }
 
-/// Whose clock the timestamps of records are of.
+/// Which clock sets the timestamps of records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Timestamps {
@@ -94,7 +94,7 @@ impl Cleanup {
         self != Self::Compact
     }
 
-    /// Whether records go by key.
+    /// Whether records are compacted by key.
     pub fn compacts(self) -> bool {
         self != Self::Delete
     }
@@ -121,14 +121,14 @@ impl Default for TopicOptions {
 }
 
 impl TopicOptions {
-    /// How many ms may lie between the first and the last append of a segment, which goes as a whole. Records are gone
-    /// when one and a half times their retention is over.
+    /// The longest time between a segment's first and last append, in ms. Segments are deleted
+    /// whole, so this keeps no record beyond 1.5 times its retention.
     pub(crate) fn segment_span_ms(&self) -> Option<u64> {
         let retained = self.retention_ms.filter(|_| self.cleanup.deletes());
         retained.map(|ms| ms / 2)
     }
 
-    /// After how many ms a segment takes no more.
+    /// The age at which a segment rolls, in ms.
     pub(crate) fn segment_age_ms(&self) -> Option<u64> {
         let compacted = self.cleanup.compacts() || self.expire;
         let ages = [
@@ -189,7 +189,7 @@ impl TopicOptions {
     }
 }
 
-/// Checks that a topic's name can be a folder's name, and a Kafka topic's.
+/// Checks that a topic's name can be a directory's name, and a Kafka topic's.
 ///
 /// # Errors
 /// What is wrong with it.

@@ -1,14 +1,14 @@
-//! What things take of a checkpoint, in bytes of its JSON: what is admitted is bounded by it, so that no
-//! checkpoint is larger than one that can be read.
+//! The sizes of items in a checkpoint's JSON, in bytes. Admission limits use them, so that no
+//! checkpoint becomes too large to read.
 
-/// An offset of a group, but for its texts.
+/// A group's offset, excluding its strings.
 const OFFSET_BYTES: usize = 192;
-/// A transactional id, but for its name and what it has open.
+/// A transactional id, except for its name and what it has open.
 const TRANSACTIONAL_ID_BYTES: usize = 384;
 /// A partition among others of its topic.
 pub(crate) const PARTITION_BYTES: usize = 16;
 
-/// A text with its quotes. A control character is written as six.
+/// A string with its quotes. A control character takes six bytes.
 pub(crate) fn text(text: &str) -> usize {
     let each = text.bytes().map(|byte| match byte {
         b'"' | b'\\' => 2,
@@ -18,13 +18,13 @@ pub(crate) fn text(text: &str) -> usize {
     each.sum::<usize>() + 2
 }
 
-/// What a group has committed for one partition. The consumer's own words are few where they are of use, and may be thousands
-/// where somebody wants to fill the memory: they count four times.
+/// A group's offset for one partition. Metadata counts four times: it is short in real use, but an
+/// attacker can send thousands of bytes to fill the memory.
 pub(crate) fn offset(group: &str, topic: &str, metadata: &str) -> usize {
     OFFSET_BYTES + text(group) + text(topic) + 4 * text(metadata)
 }
 
-/// Whose a group is.
+/// A group's owner.
 pub(crate) fn owner(group: &str, user: &str) -> usize {
     text(group) + text(user) + 4
 }
@@ -34,7 +34,7 @@ pub(crate) fn partition(topic: &str) -> usize {
     PARTITION_BYTES + text(topic)
 }
 
-/// A transactional id without a transaction, and whose it is.
+/// A transactional id and its owner, without a transaction.
 pub(crate) fn transactional_id(id: &str, owner: Option<&str>) -> usize {
     TRANSACTIONAL_ID_BYTES + text(id) + owner.map_or(0, text)
 }

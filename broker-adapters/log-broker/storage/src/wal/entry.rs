@@ -23,7 +23,8 @@
 //! 20 transaction end        id str, epoch i16, commits u8
 //! 21 transaction init by a user  as 17, then user str
 //! ```
-//! One byte of kind, then the fields; `str` is a u16 length and UTF-8. A leader epoch of -1 is none.
+//! One byte of kind, then the fields; `str` is a u16 length and UTF-8. A leader epoch of -1 is
+//! none.
 
 use std::sync::Arc;
 
@@ -68,8 +69,8 @@ pub(crate) enum Entry {
         id: Arc<str>,
         user: Arc<str>,
     },
-    /// A publisher belongs to nobody, and no epoch of it is fenced. Unless it `remembers` what it has
-    /// stored it is gone.
+    /// Clears a publisher's owner and epoch fence. Unless `remembers` is set, the publisher is
+    /// deleted.
     PublisherReleased {
         id: Arc<str>,
         remembers: bool,
@@ -83,7 +84,7 @@ pub(crate) enum Entry {
         name: Arc<str>,
         id: Uuid,
     },
-    /// What a group committed for a partition is forgotten, or all of it.
+    /// Deletes a group's offset for one partition, or for all.
     GroupForgotten {
         group: Arc<str>,
         of: Option<(Arc<str>, u32)>,
@@ -93,19 +94,19 @@ pub(crate) enum Entry {
         group: Arc<str>,
         user: Arc<str>,
     },
-    /// A text that a server keeps, or no longer does.
+    /// Sets or removes a server's note.
     Note {
         key: Arc<str>,
         text: Option<Arc<str>>,
     },
-    /// A segment takes the place of all those between its ends.
+    /// A compacted segment replaces all those in its offset range.
     Compacted {
         topic: Arc<str>,
         id: Uuid,
         partition: u32,
         segment: SegmentState,
     },
-    /// A producer id that is given out.
+    /// A producer id that is issued.
     ProducerId {
         id: i64,
     },
@@ -115,7 +116,7 @@ pub(crate) enum Entry {
         producer: Producer,
         previous: Option<Producer>,
         timeout_ms: u32,
-        /// Whose the id is if it is new, where users are told apart.
+        /// The owner of the id if it is new, and if the server identifies users.
         user: Option<Arc<str>>,
     },
     /// What the open transaction spans; it begins with the first of these.
@@ -124,7 +125,7 @@ pub(crate) enum Entry {
         partitions: Vec<(Arc<str>, u32)>,
         groups: Vec<Arc<str>>,
     },
-    /// A commit that counts from the transaction's end on.
+    /// An offset that takes effect when the transaction commits.
     TransactionOffset {
         id: Arc<str>,
         group: Arc<str>,
@@ -177,7 +178,7 @@ impl Entry {
                 buf.push(TOPIC);
                 put_str(buf, name);
                 buf.extend_from_slice(id.as_bytes());
-                // Of plain numbers and names: it cannot fail.
+                // Serializing plain numbers and names cannot fail.
                 put_str(buf, &serde_json::to_string(options).unwrap_or_default());
             }
             Self::Commit { group, commit } => {

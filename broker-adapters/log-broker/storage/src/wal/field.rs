@@ -1,5 +1,5 @@
-//! The fields of entries: one pair of functions for each kind. Reading gives `None` when a field is cut
-//! or cannot be.
+//! The fields of entries: one pair of functions for each kind. Reading gives `None` when a field is
+//! truncated or invalid.
 
 use std::sync::Arc;
 
@@ -66,7 +66,7 @@ pub(super) fn take_update_v1(rest: &mut &[u8]) -> Option<PublisherUpdate> {
     })
 }
 
-/// How "nobody" is written.
+/// The encoding of "no producer".
 pub(super) const NO_PRODUCER: Producer = Producer { id: -1, epoch: -1 };
 
 pub(super) fn put_producer(buf: &mut Vec<u8>, producer: Producer) {

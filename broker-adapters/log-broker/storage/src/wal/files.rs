@@ -1,7 +1,7 @@
-//! The WAL's files: made ahead, zero-filled, and used again.
+//! The WAL's files, which are preallocated, zero-filled and recycled.
 //!
-//! A file that grows costs two to five times more for each sync, for its size and its blocks have
-//! to reach the disk as well. So each file is written once with zeros and synced before it is
+//! A file that grows costs two to five times more for each sync, because its size and its blocks
+//! have to reach the disk as well. So each file is written once with zeros and synced before it is
 //! used, and a file that a checkpoint has made obsolete is renamed to the next number.
 
 use std::collections::BTreeMap;
@@ -81,7 +81,7 @@ impl WalFiles {
         }
     }
 
-    /// Has the file of that number made in the background.
+    /// Asks the background thread to create this file.
     pub fn want(&self, number: u64) {
         lock(&self.wanted).number = Some(number);
         self.wake.notify_one();
@@ -97,11 +97,11 @@ impl WalFiles {
         Ok(())
     }
 
-    /// Gives back every file that lies wholly below `position`: nothing will read them again.
+    /// Releases every file that lies wholly below `position`: nothing will read them again.
     pub fn release_below(&self, position: u64) -> Result<(), DiskError> {
         let (dir, bound) = (self.layout.wal(), position / self.file_bytes);
-        // Before the look at the folder: a spare that is used meanwhile would be noted as one again,
-        // under a name that is gone.
+        // Lock before listing the directory. Otherwise a spare that is used meanwhile would be
+        // listed again under its old name.
         let mut stock = lock(&self.stock);
         let names = self.storage.list(&dir).during("list", &dir)?;
         for number in names.iter().filter_map(|name| wal_number(name)) {
@@ -122,7 +122,7 @@ impl WalFiles {
     pub fn run(&self) {
         while let Some(number) = self.next_wanted() {
             if let Err(error) = self.prepare(number) {
-                // The writer will try again itself, and answer for it.
+                // The writer retries this itself, and reports the error.
                 tracing::warn!(%error, "failed to preallocate a WAL file");
             }
         }
@@ -155,11 +155,11 @@ impl WalFiles {
         let file = match stock.spare.last() {
             Some(&spare) => {
                 let from = self.layout.wal_file(spare);
-                // First, for it may fail, and then nothing has changed.
+                // Open first, so that a failure changes nothing.
                 let file = self.storage.open(&from, Mode::Write);
                 let file = file.during("open", &from)?;
                 if file.len().during("measure", &from)? != self.file_bytes {
-                    // Of a log that had others, before it was repaired.
+                    // The log had a different file size before a repair.
                     self.storage.remove(&from).during("remove", &from)?;
                     stock.spare.pop();
                     return self.make(stock, number);
@@ -227,7 +227,7 @@ mod tests {
         let file = files.take(3).expect("made");
         file.write_at(&[IoSlice::new(b"frame")], 0)
             .expect("written");
-        // The background thread comes late with what the writer had to make itself.
+        // The background thread reaches a file that the writer has already created.
         files.prepare(3).expect("nothing to do");
         files.take(3).expect("the same one");
         let stored = std::fs::read(layout.wal_file(3)).expect("readable");

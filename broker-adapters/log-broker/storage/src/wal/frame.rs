@@ -19,18 +19,18 @@
 use crate::base::checksum::crc32c_append;
 use crate::limits::WAL_BLOCK_BYTES;
 
-/// Bytes of the head.
+/// Bytes of the header.
 pub(crate) const FRAME_HEADER_BYTES: usize = 64;
 
 const MAGIC: u32 = u32::from_le_bytes(*b"OLW1");
 
-/// The head of a frame.
+/// The header of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct FrameHeader {
     pub position: u64,
     pub generation: u64,
     /// Every byte before this was known to be synced when the frame was written. Frames that only
-    /// hold records of topics with `flush = async` may stand between.
+    /// hold records of topics with `flush = async` may follow this position.
     pub durable: u64,
     /// Where the frame before ended: what makes frames a chain.
     pub follows: u64,
@@ -41,8 +41,8 @@ pub(crate) struct FrameHeader {
 }
 
 impl FrameHeader {
-    /// Writes the head to the front of `buf`. `seed` ties it to this log, so that a frame inside
-    /// somebody's payload is never taken for one.
+    /// Writes the header to the front of `buf`. `seed` ties it to this log, so that a frame inside
+    /// a record's payload is never mistaken for one.
     pub fn write(&self, buf: &mut [u8], seed: u32) {
         buf[..FRAME_HEADER_BYTES].fill(0);
         buf[0..4].copy_from_slice(&MAGIC.to_le_bytes());
@@ -58,7 +58,7 @@ impl FrameHeader {
         buf[4..8].copy_from_slice(&crc.to_le_bytes());
     }
 
-    /// Reads a head; `None` when the bytes are not one of this log.
+    /// Reads a header; `None` when the bytes are not one of this log.
     pub fn read(bytes: &[u8], seed: u32) -> Option<Self> {
         let head = bytes.first_chunk::<FRAME_HEADER_BYTES>()?;
         if u32_at(head, 0) != MAGIC || u32_at(head, 4) != crc32c_append(seed, &head[8..]) {
@@ -81,7 +81,7 @@ impl FrameHeader {
         FRAME_HEADER_BYTES as u64 + u64::from(self.meta_len) + u64::from(self.data_len)
     }
 
-    /// Where the next frame stands, unless it does not fit the file.
+    /// The position of the next frame, if it fits in the file.
     pub fn end(&self) -> u64 {
         (self.position + self.bytes()).next_multiple_of(WAL_BLOCK_BYTES)
     }

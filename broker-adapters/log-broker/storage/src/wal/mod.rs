@@ -31,8 +31,8 @@ pub(crate) struct Wal {
     current: Option<(u64, Arc<dyn File>)>,
     /// The last file that was asked for ahead.
     wanted: u64,
-    /// A frame that could not be written whole stood here: it must be unmade before another one
-    /// follows, or recovery could take it for acknowledged.
+    /// The position of a frame whose write failed. It must be erased before the next frame, or
+    /// recovery could treat it as acknowledged.
     spoiled: Option<u64>,
 }
 
@@ -85,8 +85,8 @@ impl Wal {
     }
 
     /// Writes one frame, the entries in `meta`, then `data`, and syncs it and all before it, unless
-    /// that can wait. The first [`FRAME_HEADER_BYTES`] of `meta` are overwritten with the head.
-    /// Answers where it ends.
+    /// that can wait. The first [`FRAME_HEADER_BYTES`] of `meta` are overwritten with the header.
+    /// Returns where it ends.
     pub fn commit(
         &mut self,
         meta: &mut [u8],
@@ -121,16 +121,16 @@ impl Wal {
             && !self.is_synced()
         {
             let path = self.files.path_of(number * self.files.file_bytes());
-            // A failed sync is never "full", whatever it says: the pages may be marked clean now,
-            // and a second sync would lie.
+            // A failed sync is fatal even if the error is "disk full": the pages may now be marked
+            // clean, so a second sync would falsely succeed.
             file.sync().during("sync", &path).map_err(WalError::Fatal)?;
             self.synced = self.position;
         }
         Ok(())
     }
 
-    /// Has the next file made when the current one is a quarter full: early enough for a busy
-    /// log, and never for one that hardly writes.
+    /// Requests the next file when the current one is a quarter full: early enough for a busy log,
+    /// and never for one that hardly writes.
     fn look_ahead(&mut self, at: u64) {
         let size = self.files.file_bytes();
         let number = at / size;
@@ -140,7 +140,7 @@ impl Wal {
         }
     }
 
-    /// Fills in the frame's head.
+    /// Fills in the frame's header.
     fn seal(&self, meta: &mut [u8], data: &[&[u8]], wall_ms: i64, at: u64) -> FrameHeader {
         let mut crc = crc32c(&meta[FRAME_HEADER_BYTES..]);
         let mut data_len = 0;
@@ -162,8 +162,8 @@ impl Wal {
         header
     }
 
-    /// Where a frame of `bytes` stands: behind the last one, or in the next file. Once that was begun, nothing goes into
-    /// the one before, also when the frame that began it could not be written.
+    /// The position for a frame of `bytes`: after the last one, or in the next file. Once that file
+    /// is started, the previous one is never written again, even if the first write failed.
     fn place(&self, bytes: u64) -> u64 {
         let size = self.files.file_bytes();
         let begun = self.current.as_ref().map_or(0, |(number, _)| number * size);

@@ -1,4 +1,4 @@
-//! Reads the WAL after a start, and tells a torn end from a corrupt middle.
+//! Reads the WAL at startup, and distinguishes a torn tail from corruption.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -77,10 +77,11 @@ impl<'a> WalScan<'a> {
         }
     }
 
-    /// The next frame, or `None` at the end: torn or corrupt, which [`WalScan::damage`] tells.
+    /// The next frame, or `None` at the end. [`WalScan::damage`] then returns whether the end is
+    /// corruption.
     pub fn next(&mut self) -> Result<Option<Frame>, DiskError> {
         let mut frame = self.frame_at(self.position)?;
-        // A frame that did not fit the rest of a file stands at the beginning of the next.
+        // A frame that did not fit the rest of a file is at the beginning of the next.
         if frame.is_none() && !self.position.is_multiple_of(self.file_bytes) {
             frame = self.frame_at(self.position.next_multiple_of(self.file_bytes))?;
         }
@@ -90,8 +91,8 @@ impl<'a> WalScan<'a> {
         Ok(frame)
     }
 
-    /// Whether the file in which the checkpoint has the WAL go on is gone or short: then nothing tells what was
-    /// acknowledged since.
+    /// Whether the file in which replay starts is missing or truncated. It is then unknown what was
+    /// acknowledged after the checkpoint.
     pub fn lacks_beginning(&mut self) -> Result<Option<Damage>, DiskError> {
         let Some(begun) = self.begun else {
             return Ok(None);
@@ -113,8 +114,8 @@ impl<'a> WalScan<'a> {
         }))
     }
 
-    /// Whether the frame that is due here was once durable: a later frame says so. Then the WAL
-    /// is corrupt here; otherwise the rest was never acknowledged, and is cut.
+    /// Reports corruption if a later frame proves that the frame expected here was durable.
+    /// Otherwise the rest was never acknowledged, and is discarded.
     pub fn damage(&mut self) -> Result<Option<Damage>, DiskError> {
         if let Some(damage) = self.lacks_beginning()? {
             return Ok(Some(damage));
@@ -142,7 +143,7 @@ impl<'a> WalScan<'a> {
         Ok(None)
     }
 
-    /// Passes what is damaged, up to the next whole frame. Whether there is one.
+    /// Skips to the next intact frame, and returns whether there is one.
     pub fn pass_damage(&mut self) -> Result<bool, DiskError> {
         let dir = self.layout.wal();
         let names = self.storage.list(&dir).during("list", &dir)?;
@@ -164,7 +165,8 @@ impl<'a> WalScan<'a> {
         Ok(false)
     }
 
-    /// A frame of this generation in that file, which was written when the one due was durable.
+    /// Finds a frame of this generation in that file that was written after the expected one was
+    /// durable.
     fn witness_in(&mut self, number: u64) -> Result<Option<FrameHeader>, DiskError> {
         let start = number * self.file_bytes;
         let mut block = vec![0; 256 * WAL_BLOCK_BYTES as usize];

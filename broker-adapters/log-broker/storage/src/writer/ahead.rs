@@ -1,8 +1,8 @@
-//! The records of a large append are written to their segment before its frame, a part at a time, and whoever it does not
-//! concern has his frames between two parts.
+//! Writes a large append to its segment in chunks, before its frame. Unrelated appends commit
+//! between the chunks.
 //!
-//! What stands behind a segment's end is nobody's until a frame says so. The place stays the right one: nobody overtakes who
-//! appends to the same partition, or who asks for anything else than an append.
+//! Bytes after a segment's end are ignored until a frame covers them. The position stays valid,
+//! because only appends to other partitions may overtake.
 
 use std::path::PathBuf;
 
@@ -13,11 +13,11 @@ use crate::base::error::DiskError;
 use crate::limits::PARTS_OF_LARGE_APPEND;
 use crate::segment::write::{End, SegmentWriter};
 
-/// What was written for a group before its turn.
+/// Data that was written before its group's frame.
 pub(super) struct Ahead {
-    /// Where it stands.
+    /// Its position.
     pub end: End,
-    /// Folders in which a file was created for it.
+    /// Directories in which a file was created for it.
     pub dirs: Vec<PathBuf>,
     /// Whether a file was opened.
     pub opened: bool,
@@ -37,12 +37,13 @@ impl Writer {
         }
     }
 
-    /// Writes the records of `group` if they are one large run. `late` is the request that could not overtake it.
+    /// Writes the records of `group` if they are one large run. `late` is the request that could
+    /// not overtake it.
     pub(super) fn write_ahead(&mut self, group: &mut Group, late: &mut Option<Request>) {
         let Some(joined) = self.large_run(group) else {
             return;
         };
-        // Whoever commits the group meets the same error, and tells it.
+        // The group's commit meets the same error, and reports it.
         let Ok(ahead) = self.place_ahead(joined) else {
             return;
         };
@@ -72,7 +73,7 @@ impl Writer {
         })
     }
 
-    /// What waits and may overtake `large`.
+    /// Collects the queued requests that may overtake `large`.
     fn collect_beside(&mut self, large: &Group, late: &mut Option<Request>) -> Group {
         let mut group = Group::default();
         while late.is_none()

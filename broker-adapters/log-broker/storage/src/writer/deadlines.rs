@@ -1,4 +1,5 @@
-//! What is due at a certain time, whatever the keeper is busy with: a checkpoint may take many seconds.
+//! Timers on a thread of their own, because a checkpoint can occupy the maintenance thread for many
+//! seconds.
 
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -10,7 +11,7 @@ use crate::tables::shared::Shared;
 use crate::tables::transaction::Step;
 use crate::writer::Request;
 
-/// While the log does not take them, timed-out transactions are tried again after so long.
+/// The retry interval for aborting timed-out transactions while the log rejects writes.
 const TIME_OUT_RETRY_MS: i64 = 1000;
 
 /// Asks the writer for what is due.
@@ -72,7 +73,7 @@ impl Deadlines {
         self.wake.notify_one();
     }
 
-    /// Told by the writer when the next transaction times out.
+    /// The writer calls this with the next transaction deadline.
     pub fn transactions_due(&self, deadline_ms: Option<i64>) {
         let mut times = self.times();
         let sooner = match (deadline_ms, times.deadline_ms) {
@@ -85,7 +86,7 @@ impl Deadlines {
         }
     }
 
-    /// Told by the writer after each frame whether all of the WAL is synced.
+    /// The writer calls this after each frame, with whether the WAL is fully synced.
     pub fn wal_grew(&self, synced: bool) {
         let mut times = self.times();
         if synced {
@@ -96,7 +97,7 @@ impl Deadlines {
         }
     }
 
-    /// Has the writer sync the WAL.
+    /// Asks the writer to sync the WAL.
     fn flush(&self) {
         self.times().flush_at = None;
         if let Some(requests) = self.requests.upgrade() {
@@ -119,7 +120,7 @@ impl Deadlines {
             );
             let (reply, _) = oneshot::channel();
             let step = Step::TimeOut { id, now_ms };
-            // What the queue has no room for comes with the next try.
+            // If the queue is full, the next attempt sends it.
             let _ = requests.try_send(Request::Step { step, reply });
         }
     }

@@ -1,4 +1,4 @@
-//! What one frame will hold, and who waits for it.
+//! A group commit: the contents of one frame, and the callers that wait for it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,15 +26,16 @@ pub(super) struct Group {
     /// Next offset of each partition that is appended to.
     pub ends: BTreeMap<(Arc<str>, u32), i64>,
     pub bytes: usize,
-    /// Whether anybody is promised that it is durable.
+    /// Whether any request needs a sync before its reply.
     pub sync: bool,
-    /// Whether it has an append of no user: that is not refused for the files that it needs, and waits for them.
+    /// Whether it has an append without a user. At the open-file limit, such an append waits
+    /// instead of being rejected.
     pub waits_for_files: bool,
-    /// Its records stand in their segment already.
+    /// Set if its records are already in their segment.
     pub ahead: Option<Ahead>,
 }
 
-/// Batches with their offsets, and whom to tell.
+/// Batches with their offsets and their reply channel.
 pub(super) struct Joined {
     pub buffer: Vec<u8>,
     pub runs: Vec<Run>,
@@ -47,7 +48,7 @@ pub(super) enum Answer {
     Step(StepReply, Producer),
 }
 
-/// Whoever waits for entries.
+/// The reply channel of a request for entries.
 pub(super) enum Waiting {
     Entries(oneshot::Sender<Result<(), AppendError>>),
     Topic(oneshot::Sender<Result<(), TopicError>>),
@@ -55,7 +56,7 @@ pub(super) enum Waiting {
 
 impl Waiting {
     pub fn answer(self, result: Result<(), AppendError>) {
-        // Whoever gave up waiting no longer cares.
+        // The caller may have stopped waiting.
         let _ = match self {
             Self::Entries(reply) => reply.send(result).is_ok(),
             Self::Topic(reply) => reply.send(result.map_err(TopicError::from)).is_ok(),
@@ -68,10 +69,10 @@ impl Group {
         self.appends.is_empty() && self.others.is_empty() && !self.sync
     }
 
-    /// Tells everybody that it is stored.
+    /// Reports success to every caller.
     pub fn answer(self) {
         for joined in self.appends {
-            // Whoever gave up waiting no longer cares.
+            // The caller may have stopped waiting.
             match joined.answer {
                 Answer::Append(reply, place) => {
                     let _ = reply.send(Ok(Appended {
@@ -91,7 +92,7 @@ impl Group {
         }
     }
 
-    /// Tells everybody why it is not.
+    /// Reports `error` to every caller.
     pub fn refuse(self, error: &AppendError) {
         for joined in self.appends {
             match joined.answer {

@@ -1,4 +1,4 @@
-//! House-keeping in the background: when checkpoints are made, what is synced ahead of them, and retention.
+//! Background maintenance: checkpoints, the syncs ahead of them, and retention.
 
 mod checkpoint;
 
@@ -19,23 +19,23 @@ use crate::wal::{Entry, WalFiles};
 use crate::writer::Request;
 use crate::writer::retention::expired;
 
-/// When the keeper acts.
+/// When the maintenance thread acts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct KeeperOptions {
     pub checkpoint_bytes: u64,
     pub wal_bytes_max: u64,
-    /// How often retention is looked at, and the longest time between checkpoints.
+    /// How often retention runs, and the longest time between checkpoints.
     pub interval: Duration,
     pub producer_expiry: Duration,
     pub transactional_id_expiry: Duration,
 }
 
-/// Why the keeper wakes up.
+/// Why the maintenance thread wakes up.
 #[derive(Debug, PartialEq, Eq)]
 enum Due {
     Closed,
     Checkpoint,
-    /// Much was written since it was last looked for segments to sync ahead of the checkpoint.
+    /// Enough was written to check again for segments to sync ahead of the checkpoint.
     SyncAhead,
     /// Everything else.
     Round,
@@ -53,7 +53,7 @@ impl KeeperOptions {
     }
 }
 
-/// The keeper of one open log.
+/// The maintenance thread of one open log.
 pub(crate) struct Keeper {
     shared: Arc<Shared>,
     files: Arc<WalFiles>,
@@ -63,7 +63,7 @@ pub(crate) struct Keeper {
     /// Where the WAL ended when the log was opened: the file for what comes next was made then.
     opened_at: u64,
     progress: Mutex<Progress>,
-    /// Wakes the keeper.
+    /// Wakes the maintenance thread.
     wake: Condvar,
     /// One checkpoint at a time.
     checkpointing: Mutex<()>,
@@ -75,12 +75,12 @@ struct Progress {
     position: u64,
     /// What the last checkpoint covers.
     checkpointed: u64,
-    /// What it took itself.
+    /// The size of the last checkpoint.
     checkpoint_bytes: u64,
     due: bool,
-    /// Segments were closed since, of which the WAL does not speak.
+    /// Segments were closed since then, which the WAL does not record.
     has_closed: bool,
-    /// Up to where it was looked for segments to sync ahead of the next one.
+    /// The WAL position of the last check for segments to sync ahead.
     synced_ahead: u64,
     closed: bool,
     /// Since when the log is being closed.
@@ -88,8 +88,9 @@ struct Progress {
 }
 
 impl Progress {
-    /// What is to be done now. The round goes first, and begins with a checkpoint: while writers keep the disk busy there is
-    /// always more to sync, and retention would wait until the disk is full.
+    /// What is to be done now. The round goes first, and begins with a checkpoint: while writers
+    /// keep the disk busy there is always more to sync, and retention would wait until the disk is
+    /// full.
     fn next(&self, to_round: Duration) -> Option<Due> {
         if self.closed {
             Some(Due::Closed)
@@ -107,7 +108,7 @@ impl Progress {
     }
 }
 
-/// What the writer tells of a frame.
+/// What the writer reports after a frame.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Growth {
     /// Where the WAL ends.
@@ -174,7 +175,7 @@ impl Keeper {
         let _ = self.forget_idle(now_ms);
     }
 
-    /// Aborts the transactions that have timed out as of `now_ms`; answers how many.
+    /// Aborts the transactions that have timed out as of `now_ms`; returns how many.
     pub fn abort_timed_out(&self, now_ms: i64) -> Result<usize, AppendError> {
         let ids = self.shared.tables().transactions.timed_out(now_ms);
         let count = ids.len();
@@ -191,13 +192,15 @@ impl Keeper {
         Ok(count)
     }
 
-    /// Forgets who has been idle for too long as of `now_ms`, and closes segments that have become old.
+    /// Evicts the producers and transactional ids that have expired at `now_ms`, and closes old
+    /// segments.
     pub fn forget_idle(&self, now_ms: i64) -> Result<(), AppendError> {
         let (request, answer) = self.forget(now_ms);
         self.ask(request)?;
         let closed = answer.blocking_recv().map_err(|_| AppendError::Closed)?;
         if closed > 0 {
-            // The WAL does not say so: whoever looked at the log would miss the files that are begun next.
+            // The WAL does not record this, so without a checkpoint a view would miss the next
+            // segment files.
             self.progress().has_closed = true;
             self.checkpoint()?;
         }
@@ -224,7 +227,7 @@ impl Keeper {
         sent.map_err(|_| AppendError::Closed)
     }
 
-    /// The log is about to be closed: nobody waits for files that are removed.
+    /// Limits the time spent removing files, because the log is about to close.
     pub fn hurry(&self) {
         self.progress().closing.get_or_insert_with(Instant::now);
     }
@@ -235,7 +238,7 @@ impl Keeper {
         self.wake.notify_all();
     }
 
-    /// Told by the writer after each frame.
+    /// The writer calls this after each frame.
     pub fn wal_grew(&self, growth: Growth) {
         let mut progress = self.progress();
         progress.position = growth.position;
@@ -254,10 +257,10 @@ impl Keeper {
         }
     }
 
-    /// Syncs the segments that were written to most. The next checkpoint does it again, and finds little to do then: all of
-    /// it at once would keep the disk busy for so long that appends wait.
+    /// Syncs the most-written segments, so that the next checkpoint has little left to sync.
+    /// Syncing everything at once would keep the disk busy and stall appends.
     fn sync_ahead(&self) {
-        // A checkpoint that is made meanwhile must not miss an error that is told once.
+        // A sync error is reported only once, and a concurrent checkpoint must not miss it.
         let _one = self
             .checkpointing
             .lock()
@@ -286,7 +289,7 @@ impl Keeper {
         self.shared.dirty().note_aftermath(aftermath);
     }
 
-    /// Gives up the segments that retention no longer covers at `now_ms`. Answers how many.
+    /// Drops the segments that retention no longer covers at `now_ms`. Returns how many.
     pub fn retain(&self, now_ms: i64) -> Result<usize, AppendError> {
         let (trims, segments) = {
             let tables = self.shared.tables();

@@ -1,4 +1,5 @@
-//! The one thread that writes: it takes what waits, makes one frame of it, syncs, and answers.
+//! The only thread that writes. It collects the queued requests into one frame, syncs it, and
+//! replies.
 //!
 //! There is no timer: the next sync starts when the last one ends, so that a lone append goes at
 //! once and many at a time share a sync.
@@ -40,9 +41,9 @@ pub(crate) use request::{AppendRequest, Place, Request, Run};
 use group::{Answer, Group, Joined, Waiting, markers, stamp, stamp_time};
 use request::StepReply;
 
-/// Upper bound of the bytes of an entry with two names, but for a publisher's records.
+/// Upper bound of the bytes of an entry with two names, except for a publisher's records.
 pub(crate) const ENTRY_BYTES_MAX: usize = 1024;
-/// Bytes of a publisher's record in an entry, when it follows none.
+/// Bytes of a publisher's record in an entry, if it starts a new run.
 const SEQUENCE_BYTES_MAX: usize = 24;
 
 /// The writer thread.
@@ -57,13 +58,13 @@ pub(crate) struct Writer {
     pub timeout_max_ms: u32,
     /// When the log was opened, in ms of wall time.
     pub opened_ms: i64,
-    /// How many may have become known in partitions since it was looked whether there are too many.
+    /// An upper bound of the producers added to partitions since their limit was last checked.
     pub producers_since: usize,
     pub requests: mpsc::Receiver<Request>,
     /// Segments that the next checkpoint has to sync.
     pub dirty_files: usize,
-    /// Partitions that one frame may append to, unless it is for a single append: each may have to open
-    /// its segment.
+    /// Partitions that one frame may append to, unless it is for a single append: each may have to
+    /// open its segment.
     pub files_max: usize,
     /// Segments that may wait for the next checkpoint.
     pub waiting_files_max: usize,
@@ -94,7 +95,7 @@ impl Writer {
                 *late = Some(refused);
                 return Some(group);
             }
-            // Others have their frames while it is written.
+            // Other appends commit while it is written.
             if self.large_run(&group).is_some() {
                 return Some(group);
             }
@@ -105,7 +106,7 @@ impl Writer {
         }
     }
 
-    /// Takes a request into the group, or answers it, or hands it back for the next group.
+    /// Adds a request to the group, replies to it, or returns it for the next group.
     fn admit(&mut self, group: &mut Group, request: Request) -> Option<Request> {
         let limit = self.wal.body_max().min(GROUP_BYTES_MAX);
         match request {
@@ -175,7 +176,7 @@ impl Writer {
                 self.admit(group, Request::entries(entries, reply))
             }
             Request::Topic { entry, new, reply } => {
-                // Alone in its frame: what comes behind it is checked when it is applied.
+                // It gets its own frame, so that later requests are checked after it is applied.
                 if !group.is_empty() {
                     return Some(Request::Topic { entry, new, reply });
                 }
@@ -193,7 +194,7 @@ impl Writer {
         }
     }
 
-    /// What can be told of entries alone: they fit a frame, and their partitions exist.
+    /// Checks that entries fit in a frame, and that their partitions exist.
     fn check_entries(
         &self,
         entries: &[Entry],
@@ -277,7 +278,7 @@ impl Writer {
         append: AppendRequest,
         limit: usize,
     ) -> Option<Request> {
-        // Whether it is a duplicate can be told only when what came before is durable.
+        // Duplicates can be detected only once the earlier publication is durable.
         let publication = append.publication.as_ref();
         if publication.is_some_and(|p| self.must_wait(group, &p.publisher)) {
             return Some(Request::Append(append));
@@ -310,7 +311,7 @@ impl Writer {
         let records = update.as_ref().map_or(0, |u| u.stored.len());
         let entries = append.runs.len() + 1 + usize::from(append.user.is_some());
         let bytes = append.buffer.len() + entries * ENTRY_BYTES_MAX + records * SEQUENCE_BYTES_MAX;
-        // Those who sent little do not wait for one who sends much: he comes behind them.
+        // A large append goes after the small ones, so that they do not wait for it.
         let is_large = self.is_large(&append.buffer);
         if !group.is_empty() && (is_large || group.bytes + bytes > limit) {
             return Some(Request::Append(append));
@@ -339,8 +340,8 @@ impl Writer {
         None
     }
 
-    /// Whether a publisher must wait for the next frame: what it has in this one is not durable yet. New ones
-    /// come one at a time, so that they can be counted.
+    /// Whether a publisher must wait for the next frame: what it has in this one is not durable
+    /// yet. New ones come one at a time, so that they can be counted.
     fn must_wait(&self, group: &Group, publisher: &Arc<str>) -> bool {
         let tables = self.shared.tables();
         let is_new = |id: &Arc<str>| !tables.publishers.contains_key(id);
@@ -361,8 +362,7 @@ impl Writer {
         })
     }
 
-    /// What can be told of an append alone: its partitions exist, its epoch is not stale, nothing
-    /// of it is stored.
+    /// Checks that an append's partitions exist, its epoch is current, and it has no duplicates.
     fn check(&self, append: &AppendRequest) -> Result<(), AppendError> {
         self.shared.check_writable()?;
         let tables = self.shared.tables();
@@ -398,8 +398,9 @@ impl Writer {
         }
     }
 
-    /// Whether a user may have the files opened that his append needs: until the next checkpoint he has half of what others
-    /// left. His clients try again; whoever writes where he has just written does not notice.
+    /// Checks that the user may open the files that this append needs. Until the next checkpoint, a
+    /// user gets half of what others have left. Rejected clients retry, and appends to open files
+    /// are unaffected.
     fn check_files(&self, append: &AppendRequest) -> Result<(), AppendError> {
         let Some(user) = &append.user else {
             return Ok(());
@@ -418,7 +419,7 @@ impl Writer {
             dirty.opened.of(Some(user)).count,
             dirty.opened.of_others(user).count,
         );
-        // However many one append needs, it is stored some day.
+        // A user without open files may open any number, so every append eventually succeeds.
         let may = own == 0 || own + count <= share_of(most, others, 2);
         if may && dirty.files.len() < most {
             dirty.opened.take(Some(user), Taken { count, bytes: 0 });

@@ -1,4 +1,4 @@
-//! What the writer is asked.
+//! Requests to the writer.
 
 use std::sync::Arc;
 
@@ -16,23 +16,23 @@ pub(crate) struct AppendRequest {
     /// Consecutive parts of the buffer.
     pub runs: Vec<Run>,
     pub publication: Option<Publication>,
-    /// Who publishes; `None` for this process itself.
+    /// The appending user, or `None` for this process.
     pub user: Option<Arc<str>>,
     pub reply: oneshot::Sender<Result<Appended, AppendError>>,
     pub place: Place,
 }
 
-/// What an append holds of the queue, and gives back when it is answered.
+/// The queue permits that an append holds until its reply.
 #[derive(Debug)]
 #[expect(dead_code, reason = "held, and never looked at")]
 pub(crate) struct Place {
     /// Room for its bytes.
     pub permit: OwnedSemaphorePermit,
-    /// The turn, if it is large.
+    /// The permit for a large append.
     pub turn: Option<OwnedSemaphorePermit>,
-    /// What counts for its user.
+    /// Its part of the user's quota.
     pub share: Option<OwnedSemaphorePermit>,
-    /// The turn of its publisher.
+    /// Serializes its publisher's appends.
     pub alone: Option<OwnedSemaphorePermit>,
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct Run {
     pub partition: u32,
     pub bytes: usize,
     pub records: i64,
-    /// Who appends; then the run is one batch, and alone in its append.
+    /// The idempotent producer. If set, the run is one batch and the only one in its append.
     pub producer: Option<ProducerBatch>,
 }
 
@@ -53,12 +53,12 @@ pub struct Appended {
     pub buffer: Vec<u8>,
     /// Offset of the first record of each slice.
     pub first_offsets: Vec<i64>,
-    /// Whether the batch had been stored before, durably, at that offset: then nothing was stored
-    /// now. Only of one with a producer.
+    /// Whether the batch was already durable at that offset, so nothing was stored now. Only
+    /// batches with a producer id can be duplicates.
     pub duplicate: bool,
 }
 
-/// What the writer is asked.
+/// A request to the writer.
 pub(crate) enum Request {
     Append(AppendRequest),
     /// Entries without batches.
@@ -68,8 +68,8 @@ pub(crate) enum Request {
         bytes: usize,
         reply: oneshot::Sender<Result<(), AppendError>>,
     },
-    /// These groups are forgotten, but for those that have committed since `before_ms`: that can be told only when all commits
-    /// before this are durable.
+    /// Deletes these groups, except those that have committed since `before_ms`. That is known only
+    /// once all earlier commits are durable.
     ExpireGroups {
         groups: Vec<Arc<str>>,
         before_ms: i64,
@@ -83,13 +83,13 @@ pub(crate) enum Request {
         new: bool,
         reply: oneshot::Sender<Result<(), TopicError>>,
     },
-    /// What a producer does next: decided here, for only here it is known what came before.
+    /// A producer's next step. Only the writer knows the earlier steps, so it decides.
     Step {
         step: Step,
         reply: StepReply,
     },
-    /// Whoever has been idle since these times of the wall clock is forgotten, and old segments are closed. Nothing
-    /// durable comes of it: after a restart they may be known again for a while.
+    /// Evicts the producers and transactional ids idle since these wall times, and closes old
+    /// segments. This is not durable, so they may briefly reappear after a restart.
     Forget {
         now_ms: i64,
         producers_ms: i64,
@@ -99,7 +99,7 @@ pub(crate) enum Request {
     },
 }
 
-/// Who asked for a step.
+/// The reply channel of a step.
 pub(super) type StepReply = oneshot::Sender<Result<Producer, TransactionError>>;
 
 impl Request {

@@ -7,7 +7,8 @@ use crate::tables::partition::{Partition, Segment};
 use crate::tables::topic::TopicOptions;
 use crate::wal::Entry;
 
-/// A trim for each partition that holds more than it has to, with its topic's id, and the segments that go.
+/// A trim for each partition that holds more than it has to, with its topic's id, and the number of
+/// segments removed.
 pub(super) fn expired(tables: &Tables, now_ms: i64) -> (Vec<(Uuid, Entry)>, usize) {
     let (mut trims, mut segments) = (Vec::new(), 0);
     let topics = tables.topics.iter();
@@ -28,7 +29,8 @@ pub(super) fn expired(tables: &Tables, now_ms: i64) -> (Vec<(Uuid, Entry)>, usiz
     (trims, segments)
 }
 
-/// How many of the oldest segments may go. By age also the one that is appended to; by size not.
+/// How many of the oldest segments may be removed. The active segment can expire by age, but not by
+/// size.
 fn expired_segments(partition: &Partition, options: &TopicOptions, now_ms: i64) -> usize {
     let oldest = partition.segments.iter();
     let aged = options.retention_ms.map_or(0, |keep_ms| {

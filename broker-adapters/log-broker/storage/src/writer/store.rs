@@ -1,4 +1,4 @@
-//! A frame on its way: to the segments, the WAL, the disk, and then to everybody who waits for it.
+//! Commits a frame: writes the segments and the WAL, syncs, and replies.
 
 use std::sync::Arc;
 
@@ -13,13 +13,13 @@ use crate::writer::group::{Group, write_segments};
 use crate::writer::keeper::Growth;
 
 impl Writer {
-    /// Makes the group durable, then visible, then known.
+    /// Makes the group durable, makes it visible, then replies.
     pub(super) fn commit(&mut self, group: Group) {
         let result = self.store(&group);
         self.shared.note_outcome(&result);
         if let Err(error) = result {
             group.refuse(&error);
-            // What was acknowledged early is to be synced all the same, though the log took nothing new.
+            // Records acknowledged without a sync must still be synced, although this frame failed.
             if self.shared.check_writable().is_ok() {
                 self.deadlines.wal_grew(self.wal.is_synced());
             }
@@ -39,7 +39,7 @@ impl Writer {
         self.deadlines.wal_grew(self.wal.is_synced());
     }
 
-    /// Wakes those who wait for what has just become visible.
+    /// Wakes the readers of the partitions that changed.
     fn tell(&self, group: &Group) {
         self.shared.version.send_modify(|n| *n += 1);
         let watchers = &self.shared.watchers;
@@ -57,7 +57,7 @@ impl Writer {
         }
     }
 
-    /// Looks from time to time whether there are too many producers.
+    /// Periodically enforces the limit of producers.
     fn bound_producers(&mut self, new: usize) {
         self.producers_since += new;
         if self.producers_since > PRODUCERS_MAX / 8 {
@@ -105,8 +105,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Whether a checkpoint has to give files back before those of `group` are opened: where many partitions get a little
-    /// each, files are opened faster than they are synced.
+    /// Whether a checkpoint has to close files before those of `group` are opened: where many
+    /// partitions get a little each, files are opened faster than they are synced.
     fn lacks_files(&self, group: &Group) -> bool {
         if !group.waits_for_files {
             return false;
@@ -144,7 +144,7 @@ impl Writer {
 
     fn refusal(&self, error: DiskError) -> AppendError {
         if error.is_out_of_files() {
-            // It gives back the files that wait for it.
+            // A checkpoint closes the files that await it.
             self.keeper.checkpoint_soon();
         }
         if error.may_pass() {

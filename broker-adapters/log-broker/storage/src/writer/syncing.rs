@@ -1,4 +1,5 @@
-//! Syncs many files at a time: a file system shares one journal commit among those that wait for it.
+//! Syncs many files at a time: a file system shares one journal commit among those that wait for
+//! it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -21,7 +22,7 @@ pub(crate) fn sync_dirty(
     sync_names(storage, layout, dirty)
 }
 
-/// The first half of that, for which nothing is opened.
+/// Syncs the files' contents, which opens nothing.
 pub(crate) fn sync_files(dirty: &Dirty) -> Result<(), DiskError> {
     let files: Vec<_> = dirty.files.iter().collect();
     each(&files, |(path, noted)| {
@@ -29,7 +30,7 @@ pub(crate) fn sync_files(dirty: &Dirty) -> Result<(), DiskError> {
     })
 }
 
-/// The second half.
+/// Syncs the directories.
 pub(crate) fn sync_names(
     storage: &dyn Storage,
     layout: &Layout,
@@ -40,8 +41,8 @@ pub(crate) fn sync_names(
     each(&dirs, |dir| storage.sync_dir(dir).during("sync", dir))
 }
 
-/// Does something to every item; many of them by several threads. Answers the first error, the
-/// gravest of those that came together, and nothing more is begun after it.
+/// Runs an operation on every item, on several threads if there are many. Starts nothing after an
+/// error, and returns the most severe of the concurrent errors.
 fn each<T: Sync>(
     items: &[T],
     act: impl Fn(&T) -> Result<(), DiskError> + Sync,
@@ -58,7 +59,7 @@ fn each<T: Sync>(
             }
             if let Err(error) = act(item) {
                 let mut failed = failed_now();
-                // What may pass must not hide what does not.
+                // A transient error must not hide a fatal one.
                 if failed.as_ref().is_none_or(DiskError::may_pass) {
                     *failed = Some(error);
                 }
@@ -67,7 +68,7 @@ fn each<T: Sync>(
     };
     std::thread::scope(|scope| {
         for _ in 1..SYNC_THREADS {
-            // Without another thread the work is done by those that there are.
+            // If no thread can be spawned, the existing ones do the work.
             let _ = std::thread::Builder::new().spawn_scoped(scope, work);
         }
         work();

@@ -314,7 +314,7 @@ fn a_folder_is_opened_once() {
         matches!(second, Err(OpenError::Locked { .. })),
         "{second:?}"
     );
-    // As a process that was killed: it is gone soon.
+    // Like a killed process, it releases the lock after a moment.
     let closing = std::thread::spawn(move || drop(log));
     let log = Log::open(small()).expect("opens again");
     closing.join().expect("closed");

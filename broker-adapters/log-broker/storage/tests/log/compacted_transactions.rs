@@ -35,7 +35,7 @@ fn nothing_is_left_of_transactions_whose_records_are_gone() {
     let aborted = state.matches("\"first_offset\"").count();
     assert!(aborted < 10, "{aborted} aborted transactions");
     let killed = disk.after_kill();
-    // What is left tells what was committed, also without the checkpoint.
+    // The remaining segments show what was committed, even without the checkpoint.
     let repaired = disk.after_kill();
     repaired.delete("/log/state".as_ref());
     repair_on(&repaired, "/log".as_ref()).expect("repairs");
@@ -60,7 +60,7 @@ fn nothing_is_left_of_transactions_whose_records_have_expired() {
         o.cleanup = Cleanup::Delete;
         o.expire = true;
     }));
-    // Some records never expire, and their transactions end behind the others.
+    // Some records never expire, and their transactions end after the others.
     let mut kept = ["keeps", "gives up"].map(|id| Client::begin(&log, id));
     let mut client = Client::begin(&log, "a client");
     for round in 0..3 {
@@ -78,7 +78,7 @@ fn nothing_is_left_of_transactions_whose_records_have_expired() {
         kept[0].end(&log, true).expect("committed");
         kept[1].end(&log, false).expect("aborted");
         let before = log.partition_bytes(TOPIC, 0).expect("there");
-        // They are looked through before they expire, and again when they have.
+        // They are compacted before they expire, and again afterwards.
         log.compact(now_ms()).expect("runs");
         log.compact(LATER).expect("runs");
         let after = log.partition_bytes(TOPIC, 0).expect("there");
@@ -89,7 +89,7 @@ fn nothing_is_left_of_transactions_whose_records_have_expired() {
     let aborted = state.matches("\"first_offset\"").count();
     assert!(aborted < 10, "{aborted} aborted transactions");
     let killed = disk.after_kill();
-    // What is left tells what was committed, also without the checkpoint.
+    // The remaining segments show what was committed, even without the checkpoint.
     let repaired = disk.after_kill();
     repaired.delete("/log/state".as_ref());
     repair_on(&repaired, "/log".as_ref()).expect("repairs");
@@ -144,7 +144,7 @@ fn no_aborted_record_comes_back_wherever_a_compacted_log_is_killed() {
         let mut disk = SimDisk::default();
         let mut log = open(&disk).expect("opens");
         assert!(create(&log, |o| {
-            // Every other one looks for what expires alone.
+            // Every other round compacts only for expiry.
             o.expire = round % 2 == 1;
             o.cleanup = [Cleanup::Compact, Cleanup::Delete][(round % 2) as usize];
         }));

@@ -133,7 +133,7 @@ fn newest(records: &BTreeMap<i64, Keyed>) -> BTreeMap<i64, Keyed> {
         .collect()
 }
 
-/// Some records with keys of a few.
+/// Random records with a few distinct keys.
 fn some(chance: &mut Chance, n: usize) -> Vec<Keyed> {
     let count = 1 + chance.below(5);
     let one = |i: u64| {
@@ -238,7 +238,7 @@ fn a_tombstone_stays_for_its_time_after_what_it_replaces_has_gone() {
     assert_eq!(offsets(&log), [1, 2, 3]);
     assert_eq!(log.compact(LATER + DAY - 1).expect("runs"), 0);
     assert_eq!(offsets(&log), [1, 2, 3], "not yet");
-    // It is known when it was compacted, over a crash and over a checkpoint.
+    // The time of compaction survives a crash and a checkpoint.
     let killed = disk.after_kill();
     log.close();
     for disk in [killed, disk] {
@@ -246,7 +246,7 @@ fn a_tombstone_stays_for_its_time_after_what_it_replaces_has_gone() {
         assert!(log.compact(LATER + DAY).expect("runs") > 0);
         assert_eq!(offsets(&log), [1, 3]);
         let hole = log.fetch(TOPIC, 0, 2, 1).expect("a hole is no error");
-        // What is left of the batch where compaction ended: nothing but its head.
+        // What is left of the batch where compaction ended: nothing but its header.
         assert_eq!(hole.batches[..8], 2i64.to_be_bytes());
     }
 }
@@ -351,7 +351,7 @@ struct Known {
     records: BTreeMap<i64, Keyed>,
 }
 
-/// Does one thing; answers what is known when it succeeds.
+/// Does one thing; returns what is known when it succeeds.
 fn step(log: &Log, now: &Known, n: usize, chance: &mut Chance) -> (Known, bool) {
     let mut after = now.clone();
     if !now.exists {

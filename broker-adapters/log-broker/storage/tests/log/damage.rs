@@ -1,4 +1,4 @@
-//! A log whose files were changed: a torn end is cut, a corrupt middle is reported.
+//! Corrupted files: a torn tail is truncated, and corruption before it is reported.
 
 use std::sync::Arc;
 
@@ -7,7 +7,7 @@ use outbox_log_broker::{AppendError, FetchError, Log, LogOptions, OpenError};
 use crate::disk::{Chance, SimDisk};
 use crate::rig::{Known, TOPIC, append, create_topic, open, options, seed, values};
 
-/// A killed log with this many appends behind its last checkpoint, and what its user knows.
+/// A killed log with this many appends after its last checkpoint, and what its user knows.
 fn killed_log(appends: usize) -> (SimDisk, Known) {
     let disk = SimDisk::default();
     let mut known = Known::default();
@@ -49,7 +49,7 @@ fn wherever_the_wal_ends_the_frames_before_it_are_left() {
     assert_eq!(ends.len(), 4, "the topic and three appends");
     for cut in 0..=ends[3] {
         let disk = disk.after_kill();
-        // Written behind, unsynced: gone with the power.
+        // The segments were not synced, so a power loss can remove them.
         disk.paths("/topics/").iter().for_each(|p| disk.delete(p));
         disk.tamper(&wal, |bytes| bytes[cut..].fill(0xff));
         let log = open(&disk).expect("opens");

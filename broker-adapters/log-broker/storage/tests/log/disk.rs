@@ -1,4 +1,4 @@
-//! A simulated disk: what was not synced is lost, torn or kept, as chance will have it.
+//! A simulated disk on which unsynced data is randomly lost, torn or kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IoSlice};
@@ -10,7 +10,7 @@ use outbox_log_broker::{File, Mode, Storage};
 /// What a disk writes whole or not at all.
 const SECTOR_BYTES: usize = 512;
 
-/// A small random generator whose seed is all there is to a run.
+/// A small random generator whose seed determines the whole run.
 #[derive(Clone, Debug)]
 pub struct Chance(u64);
 
@@ -40,7 +40,7 @@ struct Sim {
     files: BTreeMap<u64, Inode>,
     names: BTreeMap<PathBuf, u64>,
     durable_names: BTreeMap<PathBuf, u64>,
-    /// Changes of names since the last sync, by folder and in order.
+    /// Changes of names since the last sync, by directory and in order.
     name_changes: BTreeMap<PathBuf, Vec<NameChange>>,
     locks: BTreeSet<PathBuf>,
     inodes: u64,
@@ -48,7 +48,7 @@ struct Sim {
     operations: u64,
     /// Syncs of files that succeeded.
     syncs: u64,
-    /// The power goes at this operation.
+    /// The power fails at this operation.
     power_off_at: Option<u64>,
     off: bool,
     /// Bytes that all files together may have.
@@ -100,7 +100,7 @@ struct SimFile {
 
 struct SimLock(SimDisk, PathBuf);
 
-/// Lets syncs wait until it is dropped.
+/// Blocks syncs until it is dropped.
 pub struct HeldSyncs(SimDisk);
 
 impl Drop for HeldSyncs {
@@ -143,7 +143,8 @@ impl SimDisk {
         self.sim().fail_sync_of = part.map(str::to_owned);
     }
 
-    /// Lets the next write that begins a file with `bytes` find no room, as where files are copied on write.
+    /// Lets the next write that begins a file with `bytes` find no room, as where files are copied
+    /// on write.
     pub fn set_full_for(&self, bytes: &'static [u8]) {
         self.sim().full_for = Some(bytes);
     }
@@ -153,18 +154,19 @@ impl SimDisk {
         self.sim().read_only = read_only;
     }
 
-    /// Lets so many files and folders be opened, and then none; `None`: as many as are wanted.
+    /// Lets this many files and directories be opened, and then none; `None`: as many as are
+    /// wanted.
     pub fn set_opens_left(&self, opens: Option<u64>) {
         self.sim().opens_left = opens;
     }
 
-    /// Lets so many files be open at a time.
+    /// Lets this many files be open at a time.
     pub fn set_handles_max(&self, handles: usize) {
         self.sim().handles_max = Some(handles);
     }
 
-    /// The disk after the power came back: of what was not synced, each sector and each change
-    /// of a name's folder was kept or lost as chance has it, in the order of writing.
+    /// The disk after a power loss. Each unsynced sector and directory change is randomly kept or
+    /// lost, in the order of writing.
     pub fn after_power_loss(&self, chance: &mut Chance) -> Self {
         let sim = self.sim();
         let keep_all = chance.below(4);
@@ -195,7 +197,7 @@ impl SimDisk {
         Self::of(files.collect(), sim.durable_names.clone(), sim.inodes)
     }
 
-    /// Everything that is asked of it waits until this is dropped.
+    /// Blocks all disk operations until the guard is dropped.
     pub fn hold(&self) -> impl Sized + '_ {
         self.sim()
     }
@@ -250,7 +252,7 @@ impl SimDisk {
         sim.files[&sim.names[path]].bytes.clone()
     }
 
-    /// Changes a file behind the log's back.
+    /// Changes a file without the log's knowledge.
     pub fn tamper(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         let mut sim = self.sim();
         let inode = sim.names[path];
@@ -260,7 +262,7 @@ impl SimDisk {
         }
     }
 
-    /// Removes a file behind the log's back.
+    /// Removes a file without the log's knowledge.
     pub fn delete(&self, path: &Path) {
         let mut sim = self.sim();
         sim.names.remove(path);
@@ -401,7 +403,7 @@ fn parent(path: &Path) -> PathBuf {
 }
 
 impl Storage for SimDisk {
-    /// Folders are there as soon as they have a file: they are not what is tested here.
+    /// Directories are there as soon as they have a file: they are not what is tested here.
     fn create_dir(&self, _: &Path) -> io::Result<()> {
         self.sim().powered()
     }
@@ -534,7 +536,7 @@ impl File for SimFile {
             // As much as there is room for gets through.
             data.truncate(data.len().saturating_sub(grows - room));
         }
-        // When the power goes during a write, it is under way: any sector may get through.
+        // When the power fails during a write, it is in flight: any sector may get through.
         let change = Change::Write(at, data);
         if powered.is_ok() {
             change.apply(&mut file.bytes);

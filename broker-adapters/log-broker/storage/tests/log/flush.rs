@@ -1,4 +1,4 @@
-//! What an acknowledgement means, by topic, and whose clock timestamps are of.
+//! The flush modes and timestamp types of topics.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -38,8 +38,8 @@ struct Known {
 }
 
 impl Known {
-    /// Of a log that was opened: at least `least` of what was tried, in order; then all of it
-    /// stays.
+    /// Checks that a reopened log has at least `least` of the attempted appends, in order. Those
+    /// then count as durable.
     fn check(&mut self, log: &Log, topic: &str, least: usize, what: &str) {
         let found = match log.topic(topic) {
             Some(_) => values_of(log, topic, 0).unwrap_or_else(|e| panic!("{what}: {e}")),
@@ -57,7 +57,7 @@ impl Known {
     }
 }
 
-/// Appends to either topic until the power goes.
+/// Appends to either topic until the power fails.
 fn work(log: &Log, sync: &mut Known, lazy: &mut Known, name: &str, chance: &mut Chance) {
     for n in 0..60 {
         let value = format!("{name}-{n}-{}", "x".repeat(chance.below(900) as usize));
@@ -102,7 +102,7 @@ fn a_power_loss_takes_only_the_end_of_async_topics_and_a_kill_takes_nothing() {
                     work(&log, &mut sync, &mut lazy, &format!("{life}"), &mut chance);
                 }
             }
-            // Sometimes only the process goes.
+            // Sometimes only the process is killed.
             let killed = chance.below(3) == 0;
             disk = match killed {
                 true => disk.after_kill(),
@@ -137,7 +137,7 @@ fn what_was_acknowledged_early_does_not_wait_for_a_checkpoint() {
     let log = open(&disk).expect("opens");
     assert!(create_both(&log));
     let _held = disk.hold_syncs_of("/topics/");
-    // The keeper begins a checkpoint, and does not get past its first segment.
+    // The maintenance thread begins a checkpoint, and does not get past its first segment.
     for _ in 0..8 {
         append_to(&log, ASYNC, 0, &["x".repeat(2000)]).expect("appended");
     }
@@ -163,11 +163,11 @@ fn what_was_acknowledged_early_is_synced_before_the_log_waits_for_room() {
     });
 }
 
-/// Waits until the power may go without taking this value, the last one.
+/// Waits until this last value would survive a power loss.
 fn wait_for_sync(disk: &SimDisk, value: &str) {
     let mut seen = 0;
     wait_for("never synced", || {
-        // It is looked only when something was synced: perhaps a file that is made ahead.
+        // Check only after a sync, which may also be that of a preallocated file.
         let before = std::mem::replace(&mut seen, disk.syncs());
         before != seen && {
             let log = open(&disk.after_worst_power_loss()).expect("opens");
@@ -207,8 +207,8 @@ fn a_topic_that_says_so_stamps_the_time_of_the_append() {
 
 #[test]
 fn retention_and_a_full_wal_do_not_wait_for_each_other() {
-    // The keeper trims all the time, through the writer; the writer is short of WAL all the time,
-    // and a checkpoint makes room.
+    // The maintenance thread trims all the time, through the writer; the writer is short of WAL all
+    // the time, and a checkpoint makes room.
     let restless = LogOptions {
         interval: Duration::from_micros(1),
         wal_bytes_max: 32 * 1024,

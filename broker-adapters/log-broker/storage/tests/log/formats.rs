@@ -1,8 +1,8 @@
 //! Logs of format 1 are upgraded without loss or duplicates. Logs of a newer format are rejected.
 //!
-//! The binary of release 3d6b46d wrote `format_1/killed.bin`, and `format_1/stopped.bin` is the same
-//! log after a clean stop. In each step, the first part is in the checkpoint and the second part is
-//! only in the WAL of the killed log:
+//! The binary of release 3d6b46d wrote `format_1/killed.bin`, and `format_1/stopped.bin` is the
+//! same log after a clean stop. In each step, the first part is in the checkpoint and the second
+//! part is only in the WAL of the killed log:
 //!
 //! - A relay published seqs 1 to 6 to `orders`; then a resend of seq 2, and seqs 7 to 10.
 //! - Topic `t` got a committed and an aborted transaction; then another two and an open one.

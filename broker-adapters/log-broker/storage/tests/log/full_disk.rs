@@ -17,7 +17,7 @@ fn parts(n: usize) -> [(u32, Vec<String>); 2] {
 
 #[test]
 fn a_full_disk_refuses_appends_serves_reads_and_recovers() {
-    // The room ends at every place in turn: in a segment, a WAL file, a checkpoint.
+    // The disk fills up at each point in turn: in a segment, a WAL file and a checkpoint.
     for slack in (0..40_000).step_by(700) {
         let disk = SimDisk::default();
         let mut known = Known::default();
@@ -91,7 +91,7 @@ fn after_a_failed_sync_nothing_is_accepted_until_the_log_is_opened_again() {
         known.note(&parts(0), true);
         let mut n = 1;
         let error = loop {
-            // A WAL file that is being made ahead may take the failure: that one is made again.
+            // A WAL file that is being made ahead may take the failure: that one is recreated.
             disk.fail_sync_of(Some(failing));
             assert!(n < 1000, "{failing}: no sync ever failed");
             let result = append(&log, &parts(n)).map(|_| ());
@@ -113,7 +113,7 @@ fn after_a_failed_sync_nothing_is_accepted_until_the_log_is_opened_again() {
         );
         values(&log, 0).expect("reads go on");
         log.close();
-        // The page cache still shows what the disk never got: only what recovery writes anew is
+        // The page cache still shows what the disk never got: only what recovery writes again is
         // known to be durable, and that must survive a power loss at once.
         let log = open(&disk).expect("opens");
         known.check(&log, failing);
@@ -179,7 +179,7 @@ fn a_log_on_a_full_disk_opens_to_be_read_and_takes_appends_when_it_is_opened_wit
             known.note(&parts(n), true);
         }
         let (disk, what) = (disk.after_kill(), format!("slack {slack}"));
-        // Somebody else has taken the room that the log had kept for this.
+        // Another process has used the space that the log had reserved.
         disk.delete(Path::new("/log/reserve"));
         disk.set_capacity(Some(disk.used() + slack));
         let log = open(&disk).unwrap_or_else(|e| panic!("{what}: {e}"));

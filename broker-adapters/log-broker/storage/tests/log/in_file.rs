@@ -18,7 +18,7 @@ fn open(dir: &Path) -> Arc<Log> {
     Log::open(LogOptions::new(dir)).expect("opens")
 }
 
-/// A log with some segments of batches of all sizes; answers the offset behind them.
+/// A log with some segments of batches of all sizes; returns the offset after them.
 fn fill(log: &Log, chance: &mut Chance) -> i64 {
     let options = TopicOptions {
         partitions: 1,
@@ -63,7 +63,7 @@ fn bytes(batches: &Batches) -> Bytes {
     }
 }
 
-/// Both ways to fetch answer the same; says how often the batches stayed where they are.
+/// Checks that both kinds of fetch agree. Returns how many results were file ranges.
 fn compare(log: &Log, end: i64, (seed, chance): (u64, &mut Chance), isolation: Isolation) -> usize {
     let mut stayed = 0;
     for _ in 0..300 {
@@ -159,7 +159,7 @@ fn damage_that_is_there_before_the_first_look_is_never_sent() {
     let fetch =
         |offset, most| log.fetch_in_file(TOPIC, 0, offset, at_most(most), Isolation::Uncommitted);
     let corrupt = |error| assert!(matches!(error, FetchError::Corrupt { .. }), "{error}");
-    // What stands before the damage is fine, and its being checked says nothing of the rest.
+    // The data before the corruption is intact, but verifying it proves nothing about the rest.
     let before = fetch(0, MOST).expect("it is whole");
     assert!(bytes(&before.batches).len() <= 100_000);
     let front = range(fetch(0, MOST).expect("it is whole")).expect("it has been checked");

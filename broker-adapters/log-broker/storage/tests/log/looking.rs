@@ -1,4 +1,4 @@
-//! Looking at a log: through every byte, from beside, and into its records.
+//! Inspecting a log: verification, read-only views and record scans.
 
 use std::io;
 use std::ops::ControlFlow;
@@ -63,7 +63,7 @@ fn a_whole_log_verifies_and_every_flipped_bit_in_its_segments_is_found() {
                 .map(|p| (p.clone(), disk.read(p)))
                 .collect();
             assert_eq!(before, after, "{what}: nothing is changed");
-            // The leader's epoch in a batch's head is covered by no checksum, and matters to nobody.
+            // No checksum covers a batch's leader epoch, and nothing depends on it.
             let told = verified
                 .damage
                 .iter()
@@ -128,7 +128,7 @@ fn a_view_shows_what_another_one_has_appended_and_changes_nothing() {
     }
 }
 
-/// The disk of a log to which somebody appends whenever its WAL is about to be listed.
+/// A disk that appends to its log just before each listing of the WAL.
 struct Busy(SimDisk, Arc<Log>);
 
 #[test]
@@ -179,8 +179,8 @@ impl Storage for Busy {
     }
 }
 
-/// A disk on which nothing may be changed. (What is on the disk cannot be compared: the log that is
-/// looked at makes files ahead in the background.)
+/// A disk that forbids changes. Comparing its contents would not work, because the viewed log
+/// preallocates files in the background.
 struct OnlyToRead(SimDisk);
 
 impl Storage for OnlyToRead {

@@ -1,4 +1,5 @@
-//! A batch of a segment that can no longer be read: what readers, and a repair, make of those around it.
+//! A batch of a segment that can no longer be read: what readers, and a repair, make of those
+//! around it.
 
 use std::path::PathBuf;
 
@@ -13,7 +14,7 @@ use crate::rig::{
     Client, TOPIC, append, committed_values, create_topic, encode, open, run, values,
 };
 
-/// Where a head says the length of its batch.
+/// The position of the length in a batch header.
 const LENGTH: usize = 8;
 
 /// The one segment of a log that was closed after `fill`, and where its batches begin.
@@ -38,7 +39,7 @@ fn plain(log: &Log, value: &str) {
     append(log, &[(0, vec![value.to_owned()])]).expect("appended");
 }
 
-/// Appends a record whose value is a whole batch of so many records, from that offset on.
+/// Appends a record whose value is a whole batch of this many records, from that offset on.
 fn carry(log: &Log, base_offset: i64, records: usize) {
     let (mut forged, mut buffer, none) = (Vec::new(), Vec::new(), HeaderBlock::default());
     encode(&mut forged, &vec!["forged".to_owned(); records], 1000);
@@ -73,7 +74,7 @@ fn a_batch_in_the_value_of_a_damaged_record_is_not_taken_for_one_of_the_log() {
             ["a", "b", "c"].iter().for_each(|value| plain(log, value));
         });
         let head = places[1]..places[1] + HEADER_BYTES;
-        // Its magic, its length, its checksum, and all of its head.
+        // Its magic, its length, its checksum, and all of its header.
         let bytes = [16, LENGTH + 1, LENGTH + 3, 17].map(|at| head.start + at..head.start + at + 1);
         for damaged in bytes.into_iter().chain([head]) {
             let (what, disk) = (format!("{base_offset} {damaged:?}"), disk.after_kill());

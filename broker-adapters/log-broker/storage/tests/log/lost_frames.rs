@@ -1,4 +1,4 @@
-//! A frame of the WAL that can no longer be read: what a repair makes of what it said.
+//! How a repair recovers the contents of an unreadable WAL frame.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ fn log_with_checkpoint(disk: &SimDisk, partitions: u32) -> Arc<Log> {
     log
 }
 
-/// Where the WAL has this text last: in the frame that spoke of it last.
+/// The last position of this text in the WAL.
 pub fn last_place(disk: &SimDisk, text: &str) -> (PathBuf, usize) {
     last_place_of(disk, text.as_bytes())
 }
@@ -45,7 +45,8 @@ fn last_place_of(disk: &SimDisk, text: &[u8]) -> (PathBuf, usize) {
     found.unwrap_or_else(|| panic!("no frame with {text:?}"))
 }
 
-/// What is left when the process was killed, and when the power went, with one byte of a frame changed.
+/// What is left when the process was killed, and when the power went, with one byte of a frame
+/// changed.
 fn damaged(disk: &SimDisk, (wal, at): &(PathBuf, usize)) -> Vec<(String, SimDisk)> {
     let lost = (0..24).map(|seed| {
         let disk = disk.after_power_loss(&mut Chance::new(seed));
@@ -203,7 +204,7 @@ fn a_transaction_that_was_open_where_the_wal_is_damaged_and_committed_later_is_t
 
 #[test]
 fn a_topic_whose_making_is_lost_keeps_its_records() {
-    // Also where it took the place of another one, whose deletion is lost or not.
+    // Also if it replaced another topic, whether or not that deletion is lost.
     for (replaces, lost_frames) in [(false, 0..1), (true, 0..1), (true, 1..2), (true, 0..2)] {
         let disk = SimDisk::default();
         let log = log_with_checkpoint(&disk, 2);

@@ -1,4 +1,4 @@
-//! A process that may open no more files: nothing is lost, and it passes.
+//! At the open-file limit nothing is lost, and the log recovers.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,7 +18,8 @@ fn parts(n: usize) -> [(u32, Vec<String>); 2] {
 
 #[test]
 fn appends_are_refused_while_no_file_can_be_opened_and_pass_again() {
-    // The files run out at every place in turn: for a segment, a WAL file, a folder, a checkpoint.
+    // The files run out at every point in turn: for a segment, a WAL file, a directory, a
+    // checkpoint.
     for left in 0..60 {
         let disk = SimDisk::default();
         let mut known = Known::default();
@@ -56,7 +57,7 @@ fn appends_are_refused_while_no_file_can_be_opened_and_pass_again() {
     }
 }
 
-/// A log of so many partitions, in which only open files make a checkpoint due.
+/// A log of this many partitions, in which only open files make a checkpoint due.
 fn wide(disk: &SimDisk, partitions: u32) -> Arc<Log> {
     let roomy = LogOptions {
         wal_file_bytes: 1 << 20,

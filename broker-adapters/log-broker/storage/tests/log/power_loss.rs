@@ -1,4 +1,4 @@
-//! The power goes at every operation in turn: no acknowledged record is lost, there is never a
+//! The power fails at every operation in turn: no acknowledged record is lost, there is never a
 //! hole, nothing that was cut comes back, and nothing is stored twice.
 
 use std::collections::BTreeSet;
@@ -8,7 +8,7 @@ use outbox_log_broker::{AppendError, Log, OffsetCommit};
 use crate::disk::{Chance, SimDisk};
 use crate::rig::{Known, TOPIC, append, append_of, create_topic, open, publish, run, seed, values};
 
-/// Appends until the power goes, at most `steps` times.
+/// Appends until the power fails, at most `steps` times.
 fn work(log: &Log, known: &mut Known, name: &str, steps: usize, chance: &mut Chance) {
     for n in 0..steps {
         let mut parts = vec![(chance.below(2) as u32, vec![format!("{name}-{n}")])];
@@ -38,7 +38,8 @@ fn no_acknowledged_record_is_lost_wherever_the_power_goes() {
         let what = format!("LOG_SEED={seed}, operation {operation}");
         let mut disk = SimDisk::default();
         let mut known = Known::default();
-        // Several lives: each ends by a power loss, the second and later ones also in recovery.
+        // Several runs, each ended by a power loss. From the second on, that can happen during
+        // recovery.
         for life in 0..5 {
             let at = if life == 0 {
                 operation
@@ -58,8 +59,8 @@ fn no_acknowledged_record_is_lost_wherever_the_power_goes() {
     }
 }
 
-/// Opens a copy of the disk, so that its recovery is not part of the next life, and settles what
-/// is known by it: what was there once must be there for ever, what was cut must never be back.
+/// Opens a copy of the disk, so that its recovery does not affect the next run, and updates
+/// `known`. Recovered records must stay forever, and discarded ones must never return.
 fn check(disk: &SimDisk, known: &mut Known, what: &str) {
     let log = open(&disk.after_kill()).unwrap_or_else(|e| panic!("{what}: {e}"));
     assert_eq!(log.damage(), None, "{what}");
@@ -74,7 +75,7 @@ fn check(disk: &SimDisk, known: &mut Known, what: &str) {
     }
 }
 
-/// Appends several at a time, each in order behind those before it, until the power goes.
+/// Appends several at a time, each in order after those before it, until the power fails.
 fn work_together(log: &Log, known: &mut Known, name: &str, chance: &mut Chance) {
     for round in 0..12 {
         let appends: Vec<_> = (0..12)
@@ -159,7 +160,7 @@ fn a_publisher_that_tries_again_after_each_power_loss_is_stored_once_and_in_orde
     }
 }
 
-/// As a relay does: a batch of a few, those already stored left out, until the power goes.
+/// As a relay does: a batch of a few, those already stored left out, until the power fails.
 fn publish_from(log: &Log, epoch: i64, next: &mut i64, chance: &mut Chance) {
     loop {
         let last = *next + chance.below(5) as i64;
@@ -183,8 +184,8 @@ fn publish_from(log: &Log, epoch: i64, next: &mut i64, chance: &mut Chance) {
 
 #[test]
 fn a_cut_frame_never_comes_back() {
-    // A frame that was written and not synced, cut by a recovery that did not see it, must not be
-    // there when its sectors turn up on the disk after all, under a log that went on.
+    // An unsynced frame that recovery discarded must stay invisible, even if its sectors reach the
+    // disk after the log has continued.
     let mut disk = SimDisk::default();
     let log = open(&disk).expect("opens");
     create_topic(&log, 1).expect("created");

@@ -76,7 +76,7 @@ fn a_batch_that_is_sent_again_answers_its_original_offset_also_after_a_crash() {
     send(&log, producer, 18, 1).expect("goes on");
 }
 
-/// The sequence that is due, of a refusal.
+/// The expected sequence in a rejection.
 fn due(result: Result<Appended, AppendError>) -> Result<(), i32> {
     match result {
         Ok(_) => Ok(()),
@@ -304,7 +304,7 @@ fn what_a_batch_says_about_its_producer_must_make_sense() {
     };
     refused(append_as(nobody, 0, &texts(0, 1)));
 
-    // Two batches in one append could not be refused alone.
+    // Two batches in one append could not be rejected alone.
     let mut both = append_as(plain(producer, 0), 0, &texts(0, 1));
     let second = append_as(plain(producer, 1), 0, &texts(1, 1));
     both.slices[0].bytes += second.buffer.len();
@@ -359,7 +359,7 @@ fn records_that_take_the_numbers_of_an_aborted_transaction_are_not_taken_for_sto
     let mut client = Client::begin(&log, "shop");
     client.add(&log, &[0]).expect("added");
     client.send(&log, 0, "given up").expect("sent");
-    // Its answer was lost: the client asks again, and is told where it stands.
+    // The response was lost, so the client retries and gets the batch's offset.
     client.sequences.insert(0, 0);
     client.send(&log, 0, "given up").expect("a duplicate");
     client.end(&log, false).expect("aborted");

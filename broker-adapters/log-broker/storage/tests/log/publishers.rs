@@ -1,4 +1,4 @@
-//! Whose publishers are, and what stays of one that is given up.
+//! Ownership of publishers, and what remains after one is released.
 
 use futures_util::FutureExt;
 use outbox_log_broker::{Append, AppendError, Appended, Log, Publication, Sequence, limits};
@@ -67,7 +67,7 @@ fn nobody_waits_for_a_stranger_who_names_his_publisher_or_him() {
     create_topic(&log, 1).expect("created");
     publish_as(&log, "shop", PUBLISHER, 1).expect("stored");
     publish_as(&log, "mail", "shop", 1).expect("a publisher of that name");
-    // He has all that he may have in the queue.
+    // This user's share of the queue is full.
     let _busy = run(log.commit_turn(Some("mail".into()), usize::MAX));
     let mut waiting = [PUBLISHER, "shop"].map(|publisher| {
         let submitted = log.submit_as(Some("mail".into()), publication(publisher, 2));

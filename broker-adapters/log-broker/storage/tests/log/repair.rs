@@ -21,7 +21,7 @@ fn parts(n: usize) -> [(u32, Vec<String>); 2] {
     ]
 }
 
-/// A killed log with records before and behind its last checkpoint.
+/// A killed log with records before and after its last checkpoint.
 fn killed_log() -> (SimDisk, Known) {
     let (disk, mut known) = (SimDisk::default(), Known::default());
     let log = open(&disk).expect("opens");
@@ -40,7 +40,7 @@ fn killed_log() -> (SimDisk, Known) {
     (disk.after_kill(), known)
 }
 
-/// It must be refused, repaired, and then be as it was.
+/// It must be rejected, repaired, and then be as it was.
 fn repaired(disk: &SimDisk, known: &mut Known, what: &str) {
     let refused = open(disk).expect_err(what);
     let told = refused.to_string();
@@ -164,7 +164,7 @@ fn a_transaction_whose_beginning_is_damaged_is_aborted_and_keeps_no_reader_waiti
     assert_eq!(values, ["whole"]);
 }
 
-/// A log with a group and records, some of which are gone in good order, and with a topic that nobody has written to.
+/// A log with a group, records of which some were deleted normally, and an empty topic.
 fn log_with_deletions() -> SimDisk {
     let disk = SimDisk::default();
     let log = open(&disk).expect("opens");
@@ -252,7 +252,7 @@ fn what_only_the_wal_has_is_brought_back_as_well() {
     run(log.commit("group", &commits)).expect("committed");
     for seed in 0..20 {
         let disk = disk.after_power_loss(&mut Chance::new(seed));
-        // The name of a field that is of no use to anybody but producers.
+        // The name of a field that only producers need.
         disk.tamper(Path::new(STATE), |state| {
             let at = find(state, "\"recent\"") + 1;
             state[at] ^= 1;
@@ -276,7 +276,7 @@ fn what_only_the_wal_has_is_brought_back_as_well() {
     }
 }
 
-/// A killed log with a few frames behind its checkpoint.
+/// A killed log with a few frames after its checkpoint.
 fn log_with_frames() -> (SimDisk, Known) {
     let (disk, mut known) = (SimDisk::default(), Known::default());
     let rarely = LogOptions {
@@ -396,7 +396,7 @@ fn offsets_left(log: &Log, partition: u32) -> Vec<i64> {
     left
 }
 
-/// Two faults at once: nothing that is left has the records, and only the damaged checkpoint still speaks of them.
+/// Two faults at once: no file has the records, and only the corrupt checkpoint lists them.
 #[test]
 fn records_of_which_only_a_damaged_checkpoint_speaks_are_named_and_their_offsets_not_given_out_again()
  {
@@ -425,7 +425,8 @@ fn records_of_which_only_a_damaged_checkpoint_speaks_are_named_and_their_offsets
     assert_eq!(log.offsets(TOPIC, 0).expect("there").1, 10);
 }
 
-/// Whoever restores files by hand may mix them up. Nothing tells whose records they are, but the log agrees with itself again.
+/// A manual restore can swap files. Records do not name their partition, but the repair makes the
+/// log consistent again.
 #[test]
 fn after_files_of_two_partitions_were_swapped_one_repair_is_enough() {
     let disk = SimDisk::default();

@@ -1,4 +1,4 @@
-//! What goes by itself: by age, and by size.
+//! Retention by age and by size.
 
 use outbox_log_broker::{FetchError, TopicOptions};
 

@@ -76,7 +76,7 @@ pub fn encode(buffer: &mut Vec<u8>, values: &[String], timestamp: i64) -> usize 
     encoder.finish().bytes
 }
 
-/// What a batch says about its producer.
+/// The producer fields of a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct As {
     pub producer: Producer,
@@ -304,7 +304,7 @@ fn read(
     Ok(values)
 }
 
-/// What a user of the log has been told.
+/// The outcomes that the log's client has seen.
 #[derive(Clone, Debug, Default)]
 pub struct Known {
     /// By partition: every value whose append was tried, in order, and whether it was
@@ -321,8 +321,8 @@ impl Known {
         }
     }
 
-    /// Checks a log against what is known: everything acknowledged is there, in order, and
-    /// nothing that was never tried or already refused as a whole before it.
+    /// Checks a log against what is known: everything acknowledged is there, in order, and nothing
+    /// that was never tried or already rejected as a whole before it.
     pub fn check(&self, log: &Log, what: &str) {
         for (partition, tried) in &self.tried {
             let found = values(log, *partition).unwrap_or_else(|e| panic!("{what}: {e}"));

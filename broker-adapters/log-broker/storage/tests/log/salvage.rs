@@ -1,4 +1,5 @@
-//! Files that are damaged in any way: what is whole is there after a repair, and what is not is named.
+//! Files that are damaged in any way: what is whole is there after a repair, and what is not is
+//! named.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,7 +12,7 @@ use crate::rig::{TOPIC, append, create_topic, open, options, run, seed};
 
 const PARTITIONS: u32 = 2;
 const APPENDS: i64 = 40;
-/// So many of the first partition come when nobody writes to the second one any more.
+/// The records appended to the first partition after the last write to the second.
 const ALONE: i64 = 3;
 
 /// What was written to a partition, before anything happened to it.
@@ -26,7 +27,8 @@ fn value(partition: u32, offset: i64) -> String {
     )
 }
 
-/// A log with a record at each offset, half of them behind its last checkpoint, unless it was `closed`.
+/// A log with a record at each offset, half of them after its last checkpoint, unless it was
+/// `closed`.
 fn log(closed: bool) -> SimDisk {
     let disk = SimDisk::default();
     let rarely = LogOptions {
@@ -50,7 +52,7 @@ fn log(closed: bool) -> SimDisk {
     disk.after_kill()
 }
 
-/// What a reader finds who goes from the beginning to the end, by offset.
+/// The records that a full read finds, by offset.
 fn read(log: &Log, partition: u32, what: &str) -> BTreeMap<i64, String> {
     let (mut next, end) = log.offsets(TOPIC, partition).expect(what);
     let mut found = BTreeMap::new();
@@ -75,7 +77,8 @@ fn read(log: &Log, partition: u32, what: &str) -> BTreeMap<i64, String> {
     found
 }
 
-/// The offsets of a partition that repairs have named, from lines as `records of t-0: offset 3, offsets 5 to 7 (3)`.
+/// The offsets of a partition that repairs have named, from lines as
+/// `records of t-0: offset 3, offsets 5 to 7 (3)`.
 fn named(disk: &SimDisk, partition: u32) -> BTreeSet<i64> {
     let path = Path::new("/log/repairs");
     if !disk.paths("/log/repairs").iter().any(|p| p == path) {
@@ -137,7 +140,7 @@ fn a_repair_keeps_what_is_whole_and_names_the_rest_however_often_it_is_broken_of
                 what += &format!(", {}", damage(&disk, path, &mut chance));
             }
         }
-        // Somebody starts it again and again, and it never forgets what it has found.
+        // Every restart reports the same corruption.
         let found = open(&disk).map(|log| log.damage().cloned());
         let found = found.unwrap_or_else(|e| panic!("{what}: {e}"));
         for _ in 0..chance.below(3) {
@@ -161,7 +164,8 @@ fn a_repair_keeps_what_is_whole_and_names_the_rest_however_often_it_is_broken_of
         for partition in 0..PARTITIONS {
             let (found, named) = (read(&log, partition, &what), named(&disk, partition));
             for offset in 0..written(partition) {
-                // The last frame that was written counts as torn: nothing shows that it was acknowledged.
+                // The last frame that was written counts as torn: nothing shows that it was
+                // acknowledged.
                 let is_torn = offset == APPENDS - 1 && !closed;
                 match found.get(&offset) {
                     Some(found) if is_torn && found == "new" => {}
@@ -197,7 +201,7 @@ fn what_is_missing_is_named_also_where_the_checkpoint_is_damaged() {
             _ => gone = vec![one],
         }
         gone.iter().for_each(|path| disk.delete(path));
-        // Where nothing is said of records.
+        // Corrupt a part that does not describe records.
         disk.tamper(Path::new("/log/state"), |state| state.push(b' '));
         let what = format!("LOG_SEED={seed}, round {round}, without {gone:?}");
         repair_on(&disk, Path::new("/log")).unwrap_or_else(|e| panic!("{what}: {e}"));

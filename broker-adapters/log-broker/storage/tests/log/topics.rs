@@ -45,7 +45,7 @@ fn a_topic_that_is_created_again_is_another_one_and_starts_empty() {
 
     create_topic(&log, 1).expect("created");
     assert_ne!(log.topic_id(TOPIC), id);
-    // Whoever meant the old one does not delete this one.
+    // A delete with the old topic's id does not affect the new one.
     let late = run(log.delete_topic_with_id(TOPIC, id.expect("there")));
     assert!(matches!(late, Err(TopicError::Unknown { .. })), "{late:?}");
     // Nor does a group that has read the old one skip what is here.
@@ -261,7 +261,7 @@ fn a_group_that_comes_back_while_it_expires_keeps_what_it_commits() {
     let held = disk.hold();
     let next = commit(2);
     let (committed, expired, ()) = run(async {
-        // The commit waits for the disk when it is looked who is idle.
+        // The commit is waiting for the disk during the check for idle groups.
         tokio::join!(
             log.commit("back", &next),
             log.expire_groups(idle_ms + 1, |_| false),
@@ -286,7 +286,7 @@ fn seen(log: &Log, what: &str) -> Seen {
     Some((first, found))
 }
 
-/// Does one thing; answers what the topic is when it succeeds.
+/// Does one thing; returns what the topic is when it succeeds.
 fn step(log: &Log, now: &Seen, name: &str, chance: &mut Chance) -> (Seen, bool) {
     let Some((first, held)) = now else {
         return (Some((0, Vec::new())), create_topic(log, 1).is_ok());

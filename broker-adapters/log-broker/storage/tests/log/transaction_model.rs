@@ -208,7 +208,7 @@ impl World {
         old.end(&self.log, true).expect_err("shut out");
     }
 
-    /// All that is open is aborted, and everybody shut out.
+    /// All open transactions are aborted, and their producers fenced.
     fn time_out(&mut self, who: usize) {
         if self.chance.below(4) > 0 {
             return;

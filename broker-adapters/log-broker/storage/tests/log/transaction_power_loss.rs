@@ -1,5 +1,5 @@
-//! The power goes in the midst of producers and transactions: a commit that was acknowledged is seen
-//! in all its partitions, one that was not in all or in none, and nothing is stored twice.
+//! The power fails in the midst of producers and transactions: a commit that was acknowledged is
+//! seen in all its partitions, one that was not in all or in none, and nothing is stored twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +18,7 @@ enum Fate {
     Committed,
     /// It was aborted, or never ended.
     Unseen,
-    /// Its commit was asked and not answered.
+    /// Its commit was requested, but not acknowledged.
     Unknown,
 }
 
@@ -26,7 +26,7 @@ enum Fate {
 #[derive(Default)]
 struct Ledger(BTreeMap<u32, (Fate, BTreeSet<u32>)>);
 
-/// Transactions one after the other and side by side until the power goes: `Err` then.
+/// Transactions one after the other and concurrently until the power fails: `Err` then.
 fn work(
     log: &Log,
     ledger: &mut Ledger,
@@ -102,7 +102,7 @@ fn end(
 
 impl Ledger {
     /// Aborts what was left open, checks everything, and settles what was unknown: as it is now it
-    /// must be for ever.
+    /// must be forever.
     fn check(&mut self, log: &Log, what: &str) {
         for id in ["a", "b"] {
             Client::begin(log, id);
@@ -186,7 +186,7 @@ fn a_transaction_is_seen_whole_or_not_at_all_wherever_the_power_goes() {
                 let _ = work(&log, &mut ledger, &mut next, &mut chance);
             }
             disk = disk.after_power_loss(&mut chance);
-            // On a copy, so that its recovery is not part of the next life.
+            // Use a copy, so that its recovery does not affect the next run.
             let log = open(&disk.after_kill()).unwrap_or_else(|e| panic!("{what}: {e}"));
             assert_eq!(log.damage(), None, "{what}");
             if log.topic(TOPIC).is_some() {
@@ -196,8 +196,8 @@ fn a_transaction_is_seen_whole_or_not_at_all_wherever_the_power_goes() {
     }
 }
 
-/// Sends numbered batches until the power goes; what was not answered is sent again first, with its
-/// sequence.
+/// Sends numbered batches until the power fails; what was not answered is sent again first, with
+/// its sequence.
 fn produce_from(
     log: &Log,
     producer: Producer,

@@ -124,7 +124,7 @@ fn what_is_open_committed_or_aborted_is_so_after_a_crash_with_and_without_a_chec
         assert_eq!(log.transactions(), described, "checkpoint: {checkpoints}");
         assert_eq!(committed_values(&log, 0).expect("reads"), ["a"]);
         assert_eq!(log.last_stable_offset(TOPIC, 0).expect("there"), 2);
-        // The open one goes on as if nothing had been.
+        // The open transaction continues unaffected.
         clients[2].send(&log, 1, "later").expect("appended");
         clients[2].end(&log, true).expect("committed");
         assert_eq!(committed_values(&log, 0).expect("reads"), ["a", "c"]);
@@ -480,7 +480,7 @@ fn an_idle_transactional_id_is_forgotten_unless_its_transaction_is_open() {
     assert_eq!(committed_values(&log, 0).expect("reads"), ["x"]);
     let again = Client::begin(&log, "idle");
     assert!(again.producer.id > idle.producer.id, "a new id");
-    // Its state in the partition goes when it is idle, and it goes on where it was.
+    // Its state in the partition expires, and it continues with its next sequence.
     log.forget_idle_producers(begun_ms + 3 * 24 * 60 * 60 * 1000)
         .expect("forgotten");
     assert!(log.producers(TOPIC, 0).expect("there").is_empty());

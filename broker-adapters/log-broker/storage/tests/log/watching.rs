@@ -1,4 +1,4 @@
-//! Readers that wait hear of their partitions and of no others.
+//! Waiting readers are woken only for their own partitions.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ fn is_told(watch: &Watch) -> bool {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
-    // All is told before the append returns, so that nothing needs to be waited for.
+    // Notifications precede the append's return, so the test need not wait.
     runtime.expect("a runtime").block_on(async {
         let told = tokio::time::timeout(Duration::ZERO, watch.changed());
         told.await.is_ok()

@@ -4,11 +4,12 @@ use outbox_broker::client::{ClientError, PublishRefusal};
 use outbox_core::SourceError;
 use outbox_log_broker::limits;
 
-/// Why a backlog is not moved, or not further. What was moved stays moved, and another drain goes on from there.
+/// Why a drain did not start or continue. Moved records stay moved, and another drain resumes from
+/// there.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum DrainError {
-    /// The broker could not be asked, or says no.
+    /// The broker is unavailable, or rejected a request.
     #[error(transparent)]
     Client(#[from] ClientError),
     /// The wide topic does not take the records.
@@ -16,7 +17,7 @@ pub enum DrainError {
     Publish {
         /// The wide topic.
         to_topic: String,
-        /// Why not.
+        /// The reason why appends are rejected.
         #[source]
         refusal: PublishRefusal,
     },
@@ -37,7 +38,7 @@ pub enum DrainError {
         /// The topic.
         topic: String,
     },
-    /// The narrow topic was deleted on the way.
+    /// The narrow topic was deleted during the drain.
     #[error(
         "cannot drain topic {topic}: it was deleted and re-created during the drain. Hint: to \
          drain the new topic, run `outbox publisher forget {publisher}`, then run this command \
@@ -46,7 +47,8 @@ pub enum DrainError {
     Deleted {
         /// The narrow topic.
         topic: String,
-        /// Who has moved its records: those at the same places of the other topic would be refused.
+        /// The publisher that moved its records. The new topic's records at the same offsets would
+        /// be rejected.
         publisher: String,
     },
     /// An earlier drain is not over.
@@ -61,7 +63,7 @@ pub enum DrainError {
         group: String,
         /// The narrow topic.
         topic: String,
-        /// Where the rest is.
+        /// The topic that holds the remaining records.
         to_topic: String,
     },
     /// The wide topic takes no batches of this size.
@@ -76,7 +78,7 @@ pub enum DrainError {
         /// Its `max.message.bytes`.
         limit: u32,
     },
-    /// A compressed record is larger than any topic takes it uncompressed.
+    /// A compressed record expands beyond the size limit of any topic.
     #[error(
         "cannot move the record at offset {offset} of partition {partition} of topic {topic}: it \
          is {bytes} bytes uncompressed, and no topic accepts more than {}. Hint: let the group \
@@ -93,13 +95,13 @@ pub enum DrainError {
         /// Its size.
         bytes: usize,
     },
-    /// Another drain of the same group goes on.
+    /// Another drain of the same group has taken over.
     #[error("stopped draining group {group:?}: another drain of this group has taken over")]
     Replaced {
         /// The group.
         group: String,
     },
-    /// Consumers would read the narrow topic beside the mover: a key's records would come to them out of order.
+    /// Consumers still read the narrow topic, so they would get a key's records out of order.
     #[error(
         "cannot drain group {group:?}: other members are reading topic {topic} ({theirs} of \
          {partitions} partitions). Hint: switch all its consumers to {to_topic}, then run this \
@@ -117,7 +119,7 @@ pub enum DrainError {
         /// All partitions.
         partitions: usize,
     },
-    /// The wide topic is there, and not as it was asked for.
+    /// The wide topic exists with a different number of partitions.
     #[error(
         "cannot drain into topic {to_topic}: it already has {partitions} partitions. Hint: pass \
          that partition count, or choose another topic"
@@ -131,7 +133,7 @@ pub enum DrainError {
 }
 
 impl DrainError {
-    /// Whether the broker is away, and may come back.
+    /// Whether the broker is unavailable, and may come back.
     pub(super) fn is_outage(&self) -> bool {
         use ClientError::{Silent, Unreachable};
         let refusal = match self {

@@ -1,4 +1,4 @@
-//! Records on their way from one topic to another.
+//! One append of records that a drain moves.
 
 use std::sync::Arc;
 
@@ -17,19 +17,19 @@ use crate::log::headers::ID;
 const APPEND_BYTES: usize = limits::PUBLICATION_BYTES_MAX;
 /// Where a record batch is ended and the next begun.
 const BATCH_BYTES: usize = 128 * 1024;
-/// A publisher counts its records: behind the partition's number there is room for so many bits of offsets.
+/// A record's seq is its partition number, followed by this many bits of offset.
 const OFFSET_BITS: u32 = 40;
 
-/// What one append takes.
+/// The records of one append.
 #[derive(Default)]
 pub(super) struct Load {
     pub records: Vec<Moved>,
     bytes: usize,
-    /// Where a record lies that is larger than any topic takes it, and how large it is.
+    /// The partition, offset and size of a record that is too large for any topic.
     pub unmovable: Option<(TopicPartition, i64, usize)>,
 }
 
-/// A record on its way, as it was written.
+/// A record to move, unchanged.
 pub(super) struct Moved {
     /// Of the wide topic.
     pub partition: u32,
@@ -41,7 +41,7 @@ pub(super) struct Moved {
 }
 
 impl Load {
-    /// Takes a record that lies in `from`, if there is room.
+    /// Adds a record of partition `from`, if it fits.
     pub fn take(
         &mut self,
         from: &TopicPartition,
@@ -105,7 +105,8 @@ fn is_id(header: HeaderView<'_>) -> bool {
     header.name == ID.as_bytes() && value.is_ok_and(|value| value.parse::<Uuid>().is_ok())
 }
 
-/// Tells a record from the one that had its place in a topic of the same name, before that was deleted.
+/// A hash that distinguishes a record from one at the same offset of a deleted topic with the same
+/// name.
 fn content(record: &RecordView<'_>) -> u64 {
     let value = murmur2(record.value.unwrap_or_default());
     let key = murmur2(record.key.unwrap_or_default());

@@ -1,12 +1,15 @@
-//! A group's backlog, moved to a wider topic: no more consumers of a group are at work than a topic has partitions.
+//! Moves a group's backlog from its *narrow* topic to a *wide* one with more partitions, because
+//! partitions limit the group's active consumers.
 //!
-//! Whoever moves it is a member of the group, the only one that reads the narrow topic. Each record is published under
-//! the number of its place there, and the broker drops what it has already. So whatever is killed in between, every
-//! record arrives once, and those of one key in their order.
+//! The drain joins the group, as the only member that reads the narrow topic. Each record's seq
+//! derives from its partition and offset, and the broker drops duplicates. So after any crash,
+//! every record arrives once, and in order per key.
 //!
-//! A record without an id gets that of its old place: a consumer that had applied it already recognises it.
+//! A record without an id gets the one derived from its old position, so a consumer that already
+//! applied it recognises it.
 //!
-//! Beside the group's offsets in the narrow topic stands where the rest of it is, until that is read.
+//! The metadata of the group's offsets in the narrow topic names the wide topic, until that is
+//! consumed.
 
 mod error;
 mod load;
@@ -32,22 +35,23 @@ use crate::log::records::each;
 pub use error::DrainError;
 use load::{Load, Moved, encode};
 
-/// The name of the mover in its group: one that is started again takes the place of its earlier self.
+/// The drain's static member id, so that a restarted drain replaces the previous one.
 const INSTANCE: &str = "outbox-drain";
-/// Consumers that have just been stopped still have their partitions of the narrow topic for a while.
+/// Consumers that have just been stopped still have their partitions of the narrow topic for a
+/// while.
 const OTHERS_GONE_WITHIN: Duration = Duration::from_secs(15);
-/// Between two tries while the broker does not answer.
+/// Between two tries while the broker does not respond.
 const PAUSE: Duration = Duration::from_secs(1);
-/// What stands beside the offsets, before the name of the wide topic.
+/// The prefix of the wide topic's name in the offsets' metadata.
 const NOTE: &str = "drained to ";
-/// Longest time that the broker holds back an answer without records.
+/// The longest wait of an empty fetch.
 const POLL_WAIT: Duration = Duration::from_millis(500);
-/// Between two looks at how far the consumers are.
+/// The interval between checks of the consumers' lag.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
-/// With so few records left in the wide topic, what comes next stays in the narrow one.
+/// Once the wide topic's lag falls to this, new records stay in the narrow topic.
 const LAST_RECORDS: i64 = 10_000;
-/// Settings of the narrow topic that the wide one does not take over: records keep their timestamps, and one that was
-/// compressed needs more room.
+/// Settings of the narrow topic that the wide one does not take over: records keep their
+/// timestamps, and one that was compressed needs more room.
 const OWN_SETTINGS: [&str; 2] = ["message.timestamp.type", MAX_MESSAGE_BYTES];
 const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
@@ -67,24 +71,24 @@ pub struct DrainPlan {
 /// What one step of a drain has done.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DrainStep {
-    /// So many records are in the wide topic now.
+    /// This many records were moved to the wide topic.
     Moved(u64),
-    /// The narrow topic is read, and the consumers are so many records behind in the wide one.
+    /// The narrow topic is fully read, and this is the consumers' lag in the wide one.
     Waiting(i64),
-    /// The broker does not answer now.
+    /// The broker does not respond now.
     Away,
     /// The group has read everything that was moved.
     Over,
 }
 
-/// A backlog on its way.
+/// A drain in progress.
 #[derive(Debug)]
 pub struct Drain {
     options: ClientOptions,
     client: Client,
     plan: DrainPlan,
     member: Option<Member>,
-    /// The narrow topic. One that is made again under its name has other records.
+    /// The narrow topic. One that is recreated under its name has other records.
     topic_id: Uuid,
     next: BTreeMap<Partition, i64>,
     heard_of: Instant,
@@ -168,11 +172,11 @@ impl Drain {
         self.lag(&self.plan.topic).await
     }
 
-    /// Moves what is there, or waits a moment for the consumers or the broker. May be dropped at any time: another drain
-    /// finds out what was moved.
+    /// Moves what is there, or waits a moment for the consumers or the broker. May be dropped at
+    /// any time: another drain finds out what was moved.
     ///
     /// # Errors
-    /// [`DrainError`], but for a broker that is away.
+    /// [`DrainError`], except for a broker that is unavailable.
     pub async fn step(&mut self) -> Result<DrainStep, DrainError> {
         match self.try_step().await {
             Err(error) if error.is_outage() => {
@@ -200,7 +204,7 @@ impl Drain {
         Ok(DrainStep::Waiting(unread))
     }
 
-    /// Leaves the group. When the drain is over, nothing of it stays.
+    /// Leaves the group. A finished drain also removes its state.
     ///
     /// # Errors
     /// [`DrainError::Client`]; the broker notices after a while by itself.
@@ -225,7 +229,7 @@ impl Drain {
         Ok(admin.lag(&self.plan.group, topic).await?)
     }
 
-    /// Takes all partitions of the narrow topic, and finds the group's place in them.
+    /// Takes all partitions of the narrow topic, and finds the group's offsets in them.
     async fn join(&mut self) -> Result<(), DrainError> {
         let began = Instant::now();
         let assignment = loop {
@@ -260,7 +264,8 @@ impl Drain {
         };
         self.heard_of = Instant::now();
         let plan = &self.plan;
-        // Before its offsets are looked up, which are never of an earlier one then.
+        // Read the id before the offsets, so that they cannot belong to an earlier topic with this
+        // name.
         let id = self.client.topic_id(&plan.topic).await?;
         self.topic_id = id.unwrap_or_default();
         let committed = self.client.committed(&plan.group, &assignment.partitions);
@@ -278,7 +283,8 @@ impl Drain {
         Ok(())
     }
 
-    /// Joins until no other member comes or goes meanwhile. The group waits for each one that was killed.
+    /// Joins until no other member comes or goes meanwhile. The group waits for each one that was
+    /// killed.
     async fn assignment(&mut self) -> Result<Assignment, DrainError> {
         let wish = JoinOptions {
             group: self.plan.group.clone(),
@@ -313,7 +319,7 @@ impl Drain {
         Ok(held.map_or(0, |held| held.first))
     }
 
-    /// Has the broker know that we are there, and joins again when the group has changed.
+    /// Sends a heartbeat, and rejoins after a rebalance.
     async fn stay(&mut self) -> Result<(), DrainError> {
         let Some(member) = &self.member else {
             return self.join().await;
@@ -330,8 +336,8 @@ impl Drain {
         }
     }
 
-    /// Moves the next records of all partitions in one append, then commits the group's new place. `None` when there is
-    /// nothing to read.
+    /// Moves the next records of all partitions in one append, then commits the group's new
+    /// offsets. `None` when there is nothing to read.
     async fn advance(&mut self) -> Result<Option<u64>, DrainError> {
         let wishes = self
             .next
@@ -349,7 +355,7 @@ impl Drain {
         for range in ranges {
             let place = (range.topic.clone(), range.partition);
             if range.code == OFFSET_OUT_OF_RANGE {
-                // The topic has let go of what the group had not read.
+                // The topic has removed records that the group had not read.
                 let first = self.first_held(&place).await?;
                 tracing::warn!(
                     topic = &*place.0,

@@ -1,9 +1,10 @@
-//! Transactions that were open where the WAL cannot be read. What is lost there may have ended them: whoever takes them for
-//! open ends them with the next one of their producer.
+//! Resolves the transactions that were open where the WAL is unreadable. The lost frames may have
+//! ended them. Left open, each would share the outcome of its producer's next transaction.
 //!
-//! An end is one frame: an entry, and a marker in each partition that has records of the transaction. One marker that is
-//! left in a segment tells how it ended. Otherwise what follows tells at least whether it did: nobody adds again what an open
-//! transaction spans, and its end has a marker for all that was open.
+//! A transaction ends in one frame: an entry, and a marker in each partition that has its records.
+//! Any marker that survives in a segment gives the outcome. Otherwise later frames at least show
+//! whether it ended: an open transaction never adds a partition twice, and its end has a marker for
+//! every partition with its records.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -27,24 +28,24 @@ type Place = (Arc<str>, u32);
 #[derive(Default)]
 struct Open {
     id: Option<Arc<str>>,
-    /// Where it has records, and from which offset on.
+    /// Its first offset in each partition.
     records: BTreeMap<Place, i64>,
-    /// Whether it had ended when its producer was heard of again.
+    /// Whether it had ended before its producer's next entry.
     had_ended: Option<bool>,
 }
 
 /// By the producer's id.
 type AllOpen = BTreeMap<i64, Open>;
 
-/// What comes behind the damage, up to the next one.
+/// What the WAL holds between this corrupt range and the next.
 struct Ahead {
     first: FirstOffsets,
-    /// Whether there is no next one.
+    /// Whether there is no further corrupt range.
     is_all: bool,
 }
 
-/// Ends the transactions that had ended in what the WAL has lost before the place where `scan` is: as their markers say, or
-/// by aborting them.
+/// Ends the transactions that ended in the lost frames before `scan`. Their markers decide the
+/// outcome. Without a marker they are aborted.
 pub(super) fn settle(
     storage: &dyn Storage,
     layout: &Layout,
@@ -82,14 +83,14 @@ pub(super) fn settle(
     Ok(())
 }
 
-/// What the segments say of the end of a transaction.
+/// What the segments show about the end of a transaction.
 #[derive(Default)]
 struct Found<'o> {
-    /// As the markers say, if one is left.
+    /// The outcome, if a marker survives.
     commits: Option<bool>,
-    /// Where the marker is lost, if there was one.
+    /// The partitions that may have lost their marker.
     unmarked: Vec<&'o Place>,
-    /// Whether a partition lacks nothing and has no marker.
+    /// Whether some partition is complete and has no marker.
     is_open: bool,
 }
 
@@ -104,7 +105,7 @@ fn find_ends<'o>(
     for (place, from) in &open.records {
         let to = match ahead.first.get(place) {
             Some(first) => *first,
-            // What comes first there is its marker.
+            // The producer's first marker in this partition belongs to this transaction.
             None if open.had_ended == Some(true) || ahead.is_all => i64::MAX,
             None => i64::MIN,
         };
@@ -139,7 +140,7 @@ fn all_open(tables: &Tables) -> AllOpen {
     all
 }
 
-/// Reads on to where each producer is heard of again.
+/// Reads ahead to each producer's next entry.
 fn look_ahead(
     mut scan: WalScan<'_>,
     tables: &Tables,
@@ -211,7 +212,8 @@ fn markers(mut data: &[u8]) -> impl Iterator<Item = i64> {
     markers.map(|header| header.producer_id)
 }
 
-/// Takes from the segments what the WAL has lost, up to the marker of a transaction. Answers whether that commits.
+/// Recovers the batches that the WAL lost from the segments, up to the transaction's marker.
+/// Returns whether that marker commits.
 fn find_end(
     storage: &dyn Storage,
     dirty: &mut Dirty,
@@ -233,8 +235,8 @@ fn find_end(
     Ok(Some(!is_aborted))
 }
 
-/// Writes a marker where the lost one stood: what the producer sends next would otherwise belong to the same transaction,
-/// for readers as well.
+/// Replaces a lost marker. Otherwise the log and its consumers would count the producer's next
+/// records as part of the same transaction.
 fn mark(
     storage: &dyn Storage,
     tables: &mut Tables,

@@ -1,5 +1,5 @@
-//! Topics and partitions that were made in what the WAL has lost. Their folders tell of them; unknown to the checkpoint, these would
-//! be removed by the next start, with whole records in them.
+//! Recovers, from their directories, the topics and partitions that lost WAL frames created. The
+//! checkpoint does not list them, so the next start would remove them with their intact records.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -15,16 +15,16 @@ use crate::tables::Tables;
 use crate::tables::topic::TopicOptions;
 use crate::wal::{Entry, WalScan};
 
-/// What the whole frames say of topics: no folder has to.
+/// The topics that intact frames describe, which need no recovery from directories.
 #[derive(Default)]
 pub(super) struct Spoken {
-    /// The most partitions of each.
+    /// The highest partition count of each topic.
     partitions: HashMap<Uuid, u32>,
     deleted: HashSet<Uuid>,
 }
 
 impl Spoken {
-    /// By all frames from where `scan` is.
+    /// Reads all frames from the position of `scan`.
     pub fn of(mut scan: WalScan<'_>) -> Result<Self, DiskError> {
         let mut spoken = Self::default();
         loop {
@@ -50,7 +50,8 @@ impl Spoken {
         }
     }
 
-    /// Makes what has a folder, and of which neither the tables know nor a frame speaks.
+    /// Creates the topics and partitions that have a directory but appear in neither the tables nor
+    /// a frame.
     pub fn adopt(
         &self,
         storage: &dyn Storage,
@@ -60,7 +61,7 @@ impl Spoken {
     ) -> Result<(), DiskError> {
         let all = layout.topics();
         let mut folders = storage.list(&all).during("list", &all)?;
-        // Of one name the oldest first.
+        // For each name, the oldest topic comes first.
         folders.sort_unstable();
         for folder in folders {
             let (Some(id), Some((name, _))) = (id_of(&folder), folder.rsplit_once('.')) else {
@@ -86,7 +87,8 @@ impl Spoken {
                         ..known.options.clone()
                     }
                 }
-                // It is as it is known; or an earlier one of that name, or one whose time has not come.
+                // This is the known topic, an older one with its name, or a newer one whose
+                // predecessor a later frame deletes.
                 Some(known) if known.id >= id || self.deleted.contains(&known.id) => continue,
                 _ => unconfigured(&folder, held, lost),
             };
@@ -97,7 +99,7 @@ impl Spoken {
     }
 }
 
-/// An older topic of this name was deleted, whatever is left of the frame that said so.
+/// Deletes an older topic with this name, in case the frame that deleted it is lost.
 pub(super) fn give_way(layout: &Layout, tables: &mut Tables, name: &Arc<str>, to: Uuid) {
     let known = tables.topics.get(name).map(|topic| topic.id);
     if let Some(id) = known.filter(|id| *id < to) {

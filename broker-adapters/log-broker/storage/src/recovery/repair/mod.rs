@@ -1,10 +1,11 @@
-//! Brings back a log that is damaged. Where its checkpoint cannot be read, what can still be read of it counts, and what it
-//! said of records is read from the segments again. What cannot be read of the records is given up, and nothing else.
+//! Repairs a corrupt log. If the checkpoint is unreadable, its intact parts are kept, and the state
+//! of the records is rebuilt from the segments. Only unreadable records are discarded.
 //!
-//! - `salvage`: the parts of the checkpoint that are whole.
-//! - `segments`: topics as their folders tell them, and `reading` a partition.
-//! - `wal`: what was written behind the checkpoint.
-//! - `ended`: transactions that may have ended in what is lost of that, and `made`: topics and partitions that began there.
+//! - `salvage`: the intact parts of the checkpoint.
+//! - `segments`: rebuilds topics from their directories, and `partition` rebuilds one partition.
+//! - `wal`: what was written after the checkpoint.
+//! - `transactions` and `topics`: the transactions that lost frames may have ended, and the topics
+//!   and partitions that they created.
 
 mod ended;
 mod made;
@@ -31,28 +32,28 @@ use crate::tables::producer::ProducerIds;
 use crate::tables::transaction::Transactions;
 use salvage::{Salvaged, salvage};
 
-/// Told of what producers had open.
+/// The report's line about open transactions.
 const ABORTED: &str = "producers' transactions that were open: they are aborted";
 
 /// What was kept and lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Repaired {
-    /// Where the checkpoint is now that could not be read.
+    /// The path of the copy of the unreadable checkpoint.
     pub set_aside: Option<PathBuf>,
-    /// Topics that are there.
+    /// Topics after the repair.
     pub topics: usize,
     /// Their partitions.
     pub partitions: usize,
-    /// Offsets of consumer groups that are there.
+    /// Consumer group offsets after the repair.
     pub group_offsets: usize,
-    /// Publishers that are there.
+    /// Publishers after the repair.
     pub publishers: usize,
-    /// What is not as it was, in words.
+    /// A description of each loss.
     pub lost: Vec<String>,
 }
 
-/// Brings back the log in a folder of the machine's file system, so that it can be opened and written to. `None` when
-/// there is nothing to do. Blocks for as long as it takes to read all records.
+/// Repairs the log in `dir`, so that it can be opened and written to. Returns `None` if it needs no
+/// repair. Blocks while it reads all records.
 ///
 /// # Errors
 /// When another process has it open, a newer release wrote it, or a file operation fails.
@@ -101,7 +102,7 @@ pub fn repair_on(storage: &dyn Storage, dir: &Path) -> Result<Option<Repaired>, 
     Ok(Some(repaired))
 }
 
-/// Gives up what is damaged of the WAL and of segments, where the checkpoint is whole.
+/// Discards the corrupt parts of the WAL and the segments, when the checkpoint is intact.
 fn repair_records(
     storage: &dyn Storage,
     layout: &Layout,
@@ -114,7 +115,7 @@ fn repair_records(
         return Ok(None);
     }
     let end = wal::go_on(storage, layout, state, &mut tables, &mut repaired.lost)?;
-    // Otherwise it is known where each partition ends, whatever a consumer says.
+    // With an intact WAL, each partition's end is known regardless of committed offsets.
     if is_wal_damaged {
         go_on_behind_consumers(storage, &mut tables, &mut repaired.lost)?;
     }
@@ -122,7 +123,7 @@ fn repair_records(
         repaired.lost.push(ABORTED.to_owned());
     }
     tables.position = end.unwrap_or(state.wal_position);
-    // Of the next generation: what is left of the frames behind it counts no more.
+    // The new generation invalidates the remaining frames.
     let (generation, file_bytes) = (state.generation + 1, state.wal_file_bytes);
     let state = State::of(&tables, state.log_id, generation, file_bytes);
     repaired.save(storage, layout, state)?;
@@ -130,14 +131,14 @@ fn repair_records(
 }
 
 impl Repaired {
-    /// Writes down what was lost, and makes it so.
+    /// Records the losses, then saves the repaired checkpoint.
     fn save(
         &mut self,
         storage: &dyn Storage,
         layout: &Layout,
         mut state: State,
     ) -> Result<(), DiskError> {
-        // All that the WAL has is in the segments now, and it may still be short.
+        // The segments now hold all of the WAL's data, and its file may still be truncated.
         state.wal_begun = false;
         let path = layout.repairs();
         let file = storage.open(&path, Mode::Write).during("create", &path)?;
@@ -161,7 +162,7 @@ impl Repaired {
     }
 }
 
-/// The bytes of the checkpoint, however many; none when it is gone.
+/// Reads the checkpoint without a size limit. Returns no bytes if it is missing.
 fn read_old(storage: &dyn Storage, layout: &Layout) -> Result<Vec<u8>, DiskError> {
     let path = layout.state();
     let file = match storage.open(&path, Mode::Read) {
@@ -172,7 +173,8 @@ fn read_old(storage: &dyn Storage, layout: &Layout) -> Result<Vec<u8>, DiskError
     crate::base::storage::read_all(&*file, u64::MAX).during("read", &path)
 }
 
-/// Whether all that the checkpoint said of records is whole: then the WAL goes on behind it.
+/// Whether the checkpoint's description of the records is intact, so that the WAL can be replayed
+/// on top of it.
 fn as_it_was(
     storage: &dyn Storage,
     layout: &Layout,
@@ -184,14 +186,15 @@ fn as_it_was(
     let all = layout.topics();
     let folders = storage.list(&all).during("list", &all)?;
     let folders: BTreeSet<Uuid> = folders.iter().filter_map(|name| id_of(name)).collect();
-    // One that the checkpoint does not name was made later: the WAL tells of it.
+    // A topic that the checkpoint does not list was created later, and is in the WAL.
     let known = |id: &Uuid| salvaged.topics.iter().any(|t| t.id == *id) || !salvaged.names(*id);
     let there = |id: &Uuid| folders.contains(id);
     let mut held = salvaged.topics.iter().filter(|t| t.has_segments());
     Ok(folders.iter().all(known) && held.all(|t| there(&t.id)))
 }
 
-/// A state that is made of the segments, and of the WAL if it is still known where that goes on behind the checkpoint.
+/// Rebuilds the state from the segments, and from the WAL if the checkpoint's WAL position is still
+/// known.
 fn anew(
     storage: &dyn Storage,
     layout: &Layout,
@@ -240,8 +243,8 @@ fn anew(
     Ok(State::of(&tables, log_id, 1, WAL_FILE_BYTES))
 }
 
-/// Aborts what producers had open: a part of it may be lost, and with it what says whose it was. They begin anew, so that none
-/// of them is told that it was committed. Answers whether there was anything.
+/// Aborts all open transactions, because their records or their owners may be lost. Producers must
+/// initialize again, so none sees such a transaction commit. Returns whether any was open.
 fn abort_transactions(tables: &mut Tables) -> bool {
     let mut had_open = tables.transactions.next_deadline_ms().is_some();
     for partition in tables.topics.values_mut().flat_map(|t| &mut t.partitions) {
@@ -252,7 +255,8 @@ fn abort_transactions(tables: &mut Tables) -> bool {
     had_open
 }
 
-/// What a group has committed was there once: its offsets are not given out again.
+/// Advances partitions to the groups' committed offsets. Those offsets once existed, and must not
+/// be reused.
 fn go_on_behind_consumers(
     storage: &dyn Storage,
     tables: &mut Tables,
@@ -280,7 +284,7 @@ fn go_on_behind_consumers(
     Ok(())
 }
 
-/// Keeps a copy of the checkpoint that could not be read. It stays in its place until another one is there.
+/// Copies the unreadable checkpoint. The original stays until the new one replaces it.
 fn set_aside(storage: &dyn Storage, layout: &Layout) -> Result<Option<PathBuf>, DiskError> {
     let old = read_old(storage, layout)?;
     if old.is_empty() {
@@ -300,7 +304,7 @@ fn set_aside(storage: &dyn Storage, layout: &Layout) -> Result<Option<PathBuf>, 
     }
 }
 
-/// The id in the name of a topic's folder.
+/// The id in the name of a topic's directory.
 fn id_of(folder: &str) -> Option<Uuid> {
     let (_, id) = folder.rsplit_once('.')?;
     Uuid::try_parse(id).ok()

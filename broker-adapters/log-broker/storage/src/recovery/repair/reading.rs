@@ -1,8 +1,7 @@
-//! A partition as its files tell it. What is whole of them is kept, also behind something that is not; in the place
-//! of what is gone stands a batch without records, so that readers pass it.
+//! Rebuilds a partition from its files. Intact batches are kept, even after a corrupt one. Empty
+//! batches cover the lost offsets, so that consumers skip them.
 //!
-//! No file is changed: what has to be left out of one is left out of a copy. So a repair that is broken off can begin
-//! anew.
+//! Files are copied and never changed in place, so an interrupted repair can start again.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -18,28 +17,28 @@ use crate::segment::reader::{ReadError, SegmentReader};
 use crate::tables::partition::{Partition, Segment, SegmentState};
 use crate::tables::producer::{Producer, Producers};
 
-/// So many batches without records stand for what is gone: each for up to 2³¹ offsets. A number that would need more
-/// is none that was ever given out.
+/// Most empty batches for one lost range, each covering up to 2³¹ offsets. An offset that would
+/// need more was never assigned.
 const GAP_BATCHES_MAX: i64 = 64;
 
-/// A partition that is read again.
+/// A partition that is being rebuilt.
 pub(super) struct Reading<'a> {
     storage: &'a dyn Storage,
     pub partition: Partition,
-    /// What producers did before this offset is known.
+    /// The producer state is known up to this offset.
     producers_to: i64,
-    /// Nothing is taken from there on.
+    /// Batches from this offset on are ignored.
     until: i64,
     /// Offsets whose records are gone.
     lost: Vec<Range<i64>>,
-    /// The first of them at which a transaction was open, of whose end nothing else tells.
+    /// The first lost offset at which a transaction with an unknown outcome was open.
     unsure_from: Option<i64>,
-    /// Whether anything is not as the checkpoint says.
+    /// Whether anything differs from the checkpoint.
     pub changed: bool,
 }
 
 impl<'a> Reading<'a> {
-    /// Of the partition in that folder, up to offset `until`.
+    /// Starts to rebuild the partition in `dir`, up to offset `until`.
     pub fn new(storage: &'a dyn Storage, dir: &Path, until: i64) -> Self {
         Self {
             storage,
@@ -55,14 +54,14 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Reads what the checkpoint knows of it. The last segment may have `grown` since.
+    /// Reads the segments that the checkpoint lists. The last may have `grown` since.
     pub fn known(&mut self, mut known: Partition, grown: bool) -> Result<(), DiskError> {
         self.partition.producers = std::mem::take(&mut known.producers);
         self.producers_to = known.end;
         (self.partition.start, self.partition.end) = (known.start, known.start);
         let states: Vec<_> = known.segments.into_iter().map(|s| s.state).collect();
         for (n, state) in states.iter().enumerate() {
-            // Retention or compaction took what was before it.
+            // Retention or compaction removed the earlier offsets.
             self.partition.end = state.base;
             self.add(state, grown && n + 1 == states.len())?;
         }
@@ -70,11 +69,11 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Reads the files that nobody has spoken of.
+    /// Reads the segment files that the checkpoint does not list.
     pub fn others(&mut self) -> Result<(), DiskError> {
         let dir = self.partition.dir.clone();
         let names = self.storage.list(&dir).during("list", &dir)?;
-        // Of one that was rewritten the last form counts.
+        // Use the latest rewrite of each segment.
         let mut files = BTreeMap::<i64, u32>::new();
         for (base, rewrites) in names.iter().filter_map(|name| segment_of(name)) {
             let known = files.entry(base).or_default();
@@ -86,7 +85,7 @@ impl<'a> Reading<'a> {
             if self.partition.segments.is_empty() && self.producers_to == i64::MIN {
                 (self.partition.start, self.partition.end) = (base, base);
             }
-            // What a rewritten one stands for may still be there.
+            // The sources of a rewritten segment may still exist.
             if base < self.partition.end {
                 continue;
             }
@@ -100,7 +99,7 @@ impl<'a> Reading<'a> {
         Ok(())
     }
 
-    /// Adds what is whole of a segment. When it is `open`, more may stand behind what is known of it.
+    /// Adds a segment's intact batches. An `open` segment may extend beyond its recorded size.
     fn add(&mut self, known: &SegmentState, open: bool) -> Result<(), DiskError> {
         let path = known.path(&self.partition.dir);
         let bytes = match self.storage.open(&path, Mode::Read) {
@@ -121,7 +120,7 @@ impl<'a> Reading<'a> {
             ..known.clone()
         };
         if open {
-            // Retention begins anew, for when it was appended is not known.
+            // The append time is unknown, so retention starts again.
             state.appended_ms = state.appended_ms.max(crate::wall_ms());
         }
         let (mut copy, mut is_torn) = (None, whole.bytes < known.bytes);
@@ -130,7 +129,8 @@ impl<'a> Reading<'a> {
             match reader.next() {
                 Ok(Some((header, _))) if header.base_offset >= self.until => break,
                 Ok(Some((header, _))) if !open && header.next_offset() > known.end => {
-                    // Another partition's file was put in its place: what follows has these offsets.
+                    // The file was replaced with another partition's: these offsets belong to a
+                    // later segment.
                     is_torn = true;
                     break;
                 }
@@ -176,7 +176,7 @@ impl<'a> Reading<'a> {
         }
         self.changed |= !open && state.bytes != known.bytes;
         if !is_torn {
-            // Compaction may have taken the last ones.
+            // Compaction may have removed the last records.
             state.end = state.end.max(known.end);
         }
         self.partition.end = state.end;
@@ -186,7 +186,7 @@ impl<'a> Reading<'a> {
         self.lose_to(known.end)
     }
 
-    /// The records from the end up to there are gone.
+    /// Marks the offsets from the current end up to `to` as lost.
     fn lose_to(&mut self, to: i64) -> Result<(), DiskError> {
         let gone = self.partition.end..to;
         if !gone.is_empty() {
@@ -204,7 +204,7 @@ impl<'a> Reading<'a> {
         self.lost.push(gone);
     }
 
-    /// Says what is lost of it.
+    /// Adds the partition's losses to `lost`.
     pub fn tell(&self, topic: &str, number: usize, lost: &mut Vec<String>) {
         lost.extend(told(topic, number, &self.lost));
         lost.extend(self.unsure_from.map(|offset| {
@@ -216,7 +216,7 @@ impl<'a> Reading<'a> {
     }
 }
 
-/// What is said of records that are gone.
+/// Describes the lost offsets for the report.
 pub(super) fn told(topic: &str, partition: usize, gone: &[Range<i64>]) -> Option<String> {
     let ranges: Vec<String> = gone
         .iter()
@@ -233,8 +233,8 @@ pub(super) fn told(topic: &str, partition: usize, gone: &[Range<i64>]) -> Option
     (!gone.is_empty()).then(|| format!("records of {topic}-{partition}: {ranges}"))
 }
 
-/// Has a partition go on at `to`: a consumer that is there already would otherwise miss what comes next. Readers pass what
-/// is missing.
+/// Advances a partition's end to `to`. Otherwise a consumer at that offset would miss the next
+/// records. Consumers skip the missing offsets.
 pub(super) fn pass(
     storage: &dyn Storage,
     partition: &mut Partition,
@@ -245,7 +245,7 @@ pub(super) fn pass(
     if gap.is_empty() {
         return Ok(());
     }
-    // Under a name that nothing else is appended to, whatever stands there.
+    // Use a file name that nothing appends to, whatever that file holds now.
     let last = partition.segments.last().map(|last| &last.state);
     let state = SegmentState {
         end: to,
@@ -265,13 +265,14 @@ pub(super) fn pass(
     Ok(())
 }
 
-/// Whether these offsets can have been given out: they are not too many to be true.
+/// Whether the range is small enough to have really been assigned.
 pub(super) fn may_be_gone(offsets: &Range<i64>) -> bool {
     offsets.end.saturating_sub(offsets.start) <= GAP_BATCHES_MAX * i64::from(i32::MAX)
 }
 
-/// Batches without records in the place of these offsets; none when they are too many to be true. The marker of an aborted
-/// transaction is made anew: readers skip all that its producer has written until they meet one.
+/// Returns empty batches that cover `offsets`, or none if the range is implausibly large. Abort
+/// markers are recreated, because consumers skip an aborted producer's records until they reach its
+/// marker.
 fn gap(offsets: &Range<i64>, producers: &Producers) -> Vec<u8> {
     let (mut batches, mut from) = (Vec::new(), offsets.start);
     if !may_be_gone(offsets) {
@@ -283,7 +284,7 @@ fn gap(offsets: &Range<i64>, producers: &Producers) -> Vec<u8> {
             without_records(&mut batches, from..at);
             let epoch = producers.get(id).map_or(0, |state| state.epoch);
             let marker = batches.len();
-            // Of no time, as all that stands for what is gone.
+            // No timestamp, like the other filler batches.
             write_marker(&mut batches, Producer { id, epoch }, false, -1);
             BatchHeader::stamp(&mut batches[marker..], at, 0);
             from = at + 1;
@@ -302,7 +303,7 @@ fn without_records(batches: &mut Vec<u8>, offsets: Range<i64>) {
     }
 }
 
-/// A segment that is being written, under another name until it is whole.
+/// A segment being written, under a temporary name until it is complete.
 struct Copy<'a> {
     storage: &'a dyn Storage,
     file: Arc<dyn File>,
@@ -311,7 +312,7 @@ struct Copy<'a> {
 }
 
 impl<'a> Copy<'a> {
-    /// Begins with so many bytes of the file at `from`.
+    /// Starts with the first `bytes` of the file `from`.
     fn begin(storage: &'a dyn Storage, from: &Path, bytes: u64) -> Result<Self, DiskError> {
         let path = from.with_extension("repaired");
         let file = storage.open(&path, Mode::Truncate);
@@ -350,7 +351,7 @@ impl<'a> Copy<'a> {
     }
 }
 
-/// First offset, and how often it was rewritten.
+/// Parses the base offset and the rewrite count from a file name.
 fn segment_of(name: &str) -> Option<(i64, u32)> {
     let stem = name.strip_suffix(".log")?;
     match stem.split_once('.') {

@@ -1,5 +1,5 @@
-//! The parts of a checkpoint that are whole. It is JSON, whose strings hold no quote that is not escaped: what
-//! looks like the beginning of an object is one.
+//! Extracts the intact parts of a corrupt checkpoint. JSON escapes every quote inside a string, so
+//! text that looks like the start of an object is one.
 
 use std::sync::Arc;
 
@@ -22,20 +22,20 @@ use crate::tables::weight;
 #[derive(Debug, Default)]
 pub(super) struct Salvaged {
     bytes: Vec<u8>,
-    /// Every byte is as it was written: then its numbers can be believed.
+    /// The checksum matches, so the numbers can be trusted.
     pub is_as_written: bool,
     pub head: Option<Head>,
     pub topics: Vec<TopicRecord>,
     pub broken_topics: Vec<BrokenTopic>,
     groups: Vec<CommitRecord>,
-    /// It ended before all of them.
+    /// The file is truncated before the groups.
     lacks_groups: bool,
     publishers: Vec<PublisherRecord>,
     owners: Option<Vec<(Arc<str>, Arc<str>)>>,
     notes: Option<Vec<(Arc<str>, Arc<str>)>>,
     producer_ids: Option<ProducerIds>,
     transactions: Vec<TransactionRecord>,
-    /// Of groups, publishers and transactional ids.
+    /// The number of unreadable groups, publishers and transactional ids.
     broken: usize,
 }
 
@@ -99,7 +99,8 @@ pub(super) fn salvage(read: Vec<u8>) -> Salvaged {
 }
 
 impl Salvaged {
-    /// Gives up the texts of offsets when there are more than a log takes: they made the checkpoint too large.
+    /// Discards the metadata of offsets if it exceeds the log's limit, because it made the
+    /// checkpoint too large.
     pub fn shed(&mut self, lost: &mut Vec<String>) {
         let weigh = |c: &CommitRecord| weight::offset(&c.group, &c.topic, &c.offset.metadata);
         if self.groups.iter().map(weigh).sum::<usize>() <= GROUP_OFFSETS_BYTES_MAX {
@@ -119,7 +120,7 @@ impl Salvaged {
         find(&self.bytes, id.to_string().as_bytes()).is_some()
     }
 
-    /// How a topic was configured, also when the rest of what was said of it cannot be read.
+    /// A topic's options, even if the rest of its record is unreadable.
     pub fn options(&self, id: Uuid) -> Option<TopicOptions> {
         let at = find(&self.bytes, id.to_string().as_bytes())?;
         field(&self.bytes[at..], "options")
@@ -136,7 +137,7 @@ impl Salvaged {
         Some(state)
     }
 
-    /// The checkpoint without what is broken of it.
+    /// The checkpoint without its corrupt parts.
     pub fn into_state(self, lost: &mut Vec<String>) -> State {
         self.tell(lost);
         let mut state = self.head().unwrap_or_else(|| State::fresh(0));
@@ -167,7 +168,7 @@ impl Salvaged {
         for (key, text) in self.notes.iter().flatten() {
             tables.notes.set(key, Some(text));
         }
-        // What the WAL says goes on from here.
+        // The WAL is replayed on top of this state.
         tables.transactions = Transactions::from_records(&self.transactions);
     }
 
@@ -212,7 +213,8 @@ fn format_of(bytes: &[u8]) -> Format {
     })
 }
 
-/// Every object that begins like this, and those that cannot be read, each up to where the next one begins.
+/// Parses every object that starts with `begins`. Also returns the unreadable ones, each up to the
+/// start of the next.
 fn objects<'a, T: DeserializeOwned>(json: &'a [u8], begins: &str) -> (Vec<T>, Vec<&'a [u8]>) {
     let (mut found, mut broken, mut at) = (Vec::new(), Vec::new(), 0);
     while let Some(next) = find(&json[at..], begins.as_bytes()) {
@@ -231,7 +233,8 @@ fn objects<'a, T: DeserializeOwned>(json: &'a [u8], begins: &str) -> (Vec<T>, Ve
     (found, broken)
 }
 
-/// Whether the field behind the notes follows those before them: otherwise their own name may be what is damaged.
+/// Whether the fields before and after the notes are adjacent. If not, the name of the notes' field
+/// may be corrupt.
 fn had_no_notes(json: &[u8]) -> bool {
     let before = field_and_rest(json, "owners").or_else(|| field_and_rest(json, "publishers"));
     before.is_some_and(|(IgnoredAny, rest)| rest.starts_with(br#","producer_ids":"#))

@@ -1,4 +1,4 @@
-//! Partitions as their files tell them.
+//! Rebuilds topics and partitions from their files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -17,7 +17,7 @@ use crate::tables::picture::PartitionRecord;
 use crate::tables::topic::TopicOptions;
 use crate::tables::{Tables, Topic};
 
-/// Every topic that has a folder, by name.
+/// Every topic that has a directory, by name.
 pub(super) fn topics(
     storage: &dyn Storage,
     layout: &Layout,
@@ -36,7 +36,7 @@ pub(super) fn topics(
         };
         let dir = all.join(&folder);
         let held = partitions_in(storage, &dir)?;
-        // What the folder says counts: a letter or a number of the checkpoint may be another one now.
+        // Trust the directory's name, because any character of the checkpoint may be corrupt.
         let mut records = salvaged.topics.iter();
         let record = records.find(|topic| layout.topic(&topic.name, id) == dir && topic.id == id);
         let options = record.map(|topic| TopicOptions {
@@ -49,7 +49,7 @@ pub(super) fn topics(
             Some(topic) => topic.name.clone(),
             None => folder.rsplit_once('.').map_or("", |(name, _)| name).into(),
         };
-        // A deleted one may still have its folder when there is another one of its name.
+        // A deleted topic's directory may remain after the topic was recreated.
         if record.is_none() && topics.contains_key(&name) {
             continue;
         }
@@ -82,7 +82,7 @@ pub(super) fn topics(
         }
         topics.insert(name, topic);
     }
-    // What was never written to, or is empty, may have no folder.
+    // What was never written to, or is empty, may have no directory.
     for record in salvaged.topics.iter().filter(|t| !t.has_segments()) {
         if !topics.contains_key(&record.name) {
             let mut topic = Topic::new(layout, &record.name, record.id, record.options.clone());
@@ -122,7 +122,7 @@ pub(super) fn topics(
     Ok(topics)
 }
 
-/// The folders of topics that had records, and of which none is there by their id or their name.
+/// The directories of topics that had records, but are found by neither id nor name.
 fn missing_folders(layout: &Layout, salvaged: &Salvaged, there: &[String]) -> Vec<String> {
     let parts = there.iter().filter_map(|folder| folder.rsplit_once('.'));
     let (names, ids): (BTreeSet<_>, BTreeSet<_>) = parts.unzip();
@@ -136,8 +136,8 @@ fn missing_folders(layout: &Layout, salvaged: &Salvaged, there: &[String]) -> Ve
     folders.collect()
 }
 
-/// Has a partition that was read from its files go on where the checkpoint says, up to offset `until`. Answers what the
-/// checkpoint knows before those files, and behind them.
+/// Advances a rebuilt partition to the checkpoint's end offset, at most to `until`. Returns the
+/// offsets that the checkpoint has before and after the files, which are lost.
 fn go_on_as_known(
     storage: &dyn Storage,
     partition: &mut Partition,
@@ -159,14 +159,14 @@ fn go_on_as_known(
     Ok(gone)
 }
 
-/// How many partitions a topic has at least, by its folder.
+/// How many partitions a topic has at least, by its directory.
 pub(super) fn partitions_in(storage: &dyn Storage, dir: &Path) -> Result<u32, DiskError> {
     let names = storage.list(dir).during("list", dir)?;
     let numbers = names.iter().filter_map(|name| name.parse::<u32>().ok());
     Ok(numbers.max().map_or(1, |last| last + 1))
 }
 
-/// The options of a topic of which nothing is left but its folder.
+/// The options of a topic of which nothing is left but its directory.
 pub(super) fn unconfigured(folder: &str, held: u32, lost: &mut Vec<String>) -> TopicOptions {
     lost.push(format!(
         "how the topic in {folder} was configured: it has the defaults and {held} partitions, as far \
@@ -179,7 +179,8 @@ pub(super) fn unconfigured(folder: &str, held: u32, lost: &mut Vec<String>) -> T
     }
 }
 
-/// Reads all that the checkpoint knows of records again, and gives up what is not whole. Whether there is any.
+/// Rereads every segment in the checkpoint, and discards corrupt batches. Returns whether there
+/// were any.
 pub(super) fn read_known(
     storage: &dyn Storage,
     tables: &mut Tables,
@@ -205,7 +206,7 @@ pub(super) fn read_known(
 }
 
 impl Partition {
-    /// It is empty, and its offsets go on: consumers know where they are.
+    /// An empty partition keeps its offsets, because consumers hold positions in it.
     fn go_on(&mut self, known: &PartitionRecord) {
         self.end = known.end.max(0);
         self.start = self.end;

@@ -1,4 +1,5 @@
-//! What the WAL has behind the checkpoint: after a loss of power the segments lack it.
+//! Replays the WAL after the checkpoint during a repair. After a power loss, the segments lack this
+//! data.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
@@ -25,8 +26,8 @@ use crate::writer::syncing::sync_dirty;
 /// By topic and partition.
 pub(super) type FirstOffsets = HashMap<(Arc<str>, u32), i64>;
 
-/// The first offset that the WAL has of each partition behind the place that `head` names: from there on the segments may
-/// have anything after a loss of power.
+/// Each partition's first offset in the WAL after the position in `head`. After a power loss,
+/// segments may hold garbage from there on.
 pub(super) fn first_offsets(
     storage: &dyn Storage,
     layout: &Layout,
@@ -40,7 +41,7 @@ pub(super) fn first_offsets(
     Ok(first)
 }
 
-/// Notes what an entry is the first to append to.
+/// Records an entry's offset if it is the first append to its partition.
 pub(super) fn note_first(first: &mut FirstOffsets, entry: Entry) {
     match entry {
         Entry::Append {
@@ -62,7 +63,8 @@ pub(super) fn take_run<'d>(data: &mut &'d [u8], data_len: u32) -> &'d [u8] {
     run
 }
 
-/// Whether the file that it goes on in is gone or short: then the segments alone tell what was written since.
+/// Whether the WAL file in which replay starts is missing or truncated. Only the segments then show
+/// what was written since.
 pub(super) fn lacks_beginning(
     storage: &dyn Storage,
     layout: &Layout,
@@ -72,7 +74,7 @@ pub(super) fn lacks_beginning(
     Ok(lacking.is_some())
 }
 
-/// Whether anything of it that was durable can no longer be read, or it names a segment that is not there.
+/// Whether a durable frame is unreadable, or refers to a missing segment.
 pub(super) fn is_damaged(
     storage: &dyn Storage,
     layout: &Layout,
@@ -89,7 +91,8 @@ pub(super) fn is_damaged(
     Ok(scan.damage()?.is_some())
 }
 
-/// Whether the file of a compacted segment is gone or short. What it was made of is there until the next checkpoint.
+/// Whether a compacted segment's file is missing or truncated. Its sources remain until the next
+/// checkpoint.
 fn lacks_segment(storage: &dyn Storage, layout: &Layout, entry: &Entry) -> Result<bool, DiskError> {
     let Entry::Compacted {
         topic,
@@ -105,8 +108,8 @@ fn lacks_segment(storage: &dyn Storage, layout: &Layout, entry: &Entry) -> Resul
     Ok(segment.bytes > 0 && damage.is_some())
 }
 
-/// Applies the frames behind the place that `head` names to tables that were made of the segments. Answers where they
-/// end, or `None` when there are none: then nothing shows that `head` is right.
+/// Replays the frames after the position in `head` into tables rebuilt from the segments. Returns
+/// their end, or `None` if there are none, in which case nothing confirms `head`.
 pub(super) fn go_on(
     storage: &dyn Storage,
     layout: &Layout,
@@ -147,7 +150,7 @@ pub(super) fn go_on(
                 make_up_for(layout, tables, &entry, &mut homeless);
             }
             match &entry {
-                // The files say what has come of it.
+                // The files already show the compaction's result.
                 Entry::Compacted { .. } => continue,
                 Entry::Append {
                     topic,
@@ -176,7 +179,7 @@ pub(super) fn go_on(
                 "all records of {topic}-{number}, which has no directory and whose creation is lost"
             )
         }));
-        // Nothing behind it may speak of what a partition got last.
+        // A partition's last append may be lost, with no later frame to reveal that.
         let topics = tables.topics.iter();
         let topics = topics.map(|(name, topic)| (name.clone(), topic.partitions.len() as u32));
         for (name, partitions) in topics.collect::<Vec<_>>() {
@@ -192,8 +195,8 @@ pub(super) fn go_on(
     Ok(end)
 }
 
-/// Does what must have been done in a frame that is lost, for this entry to follow. Notes the partitions that are appended to
-/// and `homeless`: nobody knows them.
+/// Applies the changes that this entry requires and that a lost frame must have made. If it appends
+/// to an unknown partition, adds that to `orphans`.
 fn make_up_for(
     layout: &Layout,
     tables: &mut Tables,
@@ -208,7 +211,8 @@ fn make_up_for(
         } if tables.partition(topic, *partition).is_none() => {
             homeless.insert((topic.clone(), *partition));
         }
-        // Or the offsets of its transactions would not count with their records. No transactional id outlasts the repair.
+        // Otherwise its transactions' offsets would not commit with their records. No transactional
+        // id survives the repair.
         Entry::TransactionAdd { id, .. } if tables.transactions.get(id).is_none() => {
             let nobody = Producer { id: -1, epoch: 0 };
             tables.transactions.init(id, nobody, None, 0, 0, &None);
@@ -266,13 +270,13 @@ pub(super) fn write(
     dirty.note(segments.touched, segments.dirs);
     tables.change(topic, number, |partition| {
         partition.extend(written.base, &written.file, written.data, crate::wall_ms());
-        // Few may be open at a time.
+        // Limit the number of open files.
         partition.close_idle();
     });
     Ok(())
 }
 
-/// Takes from the segments what the WAL has lost: it was written to both.
+/// Recovers the batches that the WAL lost from the segments, which received them too.
 fn catch_up(
     storage: &dyn Storage,
     dirty: &mut Dirty,
@@ -283,7 +287,7 @@ fn catch_up(
     Ok(())
 }
 
-/// The next batch of that. Whether there is one.
+/// Recovers the next such batch, and returns whether there was one.
 pub(super) fn catch_up_one(
     storage: &dyn Storage,
     dirty: &mut Dirty,
@@ -313,10 +317,10 @@ pub(super) fn catch_up_one(
     Ok(false)
 }
 
-/// A batch, and the file that it stands in.
+/// A batch and its file.
 type Stored = (Arc<dyn File>, Vec<u8>);
 
-/// The batch that may stand there.
+/// Reads the batch at position `at`, if there is one.
 fn batch_at(storage: &dyn Storage, path: &Path, at: u64) -> Result<Option<Stored>, DiskError> {
     let file = match storage.open(path, Mode::Read) {
         Ok(file) => file,

@@ -1,4 +1,4 @@
-//! How many aborted transactions there are of each owner: who aborts without end leaves room for others.
+//! Counts aborted transactions per owner, so that one user cannot exhaust the limit.
 
 use std::collections::HashMap;
 
@@ -7,7 +7,7 @@ use super::ids::{NOBODY, owner};
 use crate::limits::{ABORTED_TRANSACTIONS_MAX, TRANSACTIONAL_IDS_SHARES};
 use crate::tables::shares::share_of;
 
-/// Counted as they come. What has gone since counts until they are [counted anew](Aborts::count).
+/// Running counts. Removed transactions count until the next [recount](Aborts::count).
 #[derive(Debug, Default)]
 pub(crate) struct Aborts {
     all: usize,
@@ -15,7 +15,7 @@ pub(crate) struct Aborts {
 }
 
 impl Aborts {
-    /// Some more.
+    /// Adds newly aborted transactions.
     pub fn note(&mut self, aborted: &[Aborted]) {
         self.all += aborted.len();
         for run in aborted.chunk_by(|a, b| owner(a.producer_id) == owner(b.producer_id)) {
@@ -23,7 +23,7 @@ impl Aborts {
         }
     }
 
-    /// Counts those that there are, if some have gone.
+    /// Recounts, if some have been removed.
     pub fn count<'a>(&mut self, all: usize, partitions: impl Iterator<Item = &'a [Aborted]>) {
         if self.all != all {
             *self = Self::default();
@@ -31,7 +31,8 @@ impl Aborts {
         }
     }
 
-    /// Whether readers can be told of another one, and of one of whoever the producer belongs to. There are `all`.
+    /// Whether one more aborted transaction fits the total limit and the share of the producer's
+    /// owner. `all` is the current total.
     pub fn has_room(&self, producer_id: i64, all: usize) -> bool {
         let (max, owner) = (ABORTED_TRANSACTIONS_MAX, owner(producer_id));
         if owner == NOBODY {

@@ -1,5 +1,6 @@
-//! Producers that a partition knows no more, though the log may still know them: it forgot them, or was deleted with its
-//! topic. They have to begin anew there. Without this they would be taken for new ones whose first batch is on its way.
+//! Producers whose state in a partition was evicted, or deleted with its topic, though the log may
+//! still know them. They must restart their sequences there. Without this list they would look like
+//! new producers whose first batch is still in flight.
 
 use std::borrow::Borrow;
 use std::collections::HashMap;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use super::{Bounds, Producer};
 use crate::limits::PRODUCERS_MAX;
 
-/// Who, by topic.
+/// The evicted producers, by topic.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Bereft(HashMap<Arc<str>, HashMap<(u32, i64), Last>>);
 
@@ -20,11 +21,12 @@ struct Last {
     appended_ms: i64,
 }
 
-/// The form in a checkpoint: topic, partition, id and epoch of the producer, and when it last appended.
+/// The form in a checkpoint: topic, partition, id and epoch of the producer, and when it last
+/// appended.
 pub(crate) type BereftRecord = (Arc<str>, u32, i64, i16, i64);
 
 impl Bereft {
-    /// A partition no longer knows a producer that last appended then.
+    /// Records a producer's eviction from a partition.
     pub fn note(&mut self, topic: &Arc<str>, partition: u32, producer: Producer, appended_ms: i64) {
         let Producer { id, epoch } = producer;
         let last = Last { epoch, appended_ms };
@@ -32,15 +34,16 @@ impl Bereft {
         of_topic.insert((partition, id), last);
     }
 
-    /// Whether a producer has to begin anew in a partition. In a newer epoch it has.
+    /// Whether a producer must restart its sequences in a partition. A newer epoch has already done
+    /// so.
     pub fn has(&self, topic: &str, partition: u32, producer: Producer) -> bool {
         let of_topic = self.0.get(topic);
         let last = of_topic.and_then(|of_topic| of_topic.get(&(partition, producer.id)));
         last.is_some_and(|last| producer.epoch <= last.epoch)
     }
 
-    /// Forgets the producers that the log does not know either, and more while there are too many: first those of whoever
-    /// has most.
+    /// Removes the producers that the log no longer knows. If too many remain, removes more,
+    /// starting with the owner that has the most.
     pub fn bound(&mut self, knows: impl Fn(i64) -> bool) {
         self.retain(|id, _| knows(id));
         let all = || self.0.values().flatten();
@@ -59,7 +62,7 @@ impl Bereft {
         });
     }
 
-    /// What a checkpoint holds.
+    /// Converts to checkpoint records.
     pub fn records(&self) -> impl Iterator<Item = BereftRecord> {
         self.0.iter().flat_map(|(topic, of_topic)| {
             let each = of_topic.iter();
@@ -69,7 +72,7 @@ impl Bereft {
         })
     }
 
-    /// What a checkpoint held.
+    /// Restores from checkpoint records.
     pub fn from_records(records: impl IntoIterator<Item: Borrow<BereftRecord>>) -> Self {
         let mut all = Self::default();
         for record in records {

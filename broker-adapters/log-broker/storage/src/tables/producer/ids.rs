@@ -1,4 +1,4 @@
-//! The ids that are given out to producers.
+//! The ids that are issued to producers.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -7,31 +7,31 @@ use serde::{Deserialize, Serialize};
 use crate::base::checksum::crc32c;
 use crate::limits::{PRODUCER_ID_MAX, PRODUCER_IDS_A_SECOND, PRODUCERS_MAX, PRODUCERS_SHARES};
 
-/// An id's remainder by this tells whose it is, so that nothing has to be remembered of it: who knows another user's id
-/// could otherwise take his place, and what the other one sends would be dropped as a duplicate.
+/// An id modulo this identifies its owner, so no owner is stored. Without owners, one user could
+/// use another's id, and the victim's batches would be dropped as duplicates.
 const OWNERS: i64 = 1 << 16;
 
-/// Ids go up, and are never given out twice.
+/// Ids go up, and are never issued twice.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ProducerIds {
-    /// No id from this one on was given out.
+    /// No id from this one on was issued.
     next: i64,
-    /// Those given out lately, and when: their first batch may be on its way.
+    /// Recently issued ids with their times. Their first batch may still be in flight.
     recent: BTreeMap<i64, i64>,
-    /// The same, by whose they are.
+    /// The same ids, by owner.
     #[serde(skip)]
     owners: HashMap<i64, BTreeSet<i64>>,
-    /// When the last one was given out, or the log was opened, in ms.
+    /// When the last one was issued, or the log was opened, in ms.
     #[serde(default)]
     as_of_ms: Option<i64>,
-    /// Ids before this one do not tell whose they are; `None` in a checkpoint of a program that gave out no others.
+    /// Lower ids do not encode an owner. `None` in a checkpoint of a release whose ids never did.
     #[serde(default)]
     owned_from: Option<i64>,
 }
 
 impl ProducerIds {
-    /// The ids of a new log. They begin at a place of its own, so that a client that still has an
-    /// id of a log that stood here before is not taken for somebody else.
+    /// The ids of a new log. They start at a random value, so that a client with an id from an
+    /// earlier log at this address is not mistaken for another.
     pub fn fresh(random: u64) -> Self {
         Self {
             // Far below 2⁵³, up to which every client can represent them.
@@ -43,8 +43,8 @@ impl ProducerIds {
         }
     }
 
-    /// The log is opened. It may be a copy that was made some time ago, and since then the original has given out ids that
-    /// producers still have: so as many are passed over as it can have given out.
+    /// Skips ids when the log is opened. It may be an old copy, whose original has since issued ids
+    /// that are still in use. This skips as many as the original can have issued.
     pub fn resume(&mut self, wall_ms: i64) {
         // Ids of log format 1 have no owner. They include those replayed from the WAL.
         self.owned_from.get_or_insert(self.next);
@@ -65,7 +65,7 @@ impl ProducerIds {
     pub fn to_record(&self) -> Self {
         Self {
             recent: self.recent.clone(),
-            // It is made again of the others.
+            // Rebuilt from the other fields.
             owners: HashMap::new(),
             ..*self
         }
@@ -83,19 +83,19 @@ impl ProducerIds {
         }
     }
 
-    /// The next id for `user`, when `given` ones are about to be given out before it.
+    /// The next id for `user`, when `given` ones are about to be issued before it.
     pub fn next(&self, given: i64, user: Option<&str>) -> i64 {
         let free = (self.next + OWNERS - 1) / OWNERS + given;
         free * OWNERS + mark(user)
     }
 
-    /// Whether a user may produce with an id: it is his, or nobody's in particular.
+    /// Whether an id belongs to `user` or has no owner.
     pub fn may_use(&self, id: i64, user: &str) -> bool {
         let owned = self.owned_from.is_some_and(|from| id >= from);
         !owned || [NOBODY, mark(Some(user))].contains(&owner(id))
     }
 
-    /// Notes that `id` is given out.
+    /// Notes that `id` is issued.
     pub fn give(&mut self, id: i64, wall_ms: i64) {
         self.next = self.next.max(id + 1);
         self.as_of_ms = self.as_of_ms.max(Some(wall_ms));
@@ -122,12 +122,12 @@ impl ProducerIds {
         }
     }
 
-    /// Whether it was given out lately.
+    /// Whether it was issued recently.
     pub fn is_recent(&self, id: i64) -> bool {
         self.recent.contains_key(&id)
     }
 
-    /// Forgets those given out before `bound_ms`.
+    /// Forgets those issued before `bound_ms`.
     pub fn forget(&mut self, bound_ms: i64) {
         while let Some((&first, given_ms)) = self.recent.first_key_value()
             && *given_ms <= bound_ms
@@ -137,15 +137,15 @@ impl ProducerIds {
     }
 }
 
-/// Stands for whoever is not told from others.
+/// The owner tag of anonymous users.
 pub(super) const NOBODY: i64 = 0;
 
-/// Whose an id is.
+/// The owner tag in an id.
 pub(super) fn owner(id: i64) -> i64 {
     id % OWNERS
 }
 
-/// How an id tells whose it is.
+/// The owner tag of a user.
 fn mark(user: Option<&str>) -> i64 {
     user.map_or(NOBODY, |user| {
         1 + i64::from(crc32c(user.as_bytes())) % (OWNERS - 1)

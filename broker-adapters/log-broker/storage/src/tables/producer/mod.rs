@@ -1,13 +1,14 @@
-//! Producers with an id: what lets the log tell a batch that is sent again from a new one.
+//! Idempotent producers: the state that distinguishes a retried batch from a new one.
 //!
-//! - [`Producer`]: who appends.
+//! - [`Producer`]: an id and an epoch.
 //! - `sequence`: the last batches of one producer in one partition, and whether another one
 //!   follows.
 //! - `partition`: all producers of one partition, their open transactions, and those that were
 //!   aborted.
 //! - `pending`: what the frame that is being made will add.
-//! - `bereft`: those that a partition knows no more.
-//! - `ids`: those given out; `shares`: who gives way when there are too many; `aborts`: whose transactions were aborted.
+//! - `evicted`: the producers whose state a partition has dropped.
+//! - `ids`: issues ids; `shares`: chooses producers to evict; `aborts`: counts aborted transactions
+//!   per owner.
 
 mod aborts;
 mod bereft;
@@ -25,10 +26,10 @@ pub(crate) use pending::{Follows, Pending};
 pub(crate) use sequence::{ProducerBatch, ProducerState, Verdict};
 pub(crate) use shares::Bounds;
 
-/// One life of a producer. A newer epoch of the same id shuts out older ones.
+/// A producer's id and epoch. A newer epoch of the same id fences older ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Producer {
-    /// Its id, given out by [`crate::Log::init_producer`]: 0 or more.
+    /// Its id, issued by [`crate::Log::init_producer`]: 0 or more.
     pub id: i64,
     /// Its epoch: 0 or more.
     pub epoch: i16,
@@ -37,7 +38,7 @@ pub struct Producer {
 /// What a partition knows of a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerDescription {
-    /// Who.
+    /// The producer.
     pub producer: Producer,
     /// Sequence of its last record; `None` when this epoch has appended nothing.
     pub last_sequence: Option<i32>,

@@ -8,12 +8,12 @@ use serde::{Deserialize, Serialize};
 use super::{Bounds, Producer, ProducerBatch, ProducerDescription, ProducerState};
 use crate::batch::{BatchHeader, marker_commits};
 
-/// What a partition knows of its producers. Made of the batches that are durable, and of nothing
-/// else, so that replaying them makes it again.
+/// The producer state of a partition. It derives only from durable batches, so a replay rebuilds
+/// it.
 #[derive(Debug, Default)]
 pub(crate) struct Producers {
     by_id: HashMap<i64, ProducerState>,
-    /// Who has appended for the first time since it was asked.
+    /// The producers that first appended since the last `take_newcomers`.
     newcomers: Vec<i64>,
     /// First offset of each open transaction → its producer.
     open: BTreeMap<i64, i64>,
@@ -28,7 +28,7 @@ pub(crate) struct Aborted {
     pub first_offset: i64,
     /// Offset of the marker.
     pub last_offset: i64,
-    /// What was stable when it had been aborted: no later one begins before this.
+    /// The last stable offset after the abort. No transaction aborted later begins before it.
     pub stable: i64,
 }
 
@@ -85,7 +85,8 @@ impl Producers {
         }
     }
 
-    /// Takes every open transaction for aborted: nobody will end it. There are no markers, so that all is stable up to `end`.
+    /// Treats every open transaction as aborted, because nothing will end it. There are no markers,
+    /// so everything up to `end` is stable.
     pub fn abort_open(&mut self, end: i64) {
         while let Some((first_offset, id)) = self.open.pop_first() {
             if let Some(state) = self.by_id.get_mut(&id) {
@@ -95,7 +96,7 @@ impl Producers {
         }
     }
 
-    /// `end`: what is stable when nothing is open.
+    /// `end` is the last stable offset if no transaction is open.
     fn note_aborted(&mut self, producer_id: i64, first_offset: i64, last_offset: i64, end: i64) {
         self.aborted.push(Aborted {
             producer_id,
@@ -137,13 +138,14 @@ impl Producers {
         self.aborted.drain(..gone);
     }
 
-    /// Forgets the aborted transactions whose markers stood there: compaction has left nothing of them.
+    /// Removes the aborted transactions whose markers were in this range, after compaction removed
+    /// their records.
     pub fn forget_aborted(&mut self, markers: Range<i64>) {
         self.aborted.retain(|a| !markers.contains(&a.last_offset));
     }
 
-    /// Forgets the producers that have not appended since `bound_ms`, or have to give way, and have nothing open. `tell` is
-    /// told who, and when it last appended.
+    /// Evicts the producers without an open transaction that have been idle since `bound_ms` or
+    /// exceed their owner's share. Calls `on_evict` with each one and the time of its last append.
     pub fn forget_idle(
         &mut self,
         bound_ms: i64,
@@ -171,7 +173,7 @@ impl Producers {
         self.by_id.keys().copied()
     }
 
-    /// Who has appended for the first time since this was last asked.
+    /// Returns the producers that first appended since the last call.
     pub fn take_newcomers(&mut self) -> Vec<i64> {
         std::mem::take(&mut self.newcomers)
     }
@@ -195,7 +197,7 @@ impl Producers {
         all
     }
 
-    /// What a checkpoint holds.
+    /// Converts to checkpoint records.
     pub fn to_records(&self) -> (Vec<ProducerRecord>, Vec<Aborted>) {
         let record = |(&id, state): (&i64, &ProducerState)| ProducerRecord {
             id,
@@ -211,7 +213,7 @@ impl Producers {
         )
     }
 
-    /// What a checkpoint held.
+    /// Restores from checkpoint records.
     pub fn from_records(producers: &[ProducerRecord], aborted: &[Aborted]) -> Self {
         let mut all = Self {
             aborted: aborted.to_vec(),

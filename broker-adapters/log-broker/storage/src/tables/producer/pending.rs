@@ -1,5 +1,5 @@
-//! What the frame that is being made will add to what is known of producers, so that several batches
-//! of one producer share it.
+//! The producer state that the current frame will add. It lets several batches of one producer
+//! share a frame.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct Pending {
     transacting: BTreeSet<i64>,
     /// Transactional ids that a step changes.
     stepping: BTreeSet<Arc<str>>,
-    /// Producer ids that are given out.
+    /// Producer ids that are issued.
     given: i64,
 }
 
@@ -30,14 +30,14 @@ pub(crate) enum Follows {
     Stored {
         first_offset: i64,
     },
-    /// That can be told only when the frame is durable.
+    /// Undecided until the frame is durable.
     Later,
     No(AppendError),
 }
 
 impl Pending {
     /// Whether a batch is the next of its producer. One that follows a batch of the same frame may
-    /// join it; anything else that hangs on what is not durable yet has to wait.
+    /// join it; anything else that depends on what is not durable yet has to wait.
     pub fn judge(
         &self,
         tables: &Tables,
@@ -67,8 +67,8 @@ impl Pending {
         }
         match verdict {
             Verdict::Next => Follows::Yes,
-            // It was idle for so long that it is forgotten. Nothing is lost if a batch before this
-            // one is missing: its transaction cannot be committed then.
+            // The producer has expired. If an earlier batch is missing, nothing is lost, because
+            // its transaction then cannot commit.
             Verdict::Unknown
                 if batch.transactional
                     && tables.has_forgotten(topic, partition, batch.producer) =>
@@ -106,7 +106,7 @@ impl Pending {
         self.states.len()
     }
 
-    /// Whether a step hangs on what is not durable yet.
+    /// Whether a step depends on what is not durable yet.
     pub fn must_wait(&self, tables: &Tables, step: &Step) -> bool {
         let Some(id) = step.id() else {
             return false;
@@ -122,7 +122,7 @@ impl Pending {
             .next(self.given, step.user().map(|user| &**user))
     }
 
-    /// Notes a step that is part of the frame, and whether it gives out an id.
+    /// Notes a step that is part of the frame, and whether it issues an id.
     pub fn note_step(&mut self, step: &Step, gives_id: bool) {
         self.stepping.extend(step.id().cloned());
         self.given += i64::from(gives_id);
@@ -196,7 +196,7 @@ fn refusal(
             };
         }
         Verdict::OutOfOrder { expected } => expected,
-        // Its first batch is on its way, or was refused and comes again.
+        // Its first batch is still in flight, or was rejected and will be retried.
         Verdict::Unknown | Verdict::Next | Verdict::Duplicate { .. } => 0,
     };
     AppendError::OutOfOrder {

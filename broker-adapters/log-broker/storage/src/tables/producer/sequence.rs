@@ -7,7 +7,7 @@ use crate::limits::PRODUCER_BATCHES;
 /// Sequences count up to `i32::MAX`, and then from 0 again.
 const SEQUENCE_MASK: u32 = i32::MAX as u32;
 
-/// What a batch says about its producer.
+/// The producer fields of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerBatch {
     pub producer: Producer,
@@ -43,8 +43,8 @@ pub(crate) enum Verdict {
     Duplicate { first_offset: i64 },
     /// It was stored, so long ago that its offset is forgotten.
     Forgotten,
-    /// Its numbers stand for records of a transaction that has ended here. A client that gives up what it does not know to be
-    /// stored counts on from what it knows.
+    /// Its sequence numbers belong to a finished transaction. A client that abandons unacknowledged
+    /// batches continues from its last acknowledged sequence.
     Reused,
     /// A batch before it is missing.
     OutOfOrder { expected: i32 },
@@ -62,10 +62,10 @@ pub(crate) struct ProducerState {
     pub appended_ms: i64,
     /// First offset of its open transaction.
     pub transaction: Option<i64>,
-    /// Sequence with which that began. What lies before it and is not remembered never came: a client waits for all answers
-    /// before it ends a transaction.
+    /// The first sequence of that transaction. An earlier batch that is not remembered never
+    /// arrived, because a client waits for all responses before it ends a transaction.
     pub began: i32,
-    /// The last batches of this epoch, the newest at the end; the first `count` count.
+    /// The last batches of this epoch, oldest first. The first `count` are valid.
     marks: [Mark; PRODUCER_BATCHES],
     count: usize,
 }
@@ -115,7 +115,8 @@ impl ProducerState {
         if epoch > self.epoch || self.count == 0 {
             return Verdict::OutOfOrder { expected };
         }
-        // The first one of its transaction: a client waits for all answers before it ends one, and has none to repeat.
+        // A transaction's first batch cannot be a retry from the previous one, because a client
+        // waits for all responses before it ends a transaction.
         let begins = batch.transactional && self.transaction.is_none();
         if begins && is_before(batch.first, expected) {
             return Verdict::Reused;
@@ -125,7 +126,8 @@ impl ProducerState {
             let first_offset = mark.first_offset;
             return Verdict::Duplicate { first_offset };
         }
-        // Before the first of fewer there was none: what comes there was refused, and is not stored.
+        // Unless the window is full, no batch was dropped from it. An earlier batch was then
+        // rejected, not stored.
         let never_came = self.transaction.is_some() && is_before(batch.last, self.began);
         let forgets = self.count == PRODUCER_BATCHES && !never_came;
         if forgets && is_before(batch.last, self.marks[0].first) {
@@ -179,12 +181,12 @@ impl ProducerState {
     }
 }
 
-/// The sequence `records` behind `sequence`.
+/// The sequence `records` after `sequence`.
 pub(super) fn plus(sequence: i32, records: i32) -> i32 {
     ((sequence as u32).wrapping_add(records as u32) & SEQUENCE_MASK) as i32
 }
 
-/// Whether `a` comes before `b`: the shorter way around the circle goes up from it.
+/// Whether `a` precedes `b`, with wraparound.
 fn is_before(a: i32, b: i32) -> bool {
     let ahead = (b as u32).wrapping_sub(a as u32) & SEQUENCE_MASK;
     (1..=SEQUENCE_MASK / 2).contains(&ahead)
@@ -204,7 +206,7 @@ mod tests {
         }
     }
 
-    /// All batches ever stored, and no arithmetic on a circle: sequences are counted on.
+    /// A model that keeps every batch, and whose sequences never wrap.
     struct Model {
         epoch: i16,
         /// First sequence counted from `start`, records, first offset.
@@ -303,7 +305,7 @@ mod tests {
 
     #[test]
     fn a_batch_before_the_first_that_came_is_not_taken_for_stored() {
-        // The producer was forgotten, and its first batch after that was refused.
+        // The producer was forgotten, and its first batch after that was rejected.
         let mut state = ProducerState::new(0);
         state.push(&batch(0, 5, 1), 100);
         let refused = state.judge_known(&batch(0, 4, 1));
@@ -316,7 +318,7 @@ mod tests {
             transactional: true,
             ..batch(0, first, 1)
         };
-        // The producer was forgotten, and its first batch after that was refused.
+        // The producer was forgotten, and its first batch after that was rejected.
         let mut state = ProducerState::new(0);
         for n in 0..7 {
             state.push(&transactional(6 + n), i64::from(n));

@@ -1,16 +1,16 @@
-//! Who gives way when there are more producers than are remembered: those of whoever has most.
+//! Chooses producers to evict when there are too many, starting with the owner that has the most.
 
 use std::collections::HashMap;
 
 use super::ids::owner;
 
-/// Until when the producers of each owner must have been idle to be forgotten.
+/// For each owner, the time of last append up to which its producers are evicted.
 #[derive(Debug, Default)]
 pub(crate) struct Bounds(HashMap<i64, i64>);
 
 impl Bounds {
-    /// So that `goes` of these go, each an id with the time of its last append: of those who have most, the ones that have
-    /// been idle for longest.
+    /// Computes bounds that evict `goes` of the `idle` producers (id and time of last append): the
+    /// longest idle of the largest owners.
     pub fn new(idle: impl Iterator<Item = (i64, i64)>, goes: usize) -> Self {
         let mut owners = HashMap::<i64, Vec<i64>>::new();
         idle.for_each(|(id, ms)| owners.entry(owner(id)).or_default().push(ms));
@@ -36,7 +36,7 @@ impl Bounds {
         Self(bounds.collect())
     }
 
-    /// Whether a producer that last appended then is to be forgotten.
+    /// Whether to evict a producer that last appended at `appended_ms`.
     pub fn forget(&self, id: i64, appended_ms: i64) -> bool {
         self.0
             .get(&owner(id))

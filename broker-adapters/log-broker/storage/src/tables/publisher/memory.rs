@@ -11,8 +11,8 @@ use crate::limits::{PUBLISHER_BLOCK, PUBLISHER_RECORDS};
 
 /// At least the last [`PUBLISHER_RECORDS`] that were stored, less than twice as many.
 ///
-/// In blocks, the oldest first, each sorted. They are forgotten as a whole, and a checkpoint shares
-/// them, so that it takes no time while appends wait for it.
+/// They are kept in sorted blocks, oldest first. Blocks are evicted whole, and a checkpoint shares
+/// them, so appends never wait for a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Vec<Packed>", into = "Vec<Packed>")]
 pub(super) struct Memory {
@@ -29,7 +29,7 @@ impl Memory {
         self.records
     }
 
-    /// How many times something can be forgotten.
+    /// The number of blocks, which are the unit of eviction.
     pub fn blocks(&self) -> usize {
         self.blocks.len()
     }
@@ -55,14 +55,14 @@ impl Memory {
         }
     }
 
-    /// Forgets some of the oldest records, and answers how many.
+    /// Evicts some of the oldest records, and returns how many.
     pub fn forget_oldest(&mut self) -> usize {
         let forgotten = self.blocks.pop_front().map_or(0, |block| block.len());
         self.records -= forgotten;
         forgotten
     }
 
-    /// What has to be looked at for `sequences`: nothing, when all of them are newer, as usual.
+    /// The blocks to search for `sequences`. Usually all of those are newer, and there are none.
     pub fn near(&self, sequences: &[Sequence]) -> Near<'_> {
         let (mut lo, mut hi) = (i64::MAX, i64::MIN);
         for sequence in sequences {

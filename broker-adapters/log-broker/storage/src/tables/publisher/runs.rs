@@ -1,5 +1,4 @@
-//! Records of a publisher as they are written: numbers that follow one another cost nothing but the
-//! ids.
+//! Run-length encoding of a publisher's records. Consecutive seqs cost only their ids.
 //!
 //! ```text
 //! n u32, n × (redelivery u32, first seq i64, m u32, m × id u64)
@@ -32,7 +31,7 @@ pub(crate) fn put_runs(buf: &mut Vec<u8>, sequences: &[Sequence]) {
     }
 }
 
-/// Reads what [`put_runs`] wrote; `None` when it is cut.
+/// Reads what [`put_runs`] wrote; `None` when it is truncated.
 pub(crate) fn take_runs(rest: &mut &[u8]) -> Option<Vec<Sequence>> {
     let mut sequences = Vec::new();
     for _ in 0..u32::from_le_bytes(take(rest)?) {
@@ -55,7 +54,7 @@ fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
     Some(*field)
 }
 
-/// Sorted records as one text of a checkpoint.
+/// Sorted records as one string in a checkpoint.
 pub(super) struct Packed(pub Arc<Vec<Sequence>>);
 
 impl Serialize for Packed {

@@ -146,7 +146,7 @@ fn publish(tables: &mut Tables, user: Option<&str>, publisher: &str, count: i64)
 fn whoever_fills_the_memory_of_all_publishers_costs_nobody_what_he_has_just_stored() {
     const BATCH: i64 = 8_192;
     let all = PUBLISHERS_OF_USER_MAX;
-    // Where users are not told apart, too.
+    // This also holds without user identities.
     for [greedy, honest] in [[Some("greedy"), Some("honest")], [None, None]] {
         let mut tables = Tables::default();
         for n in 0..all {
@@ -181,16 +181,16 @@ fn a_checkpoint_gives_back_the_same_publisher() {
     assert_eq!(Publisher::from_record(&read), publisher);
 }
 
-/// One thing that happens to the store behind a publisher.
+/// An event in a publisher's store.
 #[derive(Clone, Debug)]
 enum Event {
-    /// So many new messages are published.
+    /// This many new messages are published.
     Publish(i64),
-    /// The last ones are published again: nobody knows what became of them.
+    /// The last messages are published again, because their outcome is unknown.
     Repeat(i64),
-    /// The store is set back by so many numbers, and gives them to other messages.
+    /// A restore moves the store back by this many seqs, which it then reuses.
     SetBack(i64),
-    /// Messages from before are asked for again.
+    /// Earlier messages are resent.
     Resend(i64),
 }
 
@@ -213,7 +213,7 @@ struct Model {
 }
 
 impl Model {
-    /// Holds a judgement against the plain truth; answers what is to be stored.
+    /// Compares a judgement with the model, and returns the records to store.
     fn check(&self, publication: &Publication, judgement: &Judgement) -> Vec<Sequence> {
         let lately = |s: &Sequence| {
             let known = self.stored.get(&s.place());
@@ -260,7 +260,7 @@ impl Model {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(24))]
 
-    /// As a relay does it: what is a duplicate is left out, and a fork ends the history's name.
+    /// Acts like a relay: it omits duplicates, and stops using the publisher's name after a fork.
     #[test]
     fn no_record_whose_id_is_new_is_ever_dropped(events in events(), counts in any::<bool>()) {
         let (mut publisher, mut model) = (Publisher::default(), Model::default());

@@ -11,7 +11,7 @@ use crate::tables::producer::Producer;
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// The transactional id cannot be.
+    /// The transactional id is empty or too long.
     #[error("use a transactional id of {bytes} bytes: it must have 1 to {limit}")]
     Id {
         /// Its length.
@@ -37,7 +37,7 @@ pub enum TransactionError {
         limits::TRANSACTIONAL_IDS_MAX
     )]
     TooManyIds,
-    /// One user has as many transactional ids, or as much open, as one may have.
+    /// A user has reached the limit of transactional ids or of open transaction state.
     #[error(
         "continue a transaction: user {user:?} has reached the per-user limit, with {} \
          transactional ids that take {} bytes of each checkpoint, including open transactions. \
@@ -48,7 +48,7 @@ pub enum TransactionError {
     TooMuchOfOne {
         /// The user.
         user: Arc<str>,
-        /// What he has.
+        /// The user's usage.
         taken: crate::Taken,
     },
     /// The transactional id is unknown, or belongs to another producer's id.
@@ -56,29 +56,29 @@ pub enum TransactionError {
     UnknownProducer {
         /// The transactional id.
         transactional_id: Arc<str>,
-        /// Who asked.
+        /// The requesting producer.
         producer: Producer,
     },
-    /// Somebody else has taken the transactional id since, or the transaction timed out.
+    /// Another producer has taken the transactional id since, or the transaction timed out.
     #[error(
         "use transactional id {transactional_id:?}: producer {producer:?} is fenced by {newer:?}"
     )]
     Fenced {
         /// The transactional id.
         transactional_id: Arc<str>,
-        /// Who asked.
+        /// The requesting producer.
         producer: Producer,
-        /// Who holds it.
+        /// The producer that holds the id.
         newer: Producer,
     },
-    /// It makes no sense now.
+    /// The request is invalid in the transaction's current state.
     #[error("{wish} the transaction of {transactional_id:?}: it is {state:?}")]
     State {
         /// The transactional id.
         transactional_id: Arc<str>,
-        /// Where it stands.
+        /// Its state.
         state: TransactionState,
-        /// What was asked.
+        /// The requested operation.
         wish: &'static str,
     },
     /// A partition does not exist. None was added.
@@ -89,7 +89,7 @@ pub enum TransactionError {
         /// The partition.
         partition: u32,
     },
-    /// The transaction has too many, or its end would not fit one frame of the log.
+    /// The transaction has too many partitions, or its end would not fit one frame of the log.
     #[error(
         "add partitions to the transaction of {transactional_id:?}: {partitions} are too many. \
          The limit is {}, and the transaction's markers must fit in one WAL file. Hint: split it \
@@ -113,14 +113,14 @@ pub enum TransactionError {
         /// The transactional id.
         transactional_id: Arc<str>,
     },
-    /// Transactional ids and open transactions take as much of a checkpoint as they may.
+    /// Transactional ids and open transactions have reached their size limit in the checkpoint.
     #[error(
         "continue a transaction: all transactions together have reached the limit of {} bytes per \
          checkpoint. Hint: end open transactions, and reuse transactional ids",
         limits::TRANSACTIONS_BYTES_MAX
     )]
     Full,
-    /// So many transactions were aborted, in all or of one user, that readers could not be told of more.
+    /// The total or per-user limit of remembered aborted transactions is reached.
     #[error(
         "add partitions to a transaction: too many aborted transactions are retained. The limit \
          is {} in total, and one user may use 1/{} of what other users leave. Hint: shorten the \
@@ -129,7 +129,7 @@ pub enum TransactionError {
         limits::TRANSACTIONAL_IDS_SHARES
     )]
     TooManyAborted,
-    /// The log does not take it.
+    /// The log rejected the write.
     #[error(transparent)]
     Append(#[from] AppendError),
 }

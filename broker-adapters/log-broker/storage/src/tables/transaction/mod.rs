@@ -1,13 +1,12 @@
-//! Transactions: records in several partitions, and offsets of groups, that count together or not
-//! at all.
+//! Transactions: records in several partitions, and offsets of groups, that commit atomically.
 //!
 //! - `table`: what is known of each transactional id. It changes by entries of durable frames only.
 //! - `partitions`: those that belong to one.
 //! - `step`: what a producer may do next, and which entries and markers that takes.
 //!
 //! The end of a transaction is one frame with the markers of all its partitions and the offsets of
-//! its groups. So there is no state between "ongoing" and "ended", and nothing to be resumed after a
-//! crash.
+//! its groups. So there is no state between "ongoing" and "ended", and nothing to be resumed after
+//! a crash.
 
 mod error;
 mod partitions;
@@ -22,7 +21,7 @@ pub use error::TransactionError;
 pub(crate) use step::{Decision, Limits, Step};
 pub(crate) use table::{Pictured, Transaction, TransactionRecord, Transactions};
 
-/// Where a transactional id stands.
+/// The state of a transactional id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionState {
     /// Its producer has begun none.
@@ -40,11 +39,11 @@ pub enum TransactionState {
 pub struct TransactionDescription {
     /// The id.
     pub transactional_id: Arc<str>,
-    /// Who holds it.
+    /// The producer that holds the id.
     pub producer: Producer,
-    /// Where it stands.
+    /// Its state.
     pub state: TransactionState,
-    /// A transaction that is open for so many ms is aborted.
+    /// A transaction that is open for this many ms is aborted.
     pub timeout_ms: u32,
     /// When the open transaction began, in ms of wall time.
     pub started_ms: Option<i64>,

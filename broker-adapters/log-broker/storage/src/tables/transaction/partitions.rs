@@ -7,19 +7,19 @@ use serde::{Deserialize, Serialize, Serializer};
 
 use crate::tables::weight;
 
-/// By topic: very many transactions can have a thousand each.
+/// Grouped by topic, because many transactions can have a thousand partitions each.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(from = "Read")]
 pub(crate) struct Partitions(ByTopic);
 
 type ByTopic = BTreeMap<Arc<str>, BTreeSet<u32>>;
 
-/// As checkpoints have them.
+/// The forms that checkpoints use.
 #[derive(Deserialize)]
 #[serde(untagged)]
 enum Read {
     ByTopic(ByTopic),
-    /// Of earlier programs.
+    /// Written by earlier releases.
     Each(Vec<(Arc<str>, u32)>),
 }
 
@@ -44,7 +44,7 @@ impl Serialize for Partitions {
 }
 
 impl Partitions {
-    /// Answers how much more they take of a checkpoint now.
+    /// Adds a partition, and returns the added checkpoint bytes.
     pub fn insert(&mut self, (topic, partition): &(Arc<str>, u32)) -> usize {
         if let Some(of_topic) = self.0.get_mut(topic) {
             return match of_topic.insert(*partition) {
@@ -56,7 +56,7 @@ impl Partitions {
         weight::partition(topic)
     }
 
-    /// What they take of a checkpoint.
+    /// Their size in a checkpoint.
     pub fn weigh(&self) -> usize {
         let topics = self.0.keys().map(|topic| weight::text(topic));
         topics.sum::<usize>() + self.len() * weight::PARTITION_BYTES

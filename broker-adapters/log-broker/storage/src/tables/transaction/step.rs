@@ -14,26 +14,26 @@ use crate::tables::shares::{Taken, share_of};
 use crate::tables::weight;
 use crate::wal::Entry;
 
-/// The last epoch of an id; the one behind it only ever shuts out its holder.
+/// The last usable epoch of an id. The one after it is only used for fencing.
 const EPOCH_MAX: i16 = i16::MAX - 1;
-/// Bytes of a frame that the end of a transaction needs for a partition, but for the topic's name:
-/// an entry and a marker.
+/// Bytes of a frame that the end of a transaction needs for a partition, except for the topic's
+/// name: an entry and a marker.
 const END_BYTES: usize = ENTRY_BYTES + 80;
 /// Bytes of a frame that it needs besides.
 const FIXED_BYTES: usize = 2 * (limits::TRANSACTIONAL_ID_BYTES_MAX + 64);
-/// Upper bound of the bytes of an append entry, but for the topic's name.
+/// Upper bound of the bytes of an append entry, except for the topic's name.
 const ENTRY_BYTES: usize = 32;
 
 /// One step of a producer.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Step {
-    /// A producer begins. What its transactional id had open is aborted, and whoever held it is shut
-    /// out.
+    /// Initializes a producer. This aborts its transactional id's open transaction, and fences the
+    /// previous producer.
     Init {
         id: Option<Arc<str>>,
         timeout_ms: u32,
         current: Option<Producer>,
-        /// Whose the id will be if it is new.
+        /// The owner of the id, if it is new.
         user: Option<Arc<str>>,
     },
     /// Partitions become part of the transaction, which may begin with them.
@@ -67,7 +67,7 @@ pub(crate) enum Step {
 
 /// What bounds a step.
 pub(crate) struct Limits {
-    /// The next producer id that may be given out.
+    /// The next producer id that may be issued.
     pub next_id: i64,
     /// Most bytes of a frame.
     pub frame_bytes: usize,
@@ -83,7 +83,7 @@ pub(crate) struct Decision {
     /// Where a marker is needed.
     pub markers: Vec<Marker>,
     pub entries: Vec<Entry>,
-    /// Who holds the id then.
+    /// The producer that holds the id after the step.
     pub producer: Producer,
 }
 
@@ -120,7 +120,7 @@ impl Step {
         }
     }
 
-    /// Who begins, where users are told apart.
+    /// The user that initializes the producer, if the server identifies users.
     pub fn user(&self) -> Option<&Arc<str>> {
         match self {
             Self::Init { user, .. } => user.as_ref(),
@@ -205,7 +205,7 @@ fn init(
     if let (Some(transaction), Some(current)) = (known, current)
         && current != transaction.producer
     {
-        // The answer to his first request was lost.
+        // A retry after a lost response.
         let again =
             transaction.previous == Some(current) && transaction.state == TransactionState::Empty;
         return if again {
@@ -219,7 +219,7 @@ fn init(
         if transaction.is_ongoing() {
             decision.markers = markers(tables, transaction, shut_out(transaction), false);
         }
-        // The log may have been restored since the id was used, and its next epochs be taken.
+        // The log may have been restored since the id's last use, so its next epochs may be in use.
         if transaction.producer.epoch < EPOCH_MAX && transaction.used_ms >= limits.opened_ms {
             decision.producer = shut_out(transaction);
             decision.entries.clear();
@@ -235,7 +235,7 @@ fn init(
     Ok(decision)
 }
 
-/// The holder of the epoch that shuts out the present one.
+/// The producer with the next epoch, which fences the current one.
 fn shut_out(transaction: &Transaction) -> Producer {
     Producer {
         epoch: transaction.producer.epoch.saturating_add(1),
@@ -251,7 +251,7 @@ fn held<'t>(
 ) -> Result<&'t Transaction, TransactionError> {
     match tables.transactions.get(id) {
         Some(t) if t.producer == producer => Ok(t),
-        // Ids go up: whoever has an earlier one held this one before.
+        // Producer ids increase, so a lower one belongs to a previous holder.
         Some(t) if producer.id <= t.producer.id => Err(fenced(id, producer, t)),
         _ => Err(TransactionError::UnknownProducer {
             transactional_id: id.clone(),
@@ -297,7 +297,7 @@ fn add_partitions(
     if !tables.aborts.has_room(producer.id, tables.census.aborted) {
         return Err(TransactionError::TooManyAborted);
     }
-    // The frame also holds the end itself, and the beginning of whoever shuts this producer out.
+    // The frame also holds the end entry, and the init entry of a producer that fences this one.
     let count = transaction.partitions.len() + new.len();
     if needed + FIXED_BYTES > limits.frame_bytes || count > limits::TRANSACTION_PARTITIONS_MAX {
         return Err(TransactionError::TooManyPartitions {
@@ -308,7 +308,7 @@ fn add_partitions(
     Ok(added(id, producer, new, Vec::new()))
 }
 
-/// Whether a checkpoint has room for so much more of transactions, and of those of `user`.
+/// Checks that the added transaction state fits the checkpoint's limit and the share of `user`.
 fn check_room(
     tables: &Tables,
     user: &Option<Arc<str>>,
@@ -422,7 +422,7 @@ fn end(tables: &Tables, id: &Arc<str>, producer: Producer, commits: bool) -> Dec
     let transaction = held(tables, id, producer)?;
     match (transaction.state, commits) {
         (TransactionState::Ongoing, _) => Ok(ended(tables, id, transaction, producer, commits)),
-        // The answer to the first request was lost.
+        // A retry after a lost response.
         (TransactionState::Committed, true) | (TransactionState::Aborted, false) => {
             Ok(nothing(producer))
         }
@@ -431,7 +431,7 @@ fn end(tables: &Tables, id: &Arc<str>, producer: Producer, commits: bool) -> Dec
     }
 }
 
-/// Its holder is shut out, so that what he still sends is not taken for a new transaction.
+/// Fences the producer, so that its remaining requests do not start a new transaction.
 fn time_out(tables: &Tables, id: &Arc<str>, now_ms: i64) -> Decided {
     match tables.transactions.get(id) {
         Some(t) if t.is_ongoing() && t.deadline_ms() <= now_ms => {

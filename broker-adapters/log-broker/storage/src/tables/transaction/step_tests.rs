@@ -135,7 +135,7 @@ fn transactions_take_no_more_of_a_checkpoint_than_they_may() {
         commits: vec![commit(u32::MAX)],
     };
     full(more, &tables);
-    // What ends makes room, and leaves nothing behind.
+    // Ending a transaction releases all of its usage.
     tables.transactions.end(&id, 0, false, 1);
     let left = weight::transactional_id("a", None);
     assert_eq!(tables.transactions.taken().bytes, left);
@@ -233,7 +233,7 @@ fn the_aborted_transactions_of_one_user_leave_room_for_those_of_others() {
     let refused = his.decide(&tables, &LIMITS);
     assert!(matches!(refused, Err(TransactionError::TooManyAborted)));
     others.decide(&tables, &LIMITS).expect("room for others");
-    // What retention has removed gives him room again.
+    // Retention frees the user's share.
     tables.change(&topic, 0, |partition| partition.producers.trim(1));
     tables.forget_idle_producers(i64::MIN);
     his.decide(&tables, &LIMITS).expect("room for one");

@@ -16,12 +16,12 @@ use crate::tables::weight;
 /// Every transactional id.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions {
-    /// Shared with the checkpoint that is being made; whoever changes one meanwhile copies it.
+    /// Shared with the running checkpoint, and copied on write.
     by_id: BTreeMap<Arc<str>, Arc<Transaction>>,
     by_producer: HashMap<i64, Arc<str>>,
     /// When each open transaction times out.
     deadlines: BTreeSet<(i64, Arc<str>)>,
-    /// Ids, and what they take of a checkpoint with what they have open.
+    /// The number of ids, and their checkpoint size including open transactions.
     shares: Shares,
     /// How many offsets wait for the ends of all open transactions.
     offset_count: usize,
@@ -30,10 +30,10 @@ pub(crate) struct Transactions {
 /// One transactional id.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Transaction {
-    /// The user who was the first to use the id, where users are told apart.
+    /// The user that first used the id, if the server identifies users.
     pub owner: Option<Arc<str>>,
     pub producer: Producer,
-    /// Who held the id before, if it was he who asked for the new epoch: he may ask again.
+    /// The previous holder, if it requested the new epoch itself. It may retry that request.
     pub previous: Option<Producer>,
     pub timeout_ms: u32,
     pub state: TransactionState,
@@ -45,11 +45,11 @@ pub(crate) struct Transaction {
     pub groups: BTreeSet<Arc<str>>,
     /// Offsets to be committed at the end.
     offsets: BTreeMap<OffsetKey, OffsetCommit>,
-    /// What the open transaction takes of a checkpoint.
+    /// The checkpoint size of the open transaction.
     bytes: usize,
 }
 
-/// Every transactional id as it was at one moment.
+/// A snapshot of all transactional ids.
 pub(crate) type Pictured = Vec<(Arc<str>, Arc<Transaction>)>;
 
 /// Group, topic and partition.
@@ -119,7 +119,7 @@ impl Transaction {
         self.partitions.weigh() + groups.chain(offsets).sum::<usize>()
     }
 
-    /// What the id takes with all that it has open.
+    /// The usage of the id, including its open transaction.
     fn taken(&self, id: &str) -> Taken {
         let bytes = weight::transactional_id(id, self.owner.as_deref()) + self.bytes;
         Taken { count: 1, bytes }
@@ -175,17 +175,17 @@ impl Transactions {
         Some((id, transaction))
     }
 
-    /// How many ids there are, and what they take of a checkpoint with what they have open.
+    /// The number of ids, and their checkpoint size including open transactions.
     pub fn taken(&self) -> Taken {
         self.shares.all()
     }
 
-    /// The same of one user.
+    /// The usage of one user.
     pub fn taken_by(&self, user: &Arc<str>) -> Taken {
         self.shares.of(Some(user))
     }
 
-    /// The same of all others.
+    /// The usage of all other users.
     pub fn taken_by_others(&self, user: &Arc<str>) -> Taken {
         self.shares.of_others(user)
     }
@@ -206,7 +206,8 @@ impl Transactions {
         ids.filter_map(|(_, id)| Some((id, self.get(id)?)))
     }
 
-    /// The offsets of these groups that wait for an open transaction to end: group, topic and partition.
+    /// The offsets of these groups that wait for an open transaction to end: group, topic and
+    /// partition.
     pub fn pending_offsets(
         &self,
         groups: &BTreeSet<Arc<str>>,
@@ -301,7 +302,7 @@ impl Transactions {
 
     /// A topic is deleted: nothing of it is part of a transaction any more.
     pub fn forget_topic(&mut self, name: &Arc<str>) {
-        // The others have nothing of any topic.
+        // Only open transactions refer to topics.
         for (_, id) in &self.deadlines {
             let Some(transaction) = self.by_id.get_mut(id).filter(|t| t.concerns(name)) else {
                 continue;
@@ -318,7 +319,7 @@ impl Transactions {
         }
     }
 
-    /// The transaction has ended. Answers the offsets to be committed.
+    /// The transaction has ended. Returns the offsets to be committed.
     pub fn end(
         &mut self,
         id: &Arc<str>,
@@ -377,14 +378,14 @@ impl Transactions {
         Some(transaction.describe(id))
     }
 
-    /// All of them as they are.
+    /// A snapshot of all ids.
     pub fn picture(&self) -> Pictured {
         let all = self.by_id.iter();
         all.map(|(id, transaction)| (id.clone(), transaction.clone()))
             .collect()
     }
 
-    /// What a checkpoint held.
+    /// Restores from checkpoint records.
     pub fn from_records(records: impl IntoIterator<Item: Borrow<TransactionRecord>>) -> Self {
         let mut all = Self::default();
         let producer = |(id, epoch)| Producer { id, epoch };

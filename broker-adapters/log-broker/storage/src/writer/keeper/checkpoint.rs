@@ -1,4 +1,4 @@
-//! Checkpoints: all that the WAL has is made durable elsewhere, and its files are given back.
+//! Checkpoints make the WAL's contents durable elsewhere, and release its files.
 
 use std::io::ErrorKind;
 use std::sync::PoisonError;
@@ -14,14 +14,14 @@ use crate::tables::{Aftermath, Tables};
 use crate::writer::syncing::{sync_files, sync_names};
 
 impl Keeper {
-    /// Whether the WAL is as large as it may be. The writer makes a checkpoint itself then, or waits for the one that is being
-    /// made: the keeper may be waiting for the writer.
+    /// Whether the WAL is as large as it may be. The writer makes a checkpoint itself then, or
+    /// waits for the one that is being made: the maintenance thread may be waiting for the writer.
     pub fn lacks_room(&self, position: u64) -> bool {
         position - self.progress().checkpointed >= self.options.wal_bytes_max
     }
 
-    /// Makes everything below the WAL's end durable in segments and state, and gives the WAL
-    /// files below it back. Does nothing when nothing was appended since the last one.
+    /// Makes everything below the WAL's end durable in segments and state, and releases the WAL
+    /// files below it. Does nothing when nothing was appended since the last one.
     pub fn checkpoint(&self) -> Result<(), AppendError> {
         let _one = self
             .checkpointing
@@ -38,12 +38,13 @@ impl Keeper {
 
     fn checkpoint_now(&self) -> Result<u64, AppendError> {
         self.shared.check_writable()?;
-        // Both as of the same frame: every write that the state speaks of is among the dirty files,
-        // and the state speaks of no file that is no longer needed.
+        // Take both as of the same frame, so that the dirty files cover every write in the state,
+        // and the state refers to no obsolete file.
         let (mut state, mut dirty) = {
             let tables = self.shared.tables();
             let mut progress = self.progress();
-            // A frame that was refused leaves its files too, and the next one may lack just these.
+            // A rejected frame also leaves files open, and the next frame may need those
+            // descriptors.
             let has_files = self.shared.dirty().open_files() > 0;
             if tables.position == progress.checkpointed && !progress.has_closed && !has_files {
                 return Ok(tables.position);
@@ -55,16 +56,17 @@ impl Keeper {
             (self.state(&tables), dirty)
         };
         state.topics = self.topics();
-        // Who was forgotten while they were looked at is in none of them.
+        // Producers that were evicted during the snapshot are in none of its partitions.
         state.bereft = Records::Now(self.shared.tables().bereft.clone());
         let synced = sync_files(&dirty);
-        // Before anything is opened: they may be all that the process can have.
+        // Close these before opening anything, because they may use all of the process's
+        // descriptors.
         dirty.files.clear();
         self.shared.dirty().being_synced = 0;
         let (storage, layout) = (&*self.shared.storage, &self.shared.layout);
         if let Err(error) = synced.and_then(|()| sync_names(storage, layout, &dirty)) {
             if error.is_out_of_files() {
-                // Of what could not be opened no sync was tried.
+                // The open failed, so no sync was attempted and a retry is safe.
                 self.shared.dirty().put_back(dirty);
                 return Err(AppendError::passing(error));
             }
@@ -74,14 +76,14 @@ impl Keeper {
         match state.save(storage, layout) {
             Ok(bytes) => self.progress().checkpoint_bytes = bytes,
             Err(error) => {
-                // The old checkpoint still stands, and the segments are synced: nothing is lost.
+                // The old checkpoint is still valid, and the segments are synced: nothing is lost.
                 self.shared.dirty().note_aftermath(Aftermath {
                     sealed: dirty.sealed,
                     unneeded: dirty.unneeded,
                     unneeded_dirs: dirty.unneeded_dirs,
                 });
                 return Err(match error.source.kind() {
-                    // It could not have been read again, and has not taken the old one's place.
+                    // The new checkpoint would be unreadable, so it has not replaced the old one.
                     ErrorKind::FileTooLarge | ErrorKind::InvalidData => {
                         AppendError::Checkpoint(error)
                     }
@@ -97,7 +99,7 @@ impl Keeper {
         Ok(state.wal_position)
     }
 
-    /// All topics as of when their picture was begun. Appends go on meanwhile.
+    /// All topics as of the start of the snapshot. Appends continue meanwhile.
     fn topics(&self) -> Vec<TopicRecord> {
         let look = || {
             let tables = self.shared.tables();
@@ -112,7 +114,7 @@ impl Keeper {
         }
     }
 
-    /// Topics are missing.
+    /// The state without its topics.
     fn state(&self, tables: &Tables) -> State {
         let identity = &self.shared.identity;
         let mut state = State::but_for_topics(
@@ -125,7 +127,7 @@ impl Keeper {
         state
     }
 
-    /// Saves indexes and removes files. Neither matters to anything but speed and room.
+    /// Saves indexes and removes files. This affects only speed and disk space.
     fn tidy(&self, dirty: Dirty) {
         let storage = &*self.shared.storage;
         for sealed in dirty.sealed {
