@@ -172,7 +172,7 @@ impl InboxBroker {
             }
             (AppendError::Denied(_), _) => {
                 ". Hint: grant this login the role outbox_relay in the consumer's database. On \
-                 MySQL, grant that database's operator role"
+                 MySQL, grant that database's relay role"
             }
             _ => "",
         };
