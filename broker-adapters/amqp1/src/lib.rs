@@ -8,12 +8,12 @@
 //! - `connect`: from options to an open connection.
 //! - `session`: that connection, with a link for each address of the server.
 //! - `link`: the link to one address.
-//! - `letter`: a message in AMQP's terms.
+//! - `encode`: a message in AMQP's terms.
 //! - `classify`: maps the server's responses to the port's outcomes.
 
 mod classify;
 mod connect;
-mod letter;
+mod encode;
 mod link;
 mod options;
 mod publish;

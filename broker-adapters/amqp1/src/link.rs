@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 use crate::classify::{Verdict, unattached, unsent, verdict};
 use crate::connect::{Line, begin};
-use crate::letter::Letter;
+use crate::encode::Letter;
 use crate::options::{Kind, Options};
 
 /// A message that awaits the server's outcome.

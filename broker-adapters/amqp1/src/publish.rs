@@ -13,7 +13,7 @@ use rustls::ClientConfig;
 use tokio::sync::Semaphore;
 
 use crate::classify::Verdict;
-use crate::letter::Letter;
+use crate::encode::Letter;
 use crate::options::Options;
 use crate::session::{Call, LINKS_MAX, Session};
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::classify::Verdict;
 use crate::connect::{CONNECTED_WITHIN, begin, connect};
-use crate::letter::Letter;
+use crate::encode::Letter;
 use crate::link::{Door, Link};
 use crate::options::Options;
 

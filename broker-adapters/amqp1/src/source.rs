@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use crate::classify::said;
 use crate::connect::{CONNECTED_WITHIN, Line, begin, connect};
-use crate::letter::opened;
+use crate::encode::opened;
 use crate::options::{Kind, Options};
 
 /// How long the server may take to process acknowledgements. The rest is redelivered.

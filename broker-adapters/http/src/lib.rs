@@ -8,9 +8,9 @@
 //! - `publish`: the broker, with `client` for a single request and `classify` for its failure.
 //! - `slots`: the concurrency of each URL and server, and `budget`: that of the process.
 
+mod budget;
 mod classify;
 mod client;
-mod crowd;
 mod options;
 mod private;
 mod publish;

@@ -14,7 +14,7 @@ use reqwest::Url;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tokio::time::timeout;
 
-use crate::crowd::{Call, Member};
+use crate::budget::{Call, Member};
 
 /// A request without a response for this long is slow.
 const SLOW: Duration = Duration::from_secs(1);

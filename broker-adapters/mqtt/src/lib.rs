@@ -4,11 +4,11 @@
 //! - `options`: from an address to checked options.
 //! - `publish`: the `Broker` implementation.
 //! - `session`: one connection, and the task that drives it.
-//! - `letter`: a message in MQTT's terms.
+//! - `encode`: a message in MQTT's terms.
 //! - `classify`: the reason codes of acknowledgements in the port's terms.
 
 mod classify;
-mod letter;
+mod encode;
 mod options;
 mod publish;
 mod session;

@@ -12,7 +12,7 @@ use rustls::ClientConfig;
 use tokio::sync::Mutex;
 
 use crate::classify::Verdict;
-use crate::letter::Letter;
+use crate::encode::Letter;
 use crate::options::Options;
 use crate::session::{Problem, Session};
 

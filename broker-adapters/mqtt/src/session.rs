@@ -21,7 +21,7 @@ use tokio::time::timeout;
 use uuid::Uuid;
 
 use crate::classify::{Size, Verdict, acknowledged, is_too_large, received};
-use crate::letter::Letter;
+use crate::encode::Letter;
 use crate::options::Options;
 
 /// The total timeout for connecting and authenticating, across all servers.

@@ -13,12 +13,12 @@
 //! - [`headers`]: CloudEvents attributes and other headers in characters that NATS takes.
 
 mod classify;
+mod cursor;
 pub mod headers;
 mod ids;
 mod link;
 mod options;
 mod publish;
-mod reading;
 mod shelf;
 mod source;
 

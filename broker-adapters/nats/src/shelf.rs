@@ -14,8 +14,8 @@ use outbox_core::{Absence, Pending, SourceError, TopicPartition};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
+use crate::cursor::Reading;
 use crate::options::Options;
-use crate::reading::Reading;
 use crate::source::{NatsSource, outage};
 
 /// The poll interval and the timeout for a lagging replica.

@@ -23,8 +23,8 @@ use serde_json::{Value, json};
 use tokio::sync::{Mutex, OnceCell};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::cursor::Reading;
 use crate::options::Options;
-use crate::reading::Reading;
 
 const BUCKET: &str = "outbox-offsets";
 const ANSWERED_WITHIN: Duration = Duration::from_secs(5);

@@ -10,14 +10,14 @@
 //! - `connection`: one connection for many calls, whose silence is noticed; `client` keeps one of
 //!   them open.
 //! - `protocol`: the messages of the calls. `classify` says what their errors mean.
-//! - `letter`: a message in Pub/Sub's terms, and back.
+//! - `encode`: a message in Pub/Sub's terms, and back.
 //! - `publish`: the broker. `source`: a subscription, for consumers.
 
 mod classify;
 mod client;
 mod connection;
 mod credentials;
-mod letter;
+mod encode;
 mod options;
 mod protocol;
 mod proxy;

@@ -20,7 +20,7 @@ use tonic::Code;
 
 use crate::classify::{Blame, Refusal};
 use crate::client::{Client, Session};
-use crate::letter::letter;
+use crate::encode::letter;
 use crate::options::Options;
 use crate::protocol::{GetTopic, Publish, TestIamPermissions};
 

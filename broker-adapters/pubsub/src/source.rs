@@ -16,7 +16,7 @@ use tonic::Code;
 
 use crate::classify::Refusal;
 use crate::client::Client;
-use crate::letter::opened;
+use crate::encode::opened;
 use crate::protocol::{Acknowledge, Call, ModifyAckDeadline, Pull};
 
 /// Deliveries named in one request: it may have 512 KiB.

@@ -18,7 +18,7 @@ use tokio::sync::{RwLock, RwLockReadGuard, SemaphorePermit, watch};
 use tokio::task::yield_now;
 
 use crate::classify::{Trouble, trouble};
-use crate::letter::Letter;
+use crate::encode::Letter;
 use crate::session::{Line, Session, lock};
 
 /// The server's response to one message.

@@ -6,14 +6,14 @@
 //! - `source`: one queue, for consumers.
 //! - `connect`: from options to an open connection.
 //! - `session`: that connection, with a channel for each exchange.
-//! - `letter`: a message in AMQP's terms.
+//! - `encode`: a message in AMQP's terms.
 //! - `call`: one batch in flight, and its confirmations.
 //! - `classify`: the client's errors in the port's terms.
 
 mod call;
 mod classify;
 mod connect;
-mod letter;
+mod encode;
 mod options;
 mod publish;
 mod session;

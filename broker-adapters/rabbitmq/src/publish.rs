@@ -15,7 +15,7 @@ use outbox_core::{
 use crate::call::{Call, Receipt};
 use crate::classify::{Trouble, failure, is_denied};
 use crate::connect::connect;
-use crate::letter::Letter;
+use crate::encode::Letter;
 use crate::options::Options;
 use crate::session::Session;
 

@@ -21,7 +21,7 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use crate::connect::connect;
-use crate::letter::opened;
+use crate::encode::opened;
 use crate::options::Options;
 
 /// The timeout of a graceful close. The server also detects a dropped connection.

@@ -4,14 +4,14 @@
 //! - `options`: from an address to checked options, and the names of topics.
 //! - `publish`: the `Broker` implementation.
 //! - `source`: one topic, for consumers, as a `member` of their group.
-//! - `letter`: a message in RocketMQ's terms.
+//! - `encode`: a message in RocketMQ's terms.
 //! - `classify`: its refusals in the port's terms.
 //! - `client`: the proxy's RPCs, with `proto` for their messages and `grpc` for the transport.
 
 mod classify;
 mod client;
+mod encode;
 mod grpc;
-mod letter;
 mod member;
 mod options;
 mod proto;

@@ -13,8 +13,8 @@ use tokio_rustls::TlsConnector;
 
 use crate::classify::{Refusal, done};
 use crate::client::{ANSWERED_WITHIN, Client, silent};
+use crate::encode::opened;
 use crate::grpc::{Call, Unanswered};
-use crate::letter::opened;
 use crate::options::Options;
 use crate::proto::{
     AckMessageEntry, AckMessageRequest, Answer, ChangeInvisibleDurationRequest,

@@ -15,7 +15,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::classify::{Blame, Refusal};
 use crate::client::{ANSWERED_WITHIN, Client, silent};
-use crate::letter::letter;
+use crate::encode::letter;
 use crate::options::Options;
 use crate::proto::{FIFO, MessageQueue, NORMAL};
 

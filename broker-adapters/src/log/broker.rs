@@ -14,8 +14,8 @@ use outbox_core::{
 use outbox_log_broker::batch::{BatchEncoder, RecordFields, record_bytes};
 use outbox_log_broker::{Append, Log, Publication, Sequence, Slice, TopicOptions, limits};
 
+use super::backend::{Home, Stored, passing, permanent};
 use super::headers::HeaderWriter;
-use super::home::{Home, Stored, passing, permanent};
 use super::records::content;
 
 /// The target size of a record batch, in bytes. A consumer decodes a batch from its start, so large

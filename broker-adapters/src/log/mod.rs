@@ -2,10 +2,10 @@
 //! Kafka lays them out.
 
 mod address;
+mod backend;
 mod broker;
 mod headers;
 mod held;
-mod home;
 mod open;
 mod records;
 mod remote;

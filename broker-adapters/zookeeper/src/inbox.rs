@@ -8,9 +8,9 @@ use outbox_core::InboxError;
 use uuid::Uuid;
 use zookeeper_client::{Client, CreateMode, Error, MultiWriteError};
 
-use crate::letter::letter;
-use crate::old::remove_old;
-use crate::places::{Places, days, first_day};
+use crate::dead_letter::letter;
+use crate::paths::{Places, days, first_day};
+use crate::prune::remove_old;
 use crate::session::{Session, is_away};
 
 /// Remembers in ZooKeeper which messages a consumer has applied. Its address is

@@ -7,10 +7,10 @@
 //! - `dead_letter`: a dead letter as JSON.
 //! - `prune`: removes the marks of expired days.
 
+mod dead_letter;
 mod inbox;
-mod letter;
-mod old;
-mod places;
+mod paths;
+mod prune;
 mod session;
 
 pub use inbox::{ZookeeperClaim, ZookeeperInbox, ZookeeperMarks};

@@ -10,10 +10,10 @@
 
 mod drain;
 mod membership;
-mod onlooker;
+mod read_only;
 mod readahead;
 mod source;
 
 pub use drain::{Drain, DrainError, DrainPlan, DrainStep};
-pub use onlooker::Onlooker;
+pub use read_only::Onlooker;
 pub use source::RemoteLogSource;

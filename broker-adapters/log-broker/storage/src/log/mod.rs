@@ -31,7 +31,7 @@ use crate::tables::Tables;
 use crate::tables::shared::Shared;
 use crate::wal::{Entry, Wal, WalFiles};
 use crate::writer::deadlines::Deadlines;
-use crate::writer::keeper::{Keeper, KeeperOptions};
+use crate::writer::maintenance::{Keeper, KeeperOptions};
 use crate::writer::{Request, Writer};
 
 /// The queue counts bytes in units of this, because a semaphore counts to 2³² at most.

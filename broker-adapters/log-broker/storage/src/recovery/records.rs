@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::recovery::state::CommitRecord;
 use crate::tables::offsets::Group;
-use crate::tables::pieces::Pieces;
 use crate::tables::producer::{Bereft, BereftRecord};
+use crate::tables::sharded_map::Pieces;
 use crate::tables::transaction::{Pictured, TransactionRecord};
 
 /// Either records that were loaded, or a snapshot that yields them one at a time, so that they are

@@ -20,10 +20,10 @@ use crate::limits::{CHECKPOINT_FILE_BYTES_MAX, SYNC_BYTES};
 use crate::recovery::records::Records;
 use crate::tables::groups::CommittedOffset;
 use crate::tables::offsets::Group;
-use crate::tables::picture::{Picture, TopicRecord};
-use crate::tables::pieces::Pieces;
 use crate::tables::producer::{Bereft, BereftRecord, ProducerIds};
 use crate::tables::publisher::{Publisher, PublisherRecord};
+use crate::tables::sharded_map::Pieces;
+use crate::tables::snapshot::{Picture, TopicRecord};
 use crate::tables::transaction::{Pictured, TransactionRecord, Transactions};
 use crate::tables::{Tables, Topic};
 

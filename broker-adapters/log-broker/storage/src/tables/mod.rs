@@ -1,17 +1,17 @@
 //! Everything the log knows, in memory: what is durable, and nothing else.
 
-pub(crate) mod census;
 pub(crate) mod checks;
+pub(crate) mod counts;
 pub(crate) mod groups;
 pub(crate) mod notes;
 pub(crate) mod offsets;
 pub(crate) mod partition;
-pub(crate) mod picture;
-pub(crate) mod pieces;
 pub(crate) mod producer;
 pub(crate) mod publisher;
+pub(crate) mod sharded_map;
 pub(crate) mod shared;
 pub(crate) mod shares;
+pub(crate) mod snapshot;
 pub(crate) mod topic;
 pub(crate) mod transaction;
 pub(crate) mod weight;
@@ -25,14 +25,14 @@ use uuid::Uuid;
 use crate::base::layout::Layout;
 use crate::base::storage::File;
 use crate::limits::{PRODUCERS_MAX, PUBLISHERS_RECORDS_MAX, SEGMENTS_MAX};
-use crate::tables::census::Census;
+use crate::tables::counts::Census;
 use crate::tables::groups::{CommittedOffset, OffsetCommit};
 use crate::tables::notes::Notes;
 use crate::tables::offsets::Offsets;
 use crate::tables::partition::{Partition, SealedIndex};
-use crate::tables::picture::Picture;
 use crate::tables::producer::{Aborts, Bereft, Bounds, Producer, ProducerIds};
 use crate::tables::publisher::{Publisher, bound_memories};
+use crate::tables::snapshot::Picture;
 use crate::tables::topic::TopicOptions;
 use crate::tables::transaction::Transactions;
 use crate::wal::Entry;

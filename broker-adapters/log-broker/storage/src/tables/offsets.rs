@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use crate::tables::groups::CommittedOffset;
-use crate::tables::pieces::Pieces;
+use crate::tables::sharded_map::Pieces;
 use crate::tables::shares::{Shares, Taken};
 use crate::tables::weight;
 

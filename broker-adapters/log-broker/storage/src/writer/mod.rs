@@ -7,7 +7,7 @@
 mod ahead;
 pub(crate) mod deadlines;
 mod group;
-pub(crate) mod keeper;
+pub(crate) mod maintenance;
 mod request;
 mod retention;
 mod store;
@@ -33,7 +33,7 @@ use crate::tables::topic::{Flush, Timestamps};
 use crate::tables::transaction::{Limits, Step};
 use crate::wal::{Entry, Wal};
 use crate::writer::deadlines::Deadlines;
-use crate::writer::keeper::Keeper;
+use crate::writer::maintenance::Keeper;
 
 pub use request::Appended;
 pub(crate) use request::{AppendRequest, Place, Request, Run};

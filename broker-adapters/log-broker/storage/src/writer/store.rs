@@ -10,7 +10,7 @@ use crate::tables::partition::Partition;
 use crate::wal::{Entry, FRAME_HEADER_BYTES, WalError};
 use crate::writer::Writer;
 use crate::writer::group::{Group, write_segments};
-use crate::writer::keeper::Growth;
+use crate::writer::maintenance::Growth;
 
 impl Writer {
     /// Makes the group durable, makes it visible, then replies.

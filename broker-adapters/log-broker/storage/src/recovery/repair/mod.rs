@@ -7,11 +7,11 @@
 //! - `transactions` and `topics`: the transactions that lost frames may have ended, and the topics
 //!   and partitions that they created.
 
-mod ended;
-mod made;
-mod reading;
+mod partition;
 mod salvage;
 mod segments;
+mod topics;
+mod transactions;
 mod wal;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -266,7 +266,7 @@ fn go_on_behind_consumers(
     for ((topic, number), offset) in tables.groups.iter().flat_map(|(_, offsets)| offsets) {
         // A consumer may commit any number, also one that no record will ever have.
         let end = tables.partition(topic, *number).map_or(0, |p| p.end);
-        if reading::may_be_gone(&(end..offset.next_offset)) {
+        if partition::may_be_gone(&(end..offset.next_offset)) {
             let next = read.entry((topic.clone(), *number)).or_default();
             *next = offset.next_offset.max(*next);
         }
@@ -276,9 +276,9 @@ fn go_on_behind_consumers(
         let partition = topic.and_then(|t| t.partitions.get_mut(number as usize));
         if let Some(partition) = partition.filter(|p| p.end < next) {
             let gone = partition.end..next;
-            let told = reading::told(&name, number as usize, std::slice::from_ref(&gone));
+            let told = partition::told(&name, number as usize, std::slice::from_ref(&gone));
             lost.extend(told.map(|told| format!("{told}, which a consumer group had read")));
-            reading::pass(storage, partition, next)?;
+            partition::pass(storage, partition, next)?;
         }
     }
     Ok(())

@@ -6,14 +6,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::id_of;
-use super::reading::{Reading, pass, told};
+use super::partition::{Reading, pass, told};
 use super::salvage::Salvaged;
 use super::wal::FirstOffsets;
 use crate::base::error::{Context, DiskError};
 use crate::base::layout::Layout;
 use crate::base::storage::Storage;
 use crate::tables::partition::Partition;
-use crate::tables::picture::PartitionRecord;
+use crate::tables::snapshot::PartitionRecord;
 use crate::tables::topic::TopicOptions;
 use crate::tables::{Tables, Topic};
 

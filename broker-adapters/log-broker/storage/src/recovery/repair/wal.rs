@@ -6,9 +6,9 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::ended::settle;
-use super::made::{Spoken, give_way};
-use super::reading::{pass, told};
+use super::partition::{pass, told};
+use super::topics::{Spoken, give_way};
+use super::transactions::settle;
 use crate::base::error::{Context, DiskError};
 use crate::base::layout::Layout;
 use crate::base::storage::{File, Mode, Storage};

@@ -4,7 +4,7 @@ use chrono::NaiveDate;
 use futures_util::future::try_join_all;
 use zookeeper_client::{Client, Error};
 
-use crate::places::Places;
+use crate::paths::Places;
 
 /// Marks that are removed at a time.
 const AT_ONCE: usize = 100;

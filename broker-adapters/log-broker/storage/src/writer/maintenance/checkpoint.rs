@@ -8,8 +8,8 @@ use crate::base::error::AppendError;
 use crate::limits;
 use crate::recovery::records::Records;
 use crate::recovery::state::State;
-use crate::tables::picture::{AT_ONCE, Picture, TopicRecord};
 use crate::tables::shared::Dirty;
+use crate::tables::snapshot::{AT_ONCE, Picture, TopicRecord};
 use crate::tables::{Aftermath, Tables};
 use crate::writer::syncing::{sync_files, sync_names};
 

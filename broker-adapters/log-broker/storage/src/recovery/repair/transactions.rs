@@ -9,7 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use super::made::apply;
+use super::topics::apply;
 use super::wal::{FirstOffsets, catch_up_one, note_first, take_run, write};
 use crate::base::error::DiskError;
 use crate::base::layout::Layout;
